@@ -60,6 +60,10 @@ pub struct JobSettings {
     /// Its parent, and whether it has steps.
     #[serde(default)]
     pub tree: TreeSettings,
+    /// Numbers that stand for its data and its environment, the most important first. Among equal nodes the run prefers one
+    /// on which a run with the same numbers has started.
+    #[serde(default)]
+    pub locality: Vec<u64>,
 }
 
 /// The place of a run in a tree of runs.

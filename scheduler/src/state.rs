@@ -11,6 +11,7 @@ pub mod elements;
 pub mod environments;
 pub mod failures;
 pub mod idempotency_keys;
+mod locality;
 pub mod machines;
 mod names;
 pub mod nodes;
@@ -103,6 +104,8 @@ pub struct State {
     pub(crate) skipped: (u64, u64),
     #[serde(default)]
     pub(crate) trees: trees::Trees,
+    #[serde(default)]
+    pub(crate) locality: locality::Locality,
 }
 
 impl State {

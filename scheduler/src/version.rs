@@ -103,6 +103,9 @@ pub const TRACKING: u32 = 3;
 /// From this version on runs have children.
 pub const TREES: u32 = 3;
 
+/// From this version on runs prefer nodes that have their data and environment.
+pub const LOCALITY: u32 = 3;
+
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;
 

@@ -62,11 +62,12 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-disk", "nodes/disk", &["wire", "scheduler"]),
     ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler"]),
     ("tidegate-keeper", "nodes/keeper", &["frame"]),
+    ("tidegate-remote", "nodes/remote", &["spec", "transport", "wire"]),
     ("tidegate-launch", "nodes/launch", &["keeper", "transport", "wire"]),
     (
         "tidegate-worker",
         "nodes/worker",
-        &["keeper", "launch", "transport", "spec", "store", "wire", "scheduler"],
+        &["keeper", "launch", "remote", "transport", "spec", "store", "wire", "scheduler"],
     ),
     (
         "tidegate-controller",

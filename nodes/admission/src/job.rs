@@ -55,6 +55,7 @@ pub(crate) fn read(
     let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
     job.name = None;
     let mut settings = job.tidegate.for_core();
+    settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
     settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority(&job);

@@ -16,6 +16,7 @@ mod gpu_numbers;
 mod image_digest;
 mod job;
 mod local_inputs;
+mod locality;
 mod model_inputs;
 mod passwords;
 mod pipeline;

@@ -125,6 +125,11 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
+        if !settings.locality.is_empty()
+            && controller.read(|core| core.state().version()).await? < version::LOCALITY
+        {
+            settings.locality.clear();
+        }
         if !settings.attempts.is_empty() {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
         }

@@ -430,6 +430,26 @@ struct JobSettings {
     /// The modification times of `code`, as `blob:sha256-...`: a MessagePack array with nanoseconds since 1970 for each entry.
     #[schema(required = false)]
     code_times: String,
+    /// What is mounted while the command runs, by name. The command finds it in `$TIDEGATE_MOUNTS`.
+    #[schema(required = false)]
+    mounts: BTreeMap<String, JobMount>,
+    /// How long a datastore may be silent while files move. Default: 2 minutes.
+    #[schema(required = false)]
+    data_timeout: JobDuration,
+}
+
+/// A mount, with either `path` or `command`.
+#[derive(Deserialize, ToSchema)]
+struct JobMount {
+    /// A folder in a datastore, written as for an input.
+    #[schema(required = false)]
+    path: String,
+    /// The name of a mount command of the controller's file.
+    #[schema(required = false)]
+    command: String,
+    /// `ro_mount`, the default, or `rw_mount`.
+    #[schema(required = false)]
+    mode: String,
 }
 
 /// The elements of an array: indices such as `1-100` or `1,5,10-50:10`, or a list of values.

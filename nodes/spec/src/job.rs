@@ -10,6 +10,7 @@ mod labels;
 mod limits;
 mod output;
 mod queue;
+mod remote_data;
 mod resources;
 mod service;
 mod variable_expressions;
@@ -32,6 +33,10 @@ use labels::labels;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
 pub use queue::{JobTier, Priority, QueueSettings};
+pub(crate) use remote_data::read_mounts;
+pub use remote_data::{
+    AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
+};
 pub use resources::{DockerArgs, GpuAmount, JobResources};
 pub(crate) use resources::{memory, vcpu};
 pub use service::{Service, ServiceKind};

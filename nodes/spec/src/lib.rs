@@ -64,6 +64,9 @@ pub use job::{
     OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
     UnknownContainerOption, compute_name, read_environment,
 };
+pub use job::{
+    AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
+};
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};

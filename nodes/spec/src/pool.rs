@@ -11,6 +11,7 @@ use tidegate_scheduler::policy::PoolPolicy;
 
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::fields::{Field, MAX_SECONDS, MapSchema};
+use crate::job::MountRequest;
 use crate::source::SourceText;
 use crate::source_map::SourceMap;
 use crate::tree::YamlNode;
@@ -239,6 +240,11 @@ impl PoolSpec {
     fn from_node(node: &YamlNode) -> Result<PoolSpec, SpecError> {
         let source: Arc<SourceText> = SourceText::new("", "");
         PoolSpec::read(&Field::root(node, &source))
+    }
+
+    /// What is mounted for each run of the pool.
+    pub fn mounts(&self) -> &IndexMap<String, MountRequest> {
+        &self.sharing.mounts
     }
 
     /// The VM size, [`DEFAULT_SIZE`] by default.

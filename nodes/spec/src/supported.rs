@@ -44,6 +44,7 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     if job.identity.is_some() {
         findings.add("identity", "an identity for a single run", Some("remove `identity`"));
     }
+    findings.0.retain(|(key, _)| !is_resolved(job, key));
     let mut errors: Vec<SpecError> =
         findings.0.into_iter().map(|(key, problem)| job.source_map.error(&key, problem)).collect();
     errors.extend(invalid_name(job.name.as_deref()).map(|problem| job.source_map.error("name", problem)));
@@ -56,6 +57,15 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     errors.extend(job.preparation().err());
     errors.extend(job.variable_errors());
     errors
+}
+
+/// Whether this is the path or the mode of an input or output that admission has found in a datastore.
+fn is_resolved(job: &CommandJob, key: &str) -> bool {
+    match (&job.tidegate.data, &key.split('.').collect::<Vec<_>>()[..]) {
+        (Some(data), ["inputs", name, "path" | "mode"]) => data.inputs.contains_key(*name),
+        (Some(data), ["outputs", name, "path" | "mode"]) => data.outputs.contains_key(*name),
+        _ => false,
+    }
 }
 
 /// An input whose path is an address. A server may have a local file or folder for it; otherwise `error` is right.

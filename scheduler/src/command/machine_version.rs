@@ -20,6 +20,7 @@ impl ClientCommand {
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
             ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
+            ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,
             ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,

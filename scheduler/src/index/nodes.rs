@@ -207,6 +207,17 @@ impl PoolNodes {
         }
     }
 
+    /// Whether `node` suits `need` as well as `best` does, which [`PoolNodes::best_fit`] has chosen.
+    pub(crate) fn is_as_good(&self, node: NodeId, best: NodeId, need: &Need) -> bool {
+        match need {
+            Need::WholeNode => self.rooms.room(node) == self.rooms.room(best),
+            Need::Part(part) => packing::task_shape(part).is_some_and(|shape| {
+                let rating = |node| self.rooms.rate(node, &shape).map(|rated| rated.rating);
+                rating(node) == rating(best)
+            }),
+        }
+    }
+
     /// The best devices of this node for `need`; `None` if it does not fit.
     pub(crate) fn devices_on(&self, node: NodeId, need: &Need) -> Option<(NodeId, Devices)> {
         let room = self.rooms.room(node)?;

@@ -16,6 +16,7 @@ use super::team_share::TeamShares;
 use super::unplaced::{BlockedGangs, EqualGangs, ScatteredGang, Unplaced};
 use crate::command::PlanCommand;
 use crate::demand::Demand;
+use crate::gpus::Devices;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Demands, Nodes, PoolNodes, Queue, Rank, Ranked, TakenCapacity};
 use crate::mutants::{self, Mutant};
@@ -350,6 +351,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 avoided.iter().chain([barred]).find_map(|without| nodes.best_fit(&need, without))
             });
             let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
+            let (node, devices) = self
+                .with_its_data(run, &need, node, avoided.as_ref().unwrap_or(barred))
+                .unwrap_or((node, devices));
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.element(self.situation.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
@@ -362,6 +366,34 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             plan.commands.push(PlanCommand::Start { slot: Slot { run, element }, node, devices });
         }
         PlaceResult::Placed(most)
+    }
+
+    /// Of the nodes that are as good as `best`, the one that has most of the run's data and environment, if any has some.
+    fn with_its_data(
+        &self,
+        run: RunId,
+        need: &Need,
+        best: NodeId,
+        without: &BTreeSet<NodeId>,
+    ) -> Option<(NodeId, Devices)> {
+        let (state, nodes) = (self.situation.state, self.nodes.pool(self.id)?);
+        let holders = state.settings(run)?.locality.iter().map(|key| state.locality.nodes(*key));
+        // A run that reserves nothing leaves a node's capacity as it is, and the node is not idle.
+        let is_idle = |node| state.node(node).is_some_and(|node| node.attempts.is_empty());
+        let is_equal = |node: &NodeId| {
+            !without.contains(node)
+                && nodes.is_as_good(*node, best, need)
+                && (*need != Need::WholeNode || is_idle(*node))
+        };
+        let mut chosen: Vec<NodeId> = Vec::new();
+        for has in holders {
+            if chosen.is_empty() {
+                chosen.extend(has.iter().copied().filter(is_equal));
+            } else if chosen.iter().any(|node| has.contains(node)) {
+                chosen.retain(|node| has.contains(node));
+            }
+        }
+        nodes.devices_on(chosen.contains(&best).then_some(best).or(chosen.first().copied())?, need)
     }
 
     /// What an element takes of a node.

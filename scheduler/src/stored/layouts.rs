@@ -53,6 +53,7 @@ layout!(State always {
     webhooks if *webhooks != Default::default(),
     skipped if skipped.1 > 0,
     trees if !trees.is_empty(),
+    locality if !locality.is_empty(),
 });
 
 layout!(Pool always {
@@ -85,6 +86,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     starts_held if *starts_held,
     attempts if !attempts.is_empty(),
     tree if !tree.is_empty(),
+    locality if !locality.is_empty(),
 });
 
 layout!(Assignment always {

@@ -3,6 +3,7 @@
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{self, Fork};
+use tidegate_scheduler::job::Job;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::Millis;
@@ -184,4 +185,31 @@ fn a_pool_shrinks_to_a_lower_maximum_while_runs_wait() {
     assert_eq!(cluster.core.state().nodes().count(), 1, "{}", cluster.layout());
     assert_eq!(cluster.running().len(), 1);
     cluster.check();
+}
+
+#[test]
+fn among_equal_nodes_a_run_prefers_one_with_its_data_and_then_its_environment() {
+    for need in [Need::WholeNode, vcpu(3)] {
+        let mut cluster = ManualCluster::new();
+        cluster.apply_pool(pool("main", 4, 3, 3));
+        let start = |cluster: &mut ManualCluster, name: &str, locality: &[u64]| {
+            let mut job = Job::from(run(name, 1, need));
+            job.settings.locality = locality.to_vec();
+            cluster.execute(ClientCommand::SubmitJob(Box::new(job))).unwrap();
+            cluster.attempt_of(name).0
+        };
+        let (images, texts, torch, jax) = (1, 2, 3, 4);
+        let firsts = [("a", [images, torch]), ("b", [texts, torch]), ("c", [texts, jax])];
+        let [a, b, c] = firsts.map(|(name, locality)| start(&mut cluster, name, &locality));
+        firsts.iter().for_each(|(name, _)| finish(&mut cluster, name));
+        for (name, locality, node) in
+            [("d", [texts, torch], b), ("e", [texts, jax], c), ("f", [9, jax], c), ("g", [images, jax], a)]
+        {
+            assert_eq!(start(&mut cluster, name, &locality), node, "{name}");
+            finish(&mut cluster, name);
+        }
+        assert_eq!(start(&mut cluster, "h", &[images]), a);
+        assert_ne!(start(&mut cluster, "i", &[images]), a, "no run waits for the node with its data");
+        cluster.check();
+    }
 }

@@ -6,12 +6,14 @@ mod array;
 pub use after::{After, DependsOn};
 pub use array::{ArrayElements, ArrayIndices};
 
+use indexmap::IndexMap;
 use serde::Serialize;
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::time::WallMicros;
 
+use super::remote_data::{MountRequest, RemoteData, read_mounts};
 use crate::data_path::DataPath;
 use crate::error::SpecError;
 use crate::fields::{Field, MapSchema};
@@ -84,6 +86,15 @@ pub struct TidegateSettings {
     /// The address of the modification times of `code`. The client fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code_times: Option<String>,
+    /// What is mounted while the command runs, by name.
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    pub mounts: IndexMap<String, MountRequest>,
+    /// Seconds for which a datastore may be silent while files move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_timeout: Option<u64>,
+    /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RemoteData>>,
 }
 
 /// What happens to a command while its node cannot reach the controllers.
@@ -122,8 +133,10 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "keep_files",
         "checkpoints",
         "code_times",
+        "mounts",
+        "data_timeout",
     ],
-    read_only: &[],
+    read_only: &["data"],
 };
 
 const TOPOLOGIES: [(&str, Topology); 3] =
@@ -158,6 +171,9 @@ impl TidegateSettings {
             keep_files: fields.read("keep_files", super::memory)?,
             checkpoints: fields.read("checkpoints", checkpoints)?.unwrap_or_default(),
             code_times: fields.read("code_times", |field| address(field, "blob:"))?,
+            mounts: fields.read("mounts", read_mounts)?.unwrap_or_default(),
+            data_timeout: fields.read("data_timeout", |field| field.duration(1))?,
+            data: fields.read("data", RemoteData::read)?,
         })
     }
 

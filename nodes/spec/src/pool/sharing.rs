@@ -1,16 +1,27 @@
 //! Tidegate's own pool settings: what makes its nodes, the pool's team, and how runs share the nodes.
 
+use indexmap::IndexMap;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::time::Millis;
 
 use crate::error::SpecError;
 use crate::fields::Field;
+use crate::job::{MountRequest, read_mounts};
 use crate::nearest::nearest;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 8] =
-    ["provider", "team", "order", "backfill", "preemption", "min_run_time", "headroom", "fallbacks"];
+pub const POOL_SETTINGS: [&str; 9] = [
+    "provider",
+    "team",
+    "order",
+    "backfill",
+    "preemption",
+    "min_run_time",
+    "headroom",
+    "fallbacks",
+    "mounts",
+];
 
 /// The key of [`POOL_SETTINGS`] that is most similar to `key`, if `key` looks like a typo of it.
 pub fn pool_setting_like(key: &str) -> Option<&'static str> {
@@ -30,6 +41,7 @@ pub(crate) struct PoolSharing {
     pub(crate) team: Option<String>,
     pub(crate) order: QueueOrder,
     pub(crate) policy: PoolPolicy,
+    pub(crate) mounts: IndexMap<String, MountRequest>,
 }
 
 impl PoolSharing {
@@ -53,6 +65,7 @@ impl PoolSharing {
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = pools(&value)?,
+                "mounts" => sharing.mounts = read_mounts(&value)?,
                 _ => {}
             }
         }

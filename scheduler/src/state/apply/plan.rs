@@ -99,6 +99,9 @@ impl State {
             context.touch(IndexUpdate::Workspace(run.workspace));
         }
         self.pools.get_mut(&pool)?.add_team_use(run.team(), resources.dominant_part(&capacity), self.now);
+        for key in self.settings.of(slot.run).into_iter().flat_map(|settings| &settings.locality) {
+            self.locality.add(*key, place.node);
+        }
 
         let node = self.nodes.get_mut(&place.node)?;
         node.free = free;

@@ -1,0 +1,174 @@
+//! Lists and copies in the stores that rclone reaches.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::access::{Moved, OnMoved};
+use crate::error::RemoteFault;
+use crate::listing::{ListDepth, ListedFile, Listing};
+use crate::rclone::{Rclone, RcloneReport, in_memory, lines_of};
+
+/// How long to wait before each further try of a transfer.
+pub(crate) const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+const COPY: [&str; 5] =
+    ["--transfers=16", "--stats=1s", "--stats-log-level=NOTICE", "--skip-links", "--fast-list"];
+
+/// An entry as `rclone lsjson` prints it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct RcloneEntry {
+    path: String,
+    size: i64,
+    mod_time: String,
+    is_dir: bool,
+    #[serde(default)]
+    hashes: BTreeMap<String, String>,
+}
+
+impl From<RcloneEntry> for ListedFile {
+    fn from(entry: RcloneEntry) -> Self {
+        let RcloneEntry { path, size, mod_time, is_dir, hashes } = entry;
+        if is_dir {
+            return ListedFile { path, is_folder: true, ..ListedFile::default() };
+        }
+        let (size, hash) = (size.try_into().unwrap_or(0), hashes.into_values().next().unwrap_or_default());
+        ListedFile { path, size, modified: mod_time, hash, ..ListedFile::default() }
+    }
+}
+
+fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
+    io::copy(printed, &mut io::sink()).map(drop).map_err(RemoteFault::failed)
+}
+
+impl Rclone {
+    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<Listing, RemoteFault> {
+        let mut report = RcloneReport::default();
+        let command = |how: &[&str]| {
+            let words = [&["lsjson", "--no-mimetype", "--hash"], how, &["--", &self.target]].concat();
+            self.command(&words, None)
+        };
+        // Nothing else is listed for a file. A key for one prefix may not be allowed to ask that about a folder.
+        let read = |printed: &mut dyn Read| {
+            Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
+        };
+        match self.run(command(&["--stat"])?, &mut RcloneReport::default(), on_moved, read) {
+            Ok(Some(file)) if !file.is_dir => {
+                return Listing { is_file: true, entries: vec![file.into()] }.checked();
+            }
+            Ok(_) | Err(RemoteFault::Denied { .. }) => {}
+            Err(fault) => return Err(fault),
+        }
+        let read = |printed: &mut dyn Read| {
+            let mut listing = Listing::default();
+            for line in lines_of(printed).filter(|line| line.starts_with('{')) {
+                let entry = serde_json::from_str::<RcloneEntry>(line.trim_end_matches([',', '\n']));
+                listing.add(entry.map_err(RemoteFault::failed)?.into())?;
+            }
+            Ok(listing)
+        };
+        let how: &[&str] = if depth == ListDepth::All { &["--recursive", "--fast-list"] } else { &[] };
+        let listing = self.run(command(how)?, &mut report, on_moved, read)?;
+        // rclone skips what it cannot name, and succeeds.
+        report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))
+    }
+
+    /// Files that exist are complete, since rclone renames each when it is.
+    pub(crate) fn download(
+        &self,
+        listing: &Listing,
+        to: &Path,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let (verb, to) = match &listing.entries[..] {
+            [file] if listing.is_file => ("copyto", to.join(&file.path)),
+            _ => ("copy", to.to_owned()),
+        };
+        let to = to.to_string_lossy();
+        let words = [&[verb, "--ignore-existing"], &COPY[..], &["--", &self.target, &to]].concat();
+        self.with_retries(on_moved, |on_moved| {
+            self.run(self.command(&words, None)?, &mut RcloneReport::default(), on_moved, discard)
+        })
+    }
+
+    /// Sends one file to the path itself.
+    pub(crate) fn upload_file(&self, from: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
+        let from = from.to_string_lossy();
+        let words = [&["copyto", "--no-check-dest"], &COPY[..], &["--", &from, &self.target]].concat();
+        self.with_retries(on_moved, |on_moved| {
+            let command = self.command(&words, self.access.user.clone())?;
+            self.run(command, &mut RcloneReport::default(), on_moved, discard)
+        })
+    }
+
+    /// Sends these files of a folder, whatever the store has under their names. Each must be reported as copied.
+    pub(crate) fn upload_files(
+        &self,
+        from: &Path,
+        mut files: Vec<String>,
+        as_user: bool,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let from = from.to_string_lossy();
+        let words = ["copy", "-v", "--no-check-dest", "--files-from-raw=-"];
+        let words = [&words[..], &COPY[..], &["--", &from, &self.target]].concat();
+        let sent = self.with_retries(on_moved, |on_moved| {
+            let mut command = self.command(&words, self.access.user.clone().filter(|_| as_user))?;
+            command.stdin(in_memory(&files.join("\n"))?);
+            let mut report = RcloneReport::default();
+            let ended = self.run(command, &mut report, on_moved, discard);
+            files.retain(|file| !report.copied.contains(file));
+            files.first().map_or(Ok(()), |file| ended.and(Err(RemoteFault::Name(file.clone()))))
+        });
+        sent.map_err(|cause| RemoteFault::Unsent { files, cause: Box::new(cause) })
+    }
+
+    /// Writes a small file below the path, or beside it, and deletes that file again. Returns its name if it stays.
+    pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
+        let name = format!(".tidegate-check-{:016x}", rand::random::<u64>());
+        let slash = if is_file || self.target.ends_with(['/', ':']) { "" } else { "/" };
+        let probe = format!("{}{slash}{name}", self.target);
+        let run = |verb: &str| {
+            let mut command = self.command(&[verb, "--", &probe], None)?;
+            command.stdin(in_memory("Tidegate checks that it may write here.\n")?);
+            self.run(command, &mut RcloneReport::default(), &mut |_| (), discard)
+        };
+        run("rcat")?;
+        Ok(run("deletefile").is_err().then_some(name))
+    }
+
+    pub(crate) fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteFault> {
+        let copy = |printed: &mut dyn Read| io::copy(printed, to).map(drop).map_err(RemoteFault::failed);
+        self.run(
+            self.command(&["cat", "--", &self.target], None)?,
+            &mut RcloneReport::default(),
+            &mut |_| (),
+            copy,
+        )
+    }
+
+    /// Tries again after a failure. A try that has completed files does not count.
+    fn with_retries(
+        &self,
+        on_moved: OnMoved<'_>,
+        mut attempt: impl FnMut(OnMoved<'_>) -> Result<(), RemoteFault>,
+    ) -> Result<(), RemoteFault> {
+        let (mut pauses, mut before) = (PAUSES.iter(), Moved::default());
+        loop {
+            let mut all = before;
+            let result = attempt(&mut |now| {
+                all = Moved { bytes: before.bytes + now.bytes, files: before.files + now.files };
+                on_moved(all);
+            });
+            let Err(fault) = result else { return Ok(()) };
+            if all.files > before.files {
+                pauses = PAUSES.iter();
+            }
+            std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
+            before = all;
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Lists and moves the files of datastores. All calls block, and none deletes a file that it has not written itself.
+//!
+//! ```text
+//! Remote ─┬─ bucket ── rclone ── proxy ──▶ S3, Azure, GCS, SFTP    the proxy checks each connection
+//!         ├─ web ────────────────────────▶ a web server            the resolver checks each connection
+//!         └─ folder ─────────────────────▶ a folder of the machine checked after links are resolved
+//! ```
+
+mod access;
+mod bucket;
+mod error;
+mod folder;
+mod listing;
+mod mount;
+mod proxy;
+mod rclone;
+mod remote;
+mod settings;
+mod web;
+
+pub use access::{Moved, RemoteAccess, checked_addresses};
+pub use error::{RemoteError, RemoteFault, some_names};
+pub use listing::{ListDepth, ListedFile, Listing};
+pub use mount::{MountPlaces, RcloneMount, unsent_files};
+pub use rclone::{RCLONE_VERSION, find_rclone};
+pub use remote::Remote;

@@ -1,0 +1,114 @@
+//! What a file or folder in a store has.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use serde::{Deserialize, Serialize};
+use tidegate_wire::Digest;
+
+use crate::error::RemoteFault;
+
+/// The most entries of a listing. A larger folder can still be mounted.
+const ENTRIES_MAX: usize = 10_000_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListDepth {
+    /// The entries of the folder itself.
+    One,
+    All,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// The path names one file, which is the only entry.
+    pub is_file: bool,
+    /// Sorted by path.
+    pub entries: Vec<ListedFile>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ListedFile {
+    /// Below the listed folder.
+    pub path: String,
+    /// 0 if a web server does not tell.
+    pub size: u64,
+    /// As the store writes it; empty if it is unknown.
+    pub modified: String,
+    pub is_folder: bool,
+    /// The store's checksum or ETag, if it has one.
+    pub hash: String,
+    /// The target, if it is a link.
+    pub link: Option<String>,
+    /// Changes with the content even if size and time stay, but may differ between machines.
+    pub stamp: String,
+}
+
+impl Listing {
+    pub fn files(&self) -> impl Iterator<Item = &ListedFile> {
+        self.entries.iter().filter(|entry| !entry.is_folder)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.files().fold(0, |sum, file| sum.saturating_add(file.size))
+    }
+
+    /// Stands for the content, on all machines.
+    pub fn digest(&self) -> String {
+        let mut text = String::new();
+        for ListedFile { path, size, modified, hash, link, .. } in self.files() {
+            let version = link.as_ref().unwrap_or(if hash.is_empty() { modified } else { hash });
+            let _infallible = writeln!(text, "{path:?} {size} {version:?}");
+        }
+        Digest::of(text.as_bytes()).to_string()
+    }
+
+    pub(crate) fn add(&mut self, entry: ListedFile) -> Result<(), RemoteFault> {
+        if self.entries.len() == ENTRIES_MAX {
+            return Err(RemoteFault::Invalid(format!(
+                "it has more than {ENTRIES_MAX} entries; use `ro_mount`"
+            )));
+        }
+        self.entries.push(entry);
+        Ok(())
+    }
+
+    /// Sorts the entries, and refuses names that no folder can hold.
+    pub(crate) fn checked(mut self) -> Result<Listing, RemoteFault> {
+        self.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+        let files: BTreeSet<&str> = self.files().map(|file| file.path.as_str()).collect();
+        for ListedFile { path, is_folder, .. } in &self.entries {
+            let is_in_file = path.match_indices('/').any(|(at, _)| files.contains(&path[..at]));
+            if !is_plain(path) || is_in_file || *is_folder && files.contains(path.as_str()) {
+                return Err(RemoteFault::Name(path.clone()));
+            }
+        }
+        if self.entries.is_empty() { Err(RemoteFault::Missing) } else { Ok(self) }
+    }
+}
+
+/// Whether a relative path stays below its folder. rclone writes the names `.` and `..` with wide dots.
+pub(crate) fn is_plain(path: &str) -> bool {
+    path.split('/').all(|name| {
+        !matches!(name, "" | "." | ".." | "．" | "．．") && name.len() <= 255 && !name.contains('\0')
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_cannot_be_files_are_refused_by_name() {
+        let check = |paths: &[&str]| {
+            let entries =
+                paths.iter().map(|path| ListedFile { path: (*path).to_owned(), ..ListedFile::default() });
+            Listing { is_file: false, entries: entries.collect() }
+                .checked()
+                .map_err(|fault| fault.to_string())
+        };
+        assert!(check(&["a b", "c/.d"]).is_ok());
+        for bad in ["../x", "/x", "a//b", "ok/x", &"n".repeat(256)] {
+            assert!(check(&["ok", bad]).unwrap_err().contains(bad), "{bad}");
+        }
+    }
+}

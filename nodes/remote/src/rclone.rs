@@ -1,0 +1,319 @@
+//! Starts rclone, reads its log, and ends it when the store is silent.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::{Signal, set_parent_process_death_signal};
+use serde::Deserialize;
+use tidegate_os::{search_path::find_program, unix_user::RunUser};
+use tidegate_spec::{RemotePath, RemoteStore};
+
+use crate::access::{Moved, OnMoved, RemoteAccess};
+use crate::error::RemoteFault;
+use crate::proxy::CheckingProxy;
+use crate::settings::{self, REMOTE};
+
+/// The oldest release that works. Older ones cannot send all connections through a proxy.
+pub const RCLONE_VERSION: &str = "1.71";
+const TICK: Duration = Duration::from_millis(200);
+const LINE_BYTES: u64 = 1 << 20;
+/// The only variables of this process that rclone gets. Others could bring keys, proxies or options.
+const PASSED: [&str; 3] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR"];
+/// rclone has no codes for these: what stores say, in small letters, when they refuse a key.
+const DENIALS: [&str; 10] = [
+    "statuscode: 403",
+    "statuscode: 401",
+    "accessdenied",
+    "response 403",
+    "response 401",
+    "error 403",
+    "error 401",
+    "unable to authenticate",
+    "permission denied",
+    "invalid_grant",
+];
+const ABSENCES: [&str; 4] = ["directory not found", "object not found", "nosuchbucket", "containernotfound"];
+
+/// Checks the release of `program`, or else of the rclone in `PATH`.
+pub fn find_rclone(program: Option<PathBuf>) -> Result<PathBuf, RemoteFault> {
+    let refuse = |found: String| RemoteFault::NoRclone { found };
+    let program =
+        program.or_else(|| find_program(&["rclone"])).ok_or_else(|| refuse("none is in PATH".to_owned()))?;
+    let shown = program.display();
+    let output = Command::new(&program).arg("version").env_clear().stdin(Stdio::null()).output();
+    let printed = output.map_err(|error| refuse(format!("{shown} cannot be started: {error}")))?.stdout;
+    let printed = String::from_utf8_lossy(&printed);
+    let version = printed.split_whitespace().nth(1).unwrap_or("unknown");
+    let numbers = |version: &str| -> Vec<u32> {
+        version.trim_start_matches('v').split('.').map_while(|number| number.parse().ok()).collect()
+    };
+    if numbers(version) < numbers(RCLONE_VERSION) {
+        return Err(refuse(format!("{shown} is {version}")));
+    }
+    Ok(program)
+}
+
+/// rclone with the settings of one store.
+pub(crate) struct Rclone {
+    program: PathBuf,
+    pub(crate) options: Vec<(&'static str, String)>,
+    /// The path in rclone's words.
+    pub(crate) target: String,
+    /// The line that pins the key of an SFTP server.
+    known_host: Option<String>,
+    /// Names and values.
+    pub(crate) secrets: Vec<(String, String)>,
+    pub(crate) proxy: CheckingProxy,
+    pub(crate) access: RemoteAccess,
+}
+
+/// A line of rclone's log.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RcloneLine {
+    level: String,
+    pub(crate) msg: String,
+    pub(crate) object: String,
+    stats: Option<RcloneStats>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct RcloneStats {
+    bytes: u64,
+    transfers: u64,
+}
+
+/// What a run of rclone has said, also if it failed.
+#[derive(Debug, Default)]
+pub(crate) struct RcloneReport {
+    pub(crate) copied: BTreeSet<String>,
+    pub(crate) first_error: Option<RcloneLine>,
+}
+
+/// Ends a process that is no longer wanted.
+pub(crate) struct OwnedChild(pub(crate) Child);
+
+impl Drop for OwnedChild {
+    fn drop(&mut self) {
+        let _has_ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+impl RcloneLine {
+    pub(crate) fn is_error(&self) -> bool {
+        self.stats.is_none() && !matches!(self.level.as_str(), "debug" | "info" | "notice" | "warning")
+            || self.msg.starts_with("Failed to ")
+    }
+}
+
+impl Rclone {
+    pub(crate) fn new(path: &RemotePath, access: &RemoteAccess) -> Result<Self, RemoteFault> {
+        let (options, root) = settings::of(&path.store, access)?;
+        let program = access.rclone.clone().map_or_else(|| find_rclone(None), Ok)?;
+        let proxy = CheckingProxy::start(access.hosts()?).map_err(RemoteFault::failed)?;
+        let mut options: Vec<_> =
+            options.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+        let mut known_host = None;
+        if let RemoteStore::Sftp { host, port, host_key, .. } = &path.store {
+            let key: Vec<&str> = host_key.split_whitespace().take(2).collect();
+            known_host = Some(format!("[{host}]:{port} {}\n", key.join(" ")));
+            options.push(("socks_proxy", proxy.address.to_string()));
+        }
+        let slash = if root.is_empty() || root.ends_with('/') || path.path.is_empty() { "" } else { "/" };
+        let target = format!("{REMOTE}:{root}{slash}{}", path.path);
+        let value = |name: String| {
+            Some((name.clone(), access.secrets.get(&name)?.trim().trim_start_matches('?').to_owned()))
+        };
+        let secrets = path.store.secrets().into_iter().filter_map(value).collect();
+        let mut rclone =
+            Self { program, options, target, known_host, secrets, proxy, access: access.clone() };
+        if let Some(at) = rclone.options.iter().position(|(key, _)| *key == "pass") {
+            rclone.options[at].1 = rclone.obscure(&rclone.options[at].1).map_err(RemoteFault::failed)?;
+        }
+        Ok(rclone)
+    }
+
+    /// rclone takes a password only in its own encoding.
+    fn obscure(&self, password: &str) -> io::Result<String> {
+        let mut command = Command::new(&self.program);
+        command.args(["obscure", "-"]).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.stderr(Stdio::null()).spawn()?;
+        child.stdin.take().map_or(Ok(()), |mut input| input.write_all(password.as_bytes()))?;
+        Ok(String::from_utf8_lossy(&child.wait_with_output()?.stdout).trim().to_owned())
+    }
+
+    /// A command that ends with the thread that starts it. `user`: with whose rights.
+    pub(crate) fn command(&self, words: &[&str], user: Option<RunUser>) -> Result<Command, RemoteFault> {
+        let mut command = Command::new(&self.program);
+        command.env_clear().envs(PASSED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        let variable = |key: &str| format!("RCLONE_CONFIG_{REMOTE}_{key}").to_uppercase();
+        command.envs(self.options.iter().map(|(key, value)| (variable(key), value)));
+        command.args([
+            "--config=",
+            "--use-json-log",
+            "--use-server-modtime",
+            "--retries=1",
+            "--low-level-retries=4",
+        ]);
+        // A checksum before the upload would read each file twice.
+        command.args(["--s3-disable-checksum", "--azureblob-disable-checksum"]);
+        command.arg(format!("--http-proxy=socks5://{}", self.proxy.address)).args(words);
+        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let known = self.known_host.as_deref().map(in_memory).transpose()?;
+        if let Some(file) = &known {
+            command.env(variable("known_hosts_file"), format!("/proc/self/fd/{}", file.as_raw_fd()));
+        }
+        let prepare = move || {
+            if let Some(file) = &known {
+                rustix::io::fcntl_setfd(file, rustix::io::FdFlags::empty())?;
+            }
+            user.as_ref().map_or(Ok(()), RunUser::become_it)?;
+            Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+        };
+        // SAFETY: it makes only system calls.
+        unsafe { command.pre_exec(prepare) };
+        Ok(command)
+    }
+
+    /// Starts a command. Its log arrives line by line, until it ends.
+    pub(crate) fn spawn(
+        &self,
+        command: &mut Command,
+    ) -> Result<(OwnedChild, Receiver<RcloneLine>), RemoteFault> {
+        let mut child = OwnedChild(command.spawn().map_err(RemoteFault::at(&self.program))?);
+        let (lines, log) = (mpsc::channel(), child.0.stderr.take());
+        let read = move || {
+            for line in log.into_iter().flat_map(lines_of) {
+                let plain = |_| RcloneLine { msg: line.clone(), ..RcloneLine::default() };
+                let _unheard = lines.0.send(serde_json::from_str(&line).unwrap_or_else(plain));
+            }
+        };
+        thread::Builder::new().spawn(read).map_err(RemoteFault::failed)?;
+        Ok((child, lines.1))
+    }
+
+    /// Runs a command to its end. `output` reads what it prints, on another thread.
+    pub(crate) fn run<T: Send>(
+        &self,
+        mut command: Command,
+        report: &mut RcloneReport,
+        on_moved: OnMoved<'_>,
+        output: impl FnOnce(&mut dyn Read) -> Result<T, RemoteFault> + Send,
+    ) -> Result<T, RemoteFault> {
+        let (mut child, log) = self.spawn(command.stdout(Stdio::piped()))?;
+        let mut printed = child.0.stdout.take().ok_or_else(|| RemoteFault::failed("rclone has no output"))?;
+        thread::scope(|scope| {
+            let reader = scope.spawn(move || output(&mut printed));
+            let ended = self.follow(child, &log, report, on_moved);
+            match (ended, reader.join().map_err(|_| RemoteFault::failed("cannot read what rclone prints"))?) {
+                // A reader that gives up ends rclone, whose error then says nothing.
+                (_, Err(fault)) if fault.is_lasting() => Err(fault),
+                (ended, read) => ended.and(read),
+            }
+        })
+    }
+
+    fn follow(
+        &self,
+        mut child: OwnedChild,
+        log: &Receiver<RcloneLine>,
+        report: &mut RcloneReport,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let (mut moved, mut looked, mut active) =
+            (Moved::default(), Instant::now(), (Instant::now(), (0, 0)));
+        loop {
+            match log.recv_timeout(TICK) {
+                Ok(RcloneLine { stats: Some(RcloneStats { bytes, transfers }), .. }) => {
+                    moved = Moved { bytes, files: transfers }
+                }
+                Ok(line) if line.is_error() => drop(report.first_error.get_or_insert(line)),
+                Ok(line) if line.msg.to_lowercase().contains("copied (") => {
+                    drop(report.copied.insert(line.object))
+                }
+                Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            if looked.elapsed() >= TICK {
+                looked = Instant::now();
+                on_moved(moved);
+                self.proxy.take_fault(true).map_or(Ok(()), Err)?;
+                // While rclone checks a large file, it reads the disk and not the store.
+                let work = (self.proxy.bytes(), bytes_read(&child.0) >> 24);
+                if work != active.1 {
+                    active = (looked, work);
+                } else if active.0.elapsed() > self.access.patience {
+                    return Err(self
+                        .proxy
+                        .take_fault(false)
+                        .unwrap_or(RemoteFault::Silent(self.access.patience.as_secs())));
+                }
+            }
+        }
+        on_moved(moved);
+        let status = child.0.wait().map_err(RemoteFault::failed)?;
+        match &report.first_error {
+            _ if status.success() => Ok(()),
+            Some(line) => Err(self.fault(line)),
+            None => Err(RemoteFault::Failed(format!("rclone has ended with {status}"))),
+        }
+    }
+
+    /// What a line of the log means.
+    pub(crate) fn fault(&self, line: &RcloneLine) -> RemoteFault {
+        let mut said = line.msg.split_whitespace().collect::<Vec<_>>().join(" ");
+        for (_, value) in self.secrets.iter().filter(|(_, value)| !value.is_empty()) {
+            said = said.replace(value, "****");
+        }
+        // The query of a URL may be a signature, in another spelling than that of its secret.
+        let words = said.split(' ').map(|word| word.split_once('?').map_or(word, |(url, _)| url));
+        let said: String = words.collect::<Vec<_>>().join(" ").chars().take(500).collect();
+        let says = |words: &[&str]| words.iter().any(|word| line.msg.to_lowercase().contains(word));
+        let names: Vec<&str> = self.secrets.iter().map(|(name, _)| name.as_str()).collect();
+        match self.proxy.take_fault(false) {
+            Some(fault) => fault,
+            None if says(&["knownhosts: ", "no common algorithm for host key"]) => RemoteFault::HostKey,
+            None if says(&DENIALS) && names.is_empty() => {
+                RemoteFault::Denied { keys: "access without a key".to_owned(), said }
+            }
+            None if says(&DENIALS) => {
+                RemoteFault::Denied { keys: format!("the key in the secret {}", names.join(" or ")), said }
+            }
+            None if says(&ABSENCES) => RemoteFault::Missing,
+            None if says(&["doesn't belong in directory"]) => RemoteFault::Name(line.object.clone()),
+            None => RemoteFault::Failed(said),
+        }
+    }
+}
+
+/// Lines of a limited length. They end at an error, which the program's status then explains.
+pub(crate) fn lines_of(from: impl Read) -> impl Iterator<Item = String> {
+    let mut from = BufReader::new(from);
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        let count = (&mut from).take(LINE_BYTES).read_until(b'\n', &mut line).ok()?;
+        (count > 0).then(|| String::from_utf8_lossy(&line).into_owned())
+    })
+}
+
+/// A file without a name, to be read from its start.
+pub(crate) fn in_memory(text: &str) -> Result<File, RemoteFault> {
+    let file = File::from(memfd_create("rclone", MemfdFlags::CLOEXEC).map_err(RemoteFault::failed)?);
+    std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0).map_err(RemoteFault::failed)?;
+    Ok(file)
+}
+
+fn bytes_read(child: &Child) -> u64 {
+    let counters = fs::read_to_string(format!("/proc/{}/io", child.id())).unwrap_or_default();
+    counters.split_whitespace().nth(1).and_then(|count| count.parse().ok()).unwrap_or(0)
+}

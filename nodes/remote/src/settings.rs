@@ -1,0 +1,129 @@
+//! Translates a store into the settings of rclone. They are variables, since arguments are public and files stay.
+
+use tidegate_spec::{AzureStorage, RemoteStore};
+
+use crate::access::RemoteAccess;
+use crate::error::RemoteFault;
+
+/// The name of the one remote that rclone knows.
+pub(crate) const REMOTE: &str = "store";
+
+type Options = Vec<(&'static str, Option<String>)>;
+
+/// The options of a backend, and the path of the store's root in it. No backend looks for keys on the machine or in its cloud,
+/// and none creates a bucket.
+pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options, String), RemoteFault> {
+    let secret = |name: &Option<String>| secret(name, access);
+    let word = |word: &str| Some(word.to_owned());
+    let (mut options, root) = match store {
+        RemoteStore::S3 {
+            bucket,
+            endpoint,
+            region,
+            access_key_id_secret,
+            secret_access_key_secret,
+            session_token_secret,
+        } => {
+            let options = vec![
+                ("type", word("s3")),
+                ("provider", word(if endpoint.is_some() { "Other" } else { "AWS" })),
+                ("endpoint", endpoint.clone()),
+                ("region", region.clone()),
+                ("access_key_id", secret(access_key_id_secret)?),
+                ("secret_access_key", secret(secret_access_key_secret)?),
+                ("session_token", secret(session_token_secret)?),
+                ("no_check_bucket", word("true")),
+                // Else a listing asks once more for each object that was uploaded in parts.
+                ("use_multipart_etag", word("false")),
+            ];
+            (options, bucket)
+        }
+        RemoteStore::AzureBlob(azure) => {
+            let mut options = azure_options(azure, access)?;
+            options.extend([("type", word("azureblob")), ("no_check_container", word("true"))]);
+            (options, &azure.container)
+        }
+        RemoteStore::AzureFiles(azure) => {
+            let mut options = azure_options(azure, access)?;
+            options.extend([("type", word("azurefiles")), ("share_name", word(&azure.container))]);
+            (options, &String::new())
+        }
+        RemoteStore::Gcs { bucket, endpoint, service_account_secret } => {
+            let key = secret(service_account_secret)?;
+            key.as_deref().map_or(Ok(()), check_service_account)?;
+            let options = vec![
+                ("type", word("gcs")),
+                ("endpoint", endpoint.clone()),
+                ("anonymous", Some(key.is_none().to_string())),
+                ("service_account_credentials", key),
+                ("no_check_bucket", word("true")),
+                ("bucket_policy_only", word("true")),
+            ];
+            (options, bucket)
+        }
+        RemoteStore::Sftp { root, .. } => (sftp_options(store, access)?, root),
+        _ => return Err(RemoteFault::Invalid("only a node reaches this kind of store".to_owned())),
+    };
+    options.push(("env_auth", word("false")));
+    Ok((options, root.clone()))
+}
+
+fn secret(name: &Option<String>, access: &RemoteAccess) -> Result<Option<String>, RemoteFault> {
+    let value = |name: &String| access.secrets.get(name).ok_or_else(|| RemoteFault::NoSecret(name.clone()));
+    let value = name.as_ref().map(value).transpose()?;
+    Ok(value.map(|value| value.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+/// Google's other kinds of credentials name files, URLs and programs, which rclone would use.
+fn check_service_account(key: &str) -> Result<(), RemoteFault> {
+    let key: serde_json::Value = serde_json::from_str(key).unwrap_or_default();
+    if key["type"] == "service_account" {
+        return Ok(());
+    }
+    Err(RemoteFault::Invalid("its secret must be the JSON key of a service account".to_owned()))
+}
+
+fn azure_options(azure: &AzureStorage, access: &RemoteAccess) -> Result<Options, RemoteFault> {
+    let endpoint = azure.endpoint.trim_end_matches('/');
+    if let Some(token) = secret(&azure.sas_token_secret, access)? {
+        let url = format!("{endpoint}/{}?{}", azure.container, token.trim_start_matches('?'));
+        return Ok(vec![("sas_url", Some(url))]);
+    }
+    Ok(vec![
+        ("account", Some(azure.account.clone())),
+        ("endpoint", Some(endpoint.to_owned())),
+        ("key", secret(&azure.account_key_secret, access)?),
+        ("tenant", azure.tenant_id.clone()),
+        ("client_id", azure.client_id.clone()),
+        ("client_secret", secret(&azure.client_secret, access)?),
+    ])
+}
+
+fn sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Options, RemoteFault> {
+    let RemoteStore::Sftp { host, port, user, host_key, password_secret, private_key_secret, .. } = store
+    else {
+        return Ok(Vec::new());
+    };
+    let (password, key) = (secret(password_secret, access)?, secret(private_key_secret, access)?);
+    if password.is_none() && key.is_none() {
+        return Err(RemoteFault::Invalid("an SFTP server needs a password or a private key".to_owned()));
+    }
+    // Else the server may show a key of another kind, which would not match.
+    let algorithms = match host_key.split_whitespace().next().unwrap_or_default() {
+        "ssh-rsa" => "rsa-sha2-512 rsa-sha2-256 ssh-rsa",
+        kind => kind,
+    };
+    let word = |word: &str| Some(word.to_owned());
+    Ok(vec![
+        ("type", word("sftp")),
+        ("host", word(host)),
+        ("port", Some(port.to_string())),
+        ("user", word(user)),
+        ("pass", password),
+        ("key_pem", key.map(|key| key.lines().map(|line| format!("{line}\\n")).collect())),
+        ("host_key_algorithms", word(algorithms)),
+        // No command is executed on the server.
+        ("shell_type", word("none")),
+        ("disable_hashcheck", word("true")),
+    ])
+}

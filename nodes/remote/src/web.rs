@@ -1,0 +1,174 @@
+//! One file on a web server. A download that breaks off continues where it was, if the server allows that.
+
+use std::fs::File;
+use std::io::{Read, Seek, Write};
+use std::path::Path;
+use std::sync::mpsc;
+
+use tidegate_transport::host_list::HostRefusal;
+use ureq::http::Response;
+use ureq::{Agent, Body};
+
+use crate::access::{Moved, OnMoved, RemoteAccess};
+use crate::bucket::PAUSES;
+use crate::error::RemoteFault;
+use crate::listing::{ListedFile, Listing, is_plain};
+
+pub(crate) struct WebFile {
+    url: String,
+    agent: Agent,
+    patience: std::time::Duration,
+}
+
+fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
+    response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+impl WebFile {
+    pub(crate) fn new(url: &str, access: &RemoteAccess) -> Result<Self, RemoteFault> {
+        let patience = Some(access.patience);
+        let config = Agent::config_builder().timeout_connect(patience).timeout_recv_response(patience);
+        // A redirect may not leave TLS.
+        let config = config.https_only(url.starts_with("https:")).accept_encoding("identity");
+        Ok(Self { url: url.to_owned(), agent: access.hosts()?.agent(config), patience: access.patience })
+    }
+
+    /// A GET, since signed URLs refuse a HEAD.
+    fn get(&self, headers: &[(&str, &str)]) -> Result<Response<Body>, RemoteFault> {
+        let request = headers
+            .iter()
+            .fold(self.agent.get(&self.url), |request, (name, value)| request.header(*name, *value));
+        request.call().map_err(|error| match error {
+            ureq::Error::StatusCode(404 | 410) => RemoteFault::Missing,
+            ureq::Error::StatusCode(code @ (400..=407 | 409)) => {
+                RemoteFault::Denied { keys: "the request".to_owned(), said: format!("status {code}") }
+            }
+            ureq::Error::Timeout(_) => RemoteFault::Silent(self.patience.as_secs()),
+            ureq::Error::RequireHttpsOnly(_) => {
+                RemoteFault::Invalid("it redirects to an address without TLS".to_owned())
+            }
+            ureq::Error::Other(error) => match error.downcast_ref::<HostRefusal>() {
+                Some(why) => RemoteFault::Host {
+                    host: "the server, or one to which it redirects,".to_owned(),
+                    why: *why,
+                },
+                None => RemoteFault::failed(error),
+            },
+            error => RemoteFault::failed(error),
+        })
+    }
+
+    /// Asks for one byte.
+    pub(crate) fn list(&self) -> Result<Listing, RemoteFault> {
+        // A server may refuse any range of an empty file.
+        let response = match self.get(&[("range", "bytes=0-0")]) {
+            Err(RemoteFault::Failed(_)) => self.get(&[]),
+            response => response,
+        }?;
+        let size = match response.status().as_u16() {
+            206 => header(&response, "content-range").rsplit('/').next().unwrap_or_default(),
+            _ => header(&response, "content-length"),
+        };
+        let (modified, hash) =
+            (header(&response, "last-modified").to_owned(), header(&response, "etag").to_owned());
+        // Such a file cannot be told from an earlier one.
+        let stamp = if modified.is_empty() && hash.is_empty() {
+            rand::random::<u64>().to_string()
+        } else {
+            String::new()
+        };
+        let name = self.url.split(['?', '#']).next().and_then(|url| url.rsplit('/').next());
+        let path = name.filter(|name| is_plain(name)).unwrap_or("file").to_owned();
+        let file = ListedFile {
+            path,
+            size: size.parse().unwrap_or(0),
+            modified,
+            hash,
+            stamp,
+            ..ListedFile::default()
+        };
+        Ok(Listing { is_file: true, entries: vec![file] })
+    }
+
+    pub(crate) fn download(
+        &self,
+        listed: &ListedFile,
+        to: &Path,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let partial = to.with_file_name(".tidegate-partial");
+        let at = RemoteFault::at(&partial);
+        let mut file = File::options().append(true).create(true).open(&partial).map_err(&at)?;
+        let (mut pauses, mut most) = (PAUSES.iter(), 0);
+        while let Err(fault) = self.continue_download(listed, &mut file, on_moved) {
+            let have = file.metadata().map_err(&at)?.len();
+            if have > most {
+                (pauses, most) = (PAUSES.iter(), have);
+            }
+            std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
+        }
+        complete(&partial, to)
+    }
+
+    fn continue_download(
+        &self,
+        listed: &ListedFile,
+        file: &mut File,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let mut bytes = file.seek(std::io::SeekFrom::End(0)).map_err(RemoteFault::failed)?;
+        let version = if listed.hash.starts_with('"') { &listed.hash } else { &listed.modified };
+        let range = format!("bytes={bytes}-");
+        let continues = bytes > 0 && bytes < listed.size && !version.is_empty();
+        let response =
+            self.get(&[("range", range.as_str()), ("if-range", version)][..if continues { 2 } else { 0 }])?;
+        if !header(&response, "content-range").starts_with(&format!("bytes {bytes}-")) {
+            file.set_len(0).map_err(RemoteFault::failed)?;
+            bytes = 0;
+        }
+        self.copy(response, file, &mut |count| on_moved(Moved { bytes: bytes + count, files: 0 }))?;
+        match file.metadata().map_err(RemoteFault::failed)?.len() {
+            have if listed.size == 0 || have == listed.size => Ok(()),
+            have => Err(RemoteFault::Failed(format!("the server has sent {have} bytes of {}", listed.size))),
+        }
+    }
+
+    pub(crate) fn read(&self, to: &mut dyn Write) -> Result<(), RemoteFault> {
+        self.copy(self.get(&[])?, to, &mut |_| ())
+    }
+
+    /// Another thread reads, because the client limits only the time of the whole body.
+    fn copy(
+        &self,
+        response: Response<Body>,
+        to: &mut dyn Write,
+        on_bytes: &mut dyn FnMut(u64),
+    ) -> Result<(), RemoteFault> {
+        let (pieces, arriving) = mpsc::sync_channel(16);
+        let mut body = response.into_body().into_reader();
+        let read = move || {
+            let mut buffer = vec![0; 256 << 10];
+            while pieces.send(body.read(&mut buffer).map(|count| buffer[..count].to_vec())).is_ok() {}
+        };
+        std::thread::Builder::new().spawn(read).map_err(RemoteFault::failed)?;
+        let mut bytes = 0;
+        loop {
+            let piece = arriving
+                .recv_timeout(self.patience)
+                .map_err(|_| RemoteFault::Silent(self.patience.as_secs()))?;
+            let piece =
+                piece.map_err(|error| RemoteFault::Failed(format!("the server broke off: {error}")))?;
+            if piece.is_empty() {
+                return Ok(());
+            }
+            to.write_all(&piece).map_err(RemoteFault::failed)?;
+            bytes += piece.len() as u64;
+            on_bytes(bytes);
+        }
+    }
+}
+
+/// Gives a file its name once it is complete.
+pub(crate) fn complete(partial: &Path, to: &Path) -> Result<(), RemoteFault> {
+    std::fs::rename(partial, to).map_err(RemoteFault::at(to))
+}

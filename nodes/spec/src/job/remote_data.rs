@@ -1,0 +1,229 @@
+//! Data that a node exchanges with datastores itself: the mounts that a job or pool asks for, and what admission resolves.
+
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
+
+use super::input::check_name;
+use crate::error::SpecError;
+use crate::fields::{Field, MapSchema};
+
+/// The key `tidegate.data`. Admission writes it and discards what a client has sent, so nodes look no name up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RemoteData {
+    /// By the names of the job's inputs, which also have the type and the mode.
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    pub inputs: IndexMap<String, RemotePath>,
+    /// By the names of the job's outputs. The node replaces `${{name}}` in their paths by the run's name.
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    pub outputs: IndexMap<String, RemotePath>,
+    /// Those of the pool, and those of the job.
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    pub mounts: IndexMap<String, RemoteMount>,
+    pub allowed: AllowedPlaces,
+}
+
+/// What the controller's file lets a workspace name. Empty lists allow nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AllowedPlaces {
+    /// Names, addresses and networks, as in the list for webhooks.
+    pub hosts: Vec<String>,
+    /// Absolute paths on the machines, each with all that is below it.
+    pub folders: Vec<String>,
+}
+
+/// A file or folder in a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemotePath {
+    /// What messages call it, such as `azureml://datastores/lab/paths/images`.
+    pub address: String,
+    pub store: RemoteStore,
+    /// Below the store's root. Empty for the root itself.
+    #[serde(default)]
+    pub path: String,
+    /// The digest of its listing when a version of a data asset was made. A run says if it finds another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listing: Option<String>,
+}
+
+/// A mount with its store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemoteMount {
+    pub source: RemotePath,
+    pub is_writable: bool,
+}
+
+/// Where a store is. A field that ends in `_secret` has the name of a secret of the workspace. Without any, access is anonymous.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
+pub enum RemoteStore {
+    /// A folder that the machines have.
+    Folder {
+        root: String,
+    },
+    Nfs {
+        server: String,
+        port: Option<u16>,
+        export: String,
+    },
+    /// Without an endpoint it is Amazon's.
+    S3 {
+        bucket: String,
+        endpoint: Option<String>,
+        region: Option<String>,
+        access_key_id_secret: Option<String>,
+        secret_access_key_secret: Option<String>,
+        session_token_secret: Option<String>,
+    },
+    AzureBlob(AzureStorage),
+    AzureFiles(AzureStorage),
+    Gcs {
+        bucket: String,
+        endpoint: Option<String>,
+        service_account_secret: Option<String>,
+    },
+    Sftp {
+        host: String,
+        port: u16,
+        user: String,
+        /// As in `known_hosts`, without the host: `ssh-ed25519 AAAA...`.
+        host_key: String,
+        /// Absolute, or relative to the user's home.
+        root: String,
+        password_secret: Option<String>,
+        private_key_secret: Option<String>,
+    },
+    /// One file on a web server.
+    Web {
+        url: String,
+    },
+    /// Programs of the controller's file, with their arguments. Both get the mount point as one more argument.
+    Command {
+        mount: Vec<String>,
+        unmount: Option<Vec<String>>,
+    },
+}
+
+/// A container or a file share of an Azure storage account.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AzureStorage {
+    pub account: String,
+    /// The container or the share.
+    pub container: String,
+    /// The URL of the service, such as `https://ACCOUNT.blob.core.windows.net`.
+    pub endpoint: String,
+    pub account_key_secret: Option<String>,
+    pub sas_token_secret: Option<String>,
+    /// With the next two, a service principal.
+    pub tenant_id: Option<String>,
+    pub client_id: Option<String>,
+    pub client_secret: Option<String>,
+}
+
+impl RemoteData {
+    pub(crate) fn read(field: &Field<'_>) -> Result<Box<RemoteData>, SpecError> {
+        serde_json::from_value(field.node.to_json()).map_err(|error| field.contradiction(error.to_string()))
+    }
+
+    /// The inputs, the outputs and the mounts.
+    pub fn paths(&self) -> impl Iterator<Item = &RemotePath> {
+        let mounts = self.mounts.values().map(|mount| &mount.source);
+        self.inputs.values().chain(self.outputs.values()).chain(mounts)
+    }
+
+    /// The names of the secrets of all stores.
+    pub fn secrets(&self) -> BTreeSet<String> {
+        self.paths().flat_map(|path| path.store.secrets()).collect()
+    }
+}
+
+impl RemoteStore {
+    /// The names of its secrets.
+    pub fn secrets(&self) -> Vec<String> {
+        let names = match self {
+            Self::S3 { access_key_id_secret, secret_access_key_secret, session_token_secret, .. } => {
+                vec![access_key_id_secret, secret_access_key_secret, session_token_secret]
+            }
+            Self::AzureBlob(azure) | Self::AzureFiles(azure) => {
+                vec![&azure.account_key_secret, &azure.sas_token_secret, &azure.client_secret]
+            }
+            Self::Gcs { service_account_secret, .. } => vec![service_account_secret],
+            Self::Sftp { password_secret, private_key_secret, .. } => {
+                vec![password_secret, private_key_secret]
+            }
+            Self::Folder { .. } | Self::Nfs { .. } | Self::Web { .. } | Self::Command { .. } => Vec::new(),
+        };
+        names.into_iter().flatten().cloned().collect()
+    }
+
+    /// Whether rclone moves its files.
+    pub fn needs_rclone(&self) -> bool {
+        !matches!(self, Self::Folder { .. } | Self::Nfs { .. } | Self::Web { .. } | Self::Command { .. })
+    }
+}
+
+impl RemotePath {
+    /// The address that other tools understand, for the mode `direct`.
+    pub fn url(&self) -> String {
+        let root = match &self.store {
+            RemoteStore::Folder { root } => root.clone(),
+            RemoteStore::Nfs { server, export, .. } => format!("nfs://{server}{export}"),
+            RemoteStore::S3 { bucket, .. } => format!("s3://{bucket}"),
+            RemoteStore::Gcs { bucket, .. } => format!("gs://{bucket}"),
+            RemoteStore::AzureBlob(azure) | RemoteStore::AzureFiles(azure) => {
+                format!("{}/{}", azure.endpoint.trim_end_matches('/'), azure.container)
+            }
+            RemoteStore::Sftp { host, port, user, root, .. } => {
+                let home = if root.starts_with('/') { "" } else { "/~/" };
+                format!("sftp://{user}@{host}:{port}{home}{root}")
+            }
+            RemoteStore::Web { url } => return url.clone(),
+            RemoteStore::Command { .. } => return self.address.clone(),
+        };
+        if self.path.is_empty() { root } else { format!("{}/{}", root.trim_end_matches('/'), self.path) }
+    }
+}
+
+/// An entry of `tidegate.mounts` in a job or a pool. It has either `path` or `command`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MountRequest {
+    /// A folder in a datastore, written as for an input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The name of a mount command of the controller's file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    pub mode: MountMode,
+}
+
+/// Whether a run can write through a mount.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MountMode {
+    #[default]
+    RoMount,
+    RwMount,
+}
+
+const MOUNT: MapSchema = MapSchema { known: &["path", "command", "mode"], read_only: &[] };
+const MODES: [(&str, MountMode); 2] = [("ro_mount", MountMode::RoMount), ("rw_mount", MountMode::RwMount)];
+
+pub(crate) fn read_mounts(field: &Field<'_>) -> Result<IndexMap<String, MountRequest>, SpecError> {
+    let mount = |(name, value): (&str, Field<'_>)| {
+        check_name(name, &value)?;
+        let fields = value.read_map(&MOUNT)?;
+        let (path, command) = (fields.text("path")?, fields.text("command")?);
+        if path.is_some() == command.is_some() {
+            return Err(value.contradiction("a mount needs either `path` or `command`"));
+        }
+        let mode = fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?.unwrap_or_default();
+        Ok((name.to_owned(), MountRequest { path, command, mode }))
+    };
+    field.entries()?.into_iter().map(mount).collect()
+}
