@@ -20,6 +20,7 @@ mod locality;
 mod model_inputs;
 mod passwords;
 mod pipeline;
+mod programs;
 mod provided;
 mod reference;
 mod registry;
@@ -35,5 +36,6 @@ pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use pipeline::fill_name;
+pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, references_of_any};
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};
