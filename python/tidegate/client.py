@@ -90,6 +90,25 @@ class Calls(TrackingCalls[Mode]):
             return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
 
     @call
+    async def invoke_batch(
+        self,
+        endpoint: str,
+        data: Folder = None,
+        *,
+        inputs: Mapping[str, object] | None = None,
+        deployment: str | None = None,
+        name: str | None = None,
+        set: Mapping[str, object] | None = None,
+    ) -> Run[Mode]:
+        """Scores a file, a folder or an address by a batch endpoint. A pipeline's deployment takes its `inputs` by name."""
+        words = ["batch-endpoint", "invoke", endpoint, *([f"--input={os.fspath(data)}"] if data else [])]
+        words += [f"--input={key}={value}" for key, value in (inputs or {}).items()]
+        words += [f"--{flag}={value}" for flag, value in [("deployment", deployment), ("run-name", name)] if value]
+        # Without the `-` that stands for the job.
+        words += command_line({}, {"set": set})[0][:-1]
+        return self.run((await self._link.program(words))["name"])
+
+    @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:
         """Stores a folder with these files, folders or contents. Returns its address, for the `code` or an input of jobs."""
         with tempfile.NamedTemporaryFile() as file:

@@ -30,7 +30,7 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
-  elif grep -q -e '^type: .*_model' -e '^.schema: .*Component' "$1"; then
+  elif grep -q -e '^type: .*model' -e '^.schema: .*Component' "$1"; then
     tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
@@ -174,6 +174,7 @@ macro_rules! pages {
 pages! {
     azure: "docs/azure.md",
     backup: "docs/backup.md",
+    batch: "docs/batch.md",
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
     machines: "docs/machines.md",
@@ -201,6 +202,7 @@ pages! {
     rest: "docs/rest.md",
     clients: "docs/clients.md",
     schedules: "docs/schedules.md",
+    scoring_scripts: "docs/scoring-scripts.md",
     simulator: "docs/simulator.md",
     steps: "docs/steps.md",
     this_machine: "docs/this-machine.md",

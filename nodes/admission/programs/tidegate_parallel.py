@@ -84,13 +84,17 @@ class Plan:
 
     def items(self, index: int) -> Any:
         positions = list(self.batches[index][0])
-        return [str(self.files[at]) for at in positions] if self.table is None else self.table.iloc[positions].reset_index(drop=True)
+        return (
+            [str(self.files[at]) for at in positions] if self.table is None else self.table.iloc[positions].reset_index(drop=True)
+        )
 
     def item_names(self, index: int) -> list[str]:
         positions, partition = self.batches[index]
         if self.table is None:
             return [self.name(self.files[at]) for at in positions]
-        return [", ".join(f"{key}={value}" for key, value in partition.items()) or f"rows {positions[0] + 1} to {positions[-1] + 1}"]
+        return [
+            ", ".join(f"{key}={value}" for key, value in partition.items()) or f"rows {positions[0] + 1} to {positions[-1] + 1}"
+        ]
 
 
 class Worker:

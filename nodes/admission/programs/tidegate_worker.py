@@ -57,7 +57,9 @@ def main() -> None:
                 shard.send({"count": len(items), "rows": b""})
                 continue
             count, text, header = as_rows(result, " " if options.script else ",")
-            shard.send({"count": count, "rows": text.encode(errors="surrogateescape") if options.keep_rows else b"", "header": header})
+            shard.send(
+                {"count": count, "rows": text.encode(errors="surrogateescape") if options.keep_rows else b"", "header": header}
+            )
         except Exception as error:
             shard.send({"error": describe(error)})
     getattr(script, "shutdown", lambda: None)()

@@ -1,0 +1,183 @@
+"""Parallel jobs: tables, scripts that fail, Azure ML's public pipelines, and batch endpoints from Python."""
+
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from conftest import OUTSIDE, REPOSITORY, skipped, tool
+
+import tidegate
+
+
+def score(client: tidegate.LocalServer, script: str, data: dict[str, str], **keys: Any) -> tuple[str, Path]:
+    """Runs a parallel job. Returns how it ended with its logs, and the folder with its outputs."""
+    Path("src").mkdir(exist_ok=True)
+    Path("src/score.py").write_text(script)
+    task = {"code": "src", "entry_script": "score.py", "append_row_to": "${{outputs.o}}/rows", **keys.pop("task", {})}
+    job = {"type": "parallel", "inputs": {"d": data}, "input_data": "${{inputs.d}}", "outputs": {"o": {}}, "task": task, **keys}
+    name = client.submit(job).name
+    said = typed("run", "wait", name) + typed("logs", name)
+    typed("run", "download", f"{name}-merge", "--all")
+    return said, Path(f"{name}-merge")
+
+
+def typed(*words: str) -> str:
+    return subprocess.run(
+        [tidegate.program(), *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+    ).stdout
+
+
+@pytest.fixture
+def files() -> dict[str, str]:
+    Path("in").mkdir()
+    for name in ["a", "crashes", "flaky", "hangs", "raises", "short", "z"]:
+        Path("in", name).touch()
+    return {"path": "in"}
+
+
+FAULTS = """
+import os, time
+def run(paths):
+    name = os.path.basename(paths[0])
+    if name == "flaky" and not os.path.exists("tried"):
+        open("tried", "w")
+        raise OSError("once")
+    {"crashes": os.abort, "hangs": lambda: time.sleep(600), "raises": lambda: 1 / 0}.get(name, str)()
+    return [] if name == "short" else [name]
+"""
+
+
+def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, files: dict[str, str]) -> None:
+    keys = {"mini_batch_size": 1, "max_concurrency_per_instance": 2, "retry_settings": {"max_retries": 1, "timeout": 1}}
+    said, got = score(client, FAULTS, files, resources={"instance_count": 2}, **keys)
+    assert "Completed" in said and "7 items read, 3 scored, 4 failed" in said
+    assert (got / "named/o/rows").read_text() == "a\nflaky\nz\n"
+    failed = {line["items"][0]: line["error"] for line in map(json.loads, (got / "outputs/failed.jsonl").read_text().splitlines())}
+    assert "SIGABRT" in failed["crashes"] and "more than 1 s" in failed["hangs"]
+    assert "ZeroDivisionError" in failed["raises"] and "0 rows for 1 items" in failed["short"]
+
+
+@pytest.mark.parametrize(
+    ("script", "keys", "words"),
+    [
+        ("def init(): open('weights')\ndef run(paths): pass", {}, "line 1, in init"),
+        ("def run(paths): pass", {}, "7 items read, 0 scored, 7 failed; nothing was scored"),
+        (
+            "def run(paths): return paths[1:]",
+            {"error_threshold": 1, "resources": {"instance_count": 2}},
+            "`error_threshold` allows",
+        ),
+        ("def run(paths): 1 / 0", {"mini_batch_error_threshold": 0}, "`mini_batch_error_threshold` allows (0)"),
+    ],
+)
+def test_a_run_fails_and_says_why(client: tidegate.LocalServer, files: Any, script: str, keys: Any, words: str) -> None:
+    said, _ = score(client, script, files, mini_batch_size=4, **keys)
+    assert "Failed" in said and words in said
+
+
+def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> None:
+    Path("t.csv").write_text("n,kind\n" + "".join(f"{n},k{n % 3}\n" for n in range(100_000)))
+    table, variables = {"type": "uri_file", "path": "t.csv"}, {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+    keys = {"resources": {"instance_count": 2}, "environment_variables": variables}
+    header = {"program_arguments": "--append_row_dataframe_header True"}
+    said, got = score(client, "def run(t): return t.assign(n=t.n * 2)", table, mini_batch_size="10kb", task=header, **keys)
+    assert "100000 items read, 100000 scored" in said
+    assert (got / "named/o/rows").read_text() == "n kind\n" + "".join(f"{n * 2} k{n % 3}\n" for n in range(100_000))
+    script = "def run(t, context): return [(context.partition_key_value['kind'], len(t))]"
+    said, got = score(client, script, table, partition_keys=["kind"], **keys)
+    assert (got / "named/o/rows").read_text() == "('k0', 33334)\n('k1', 33333)\n('k2', 33333)\n" and "0 failed" in said
+
+
+def test_a_checkpoint_that_lacks_a_file_loses_the_results_from_there_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(REPOSITORY / "nodes/admission/programs")
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    from tidegate_journal import Journal
+
+    journal = Journal(Path("kept"), "plan")
+    journal.outputs.mkdir()
+    for index in range(3):
+        (journal.outputs / str(index)).write_text("x")
+        journal.add({"index": index}, b"row\n")
+        journal.save()
+    assert list(Journal(Path("kept"), "plan").records) == [0, 1, 2]
+    (journal.outputs / "1").unlink()
+    assert list(Journal(Path("kept"), "plan").records) == [0]
+    assert not Journal(Path("kept"), "another input").records
+
+
+TABLE = "paths: [{file: ./t.csv}]\\ntransformations: [read_delimited: {}]"
+#: For each public pipeline, stand-ins for the programs and data that it names, and its end.
+PUBLIC = {
+    "parallel/1a_oj_sales_prediction": (
+        {
+            "oj_sales_data/oj_sales_data.csv": "Store,Brand,Quantity\n1,a,5\n1,b,6\n1,a,7\n",
+            "src/partition_data/partition_data.py": "import shutil, sys\nto = sys.argv[sys.argv.index('--tabular_output_data') + 1]\n"
+            f"shutil.copy(sys.argv[sys.argv.index('--data_source') + 1], to + '/t.csv')\nopen(to + '/MLTable', 'w').write('{TABLE}')",
+            "src/parallel_train/parallel_train.py": "import sys\ndef run(rows, context):\n"
+            "    rows.to_csv(sys.argv[-1] + '/' + '_'.join(context.partition_key_value.values()))\n    return []",
+        },
+        "3 items read, 3 scored",
+    ),
+    "parallel/2a_iris_batch_prediction": (
+        {
+            "neural-iris-mltable/iris.csv": "a,b\n" + "1.5,2\n" * 5000,
+            "iris-model/model": "",
+            "script/iris_prediction.py": "from azureml_user.parallel_run import EntryScript\n"
+            "def init(): EntryScript().logger.info('ready')\ndef run(rows): return rows",
+        },
+        "5000 items read, 5000 scored",
+    ),
+    "pipelines/mnist-batch-identification-using-parallel": (
+        {
+            "mnist_models/model": "",
+            "script/prepare_data.py": "import sys\nfor n in range(12): open(f'{sys.argv[2]}/{n}.png', 'w')",
+            "script/dump_mltable.py": "import sys\nopen(sys.argv[2] + '/MLTable', 'w').write('paths: [pattern: ./*.png]')",
+            "script/digit_identification.py": "def run(paths): return [path[-6:] for path in paths]",
+        },
+        "12 items read, 12 scored",
+    ),
+}
+
+
+@pytest.fixture
+def public(client: tidegate.LocalServer) -> Iterator[Path]:
+    jobs = Path(OUTSIDE.get("TIDEGATE_SHARED", REPOSITORY.parent / "shared"), "azureml/examples/cli/jobs")
+    if not jobs.exists():
+        skipped(f"{jobs} is missing")
+    client.put_pool("cpu-cluster", size="Standard_D2s_v3", max_instances=4)
+    yield jobs
+    typed("pool", "delete", "cpu-cluster")
+
+
+def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Path) -> None:
+    runs = {}
+    for folder, (stand_ins, end) in PUBLIC.items():
+        shutil.copytree(public / folder, folder, copy_function=shutil.copyfile)
+        for name, text in stand_ins.items():
+            Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(folder, name).write_text(text)
+        variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+        runs[end] = client.submit(Path(folder, "pipeline.yml"), env=variables).name
+    for end, name in runs.items():
+        said = typed("run", "wait", name)
+        assert "Completed" in said and end in said, typed("logs", name)
+
+
+def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tidegate.LocalServer) -> None:
+    from test_scoring_server import SAVE_MODEL
+
+    subprocess.run([tool("mlflow3"), "-c", SAVE_MODEL], check=True)
+    Path("new.csv").write_text("a,b\n1,0\n0,0\n")
+    variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+    deployment = {"endpoint_name": "e", "name": "d", "model": {"path": "model"}, "environment_variables": variables}
+    Path("d.yml").write_text(json.dumps(deployment))
+    assert "created" in typed("batch-endpoint", "apply", "--name", "e") and "created" in typed("batch-deployment", "apply", "d.yml")
+    run = client.invoke_batch("e", "new.csv", name="no-code")
+    run.wait()
+    typed("run", "download", run.name)
+    assert Path("no-code/named/score/predictions.csv").read_text() == "yes,new.csv\nno,new.csv\n"

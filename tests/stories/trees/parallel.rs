@@ -1,0 +1,198 @@
+//! Parallel steps under faults, and batch endpoints.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, Replicas, TestCluster, shared_folder, wait};
+
+use crate::azure::stand_ins;
+
+fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+    CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
+}
+
+/// Notes each file that it begins. It waits before the last quarter of them, until the file `go` exists.
+const SQUARES: &str = "
+import os, sys, time
+def run(paths):
+    name, tally = os.path.basename(paths[0]), os.environ['TALLY']
+    with open(tally + '/begun', 'a') as begun:
+        begun.write(name + '\\n')
+    while name >= '150' and not os.path.exists(tally + '/go'):
+        time.sleep(0.02)
+    with open(sys.argv[1] + '/' + name, 'w') as note:
+        note.write(name)
+    return [int(line) ** 2 for line in open(paths[0])]
+";
+
+#[test]
+fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result<()> {
+    let mut replicas = Replicas::found(3)?;
+    replicas.start_all()?;
+    replicas
+        .caller(0)
+        .apply_pool("three", &json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 3}))?;
+    let home = replicas.home().path().to_owned();
+    for file in 0..200_u64 {
+        let rows: String = (file * 500..(file + 1) * 500).map(|row| format!("{row}\n")).collect();
+        replicas.home().write(&format!("rows/{file:03}"), rows)?;
+    }
+    replicas.home().write("src/squares.py", SQUARES)?;
+    let job = json!({
+        "type": "parallel", "compute": "three", "resources": {"instance_count": 3}, "mini_batch_size": 1,
+        "inputs": {"rows": {"path": "rows"}}, "input_data": "${{inputs.rows}}", "environment_variables": {"TALLY": home},
+        "outputs": {"squares": {"type": "uri_file"}, "notes": {}},
+        "task": {"code": "src", "entry_script": "squares.py", "program_arguments": "${{outputs.notes}}",
+            "append_row_to": "${{outputs.squares}}"},
+    });
+    let file = replicas.home().write("job.yml", job.to_string())?.display().to_string();
+    replicas.tidegate(0, &["submit", &file, "--name", "p"])?.succeeded()?;
+    let begun = || fs::read_to_string(home.join("begun")).unwrap_or_default();
+    wait::until("all shards to wait", || Ok((begun().lines().count() == 153).then_some(())))?;
+    let node = replicas.caller(0).attempts("p-shards", 1)?[0]["node"].as_str().context("no node")?.to_owned();
+    assert_eq!(
+        replicas.caller(0).post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
+        202
+    );
+    wait::until("the shard to begin again", || Ok((begun().lines().count() > 153).then_some(())))?;
+    let leader = replicas.leader()?.at;
+    replicas.kill(leader)?;
+    fs::write(home.join("go"), "")?;
+    replicas.start(leader)?;
+    replicas.wait_for_all()?;
+
+    let ended = replicas.tidegate(0, &["run", "wait", "p"])?.succeeded()?;
+    assert!(ended.to_string().contains("200 items read, 200 scored, 0 failed"), "{ended}");
+    replicas
+        .tidegate(0, &["run", "download", "p", "--path", &home.join("got").display().to_string()])?
+        .succeeded()?;
+    let squares: String = (0..100_000_u64).map(|row| format!("{}\n", row * row)).collect();
+    assert!(fs::read_to_string(home.join("got/named/squares/squares"))? == squares);
+    assert_eq!(fs::read_dir(home.join("got/named/notes"))?.count(), 200);
+    // Only the mini-batch that the eviction has interrupted began twice.
+    assert_eq!((begun().lines().count(), begun().matches("151").count()), (201, 2));
+    replicas.finish()
+}
+
+const PREFIXES: &str = "
+import os
+def run(paths):
+    word = open(os.environ['AZUREML_MODEL_DIR'] + '/model/word').read()
+    return [word + open(path).read() for path in paths]
+";
+
+#[test]
+fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let (home, said) = (cluster.home(), |line: &str| anyhow::Ok(typed(&cluster, line)?.succeeded()?.stdout));
+    let refused = |line: &str, words: &str| {
+        let ended = typed(&cluster, line)?;
+        assert!(ended.stderr.contains(words) && ended.clone().succeeded().is_err(), "{ended}");
+        anyhow::Ok(())
+    };
+    let deployment = "{endpoint_name: e, name: one, type: model, model: 'azureml:m@latest',
+        code_configuration: {code: ../src, scoring_script: s.py}, settings: {output_file_name: out.txt}}";
+    for (path, text) in [
+        ("src/s.py", PREFIXES),
+        ("lab/e.yml", "{$schema: batchEndpoint.schema.json, name: e}"),
+        ("lab/d.yml", deployment),
+        ("lab/m.yml", "{type: custom_model, name: m, path: ../m}"),
+        ("m/word", "old "),
+        ("in/a", "a"),
+        ("p.yml", "{endpoint_name: e, name: steps, type: pipeline, component: c.yml}"),
+        ("c.yml", "{type: pipeline, inputs: {d: {type: uri_file}, n: {type: integer}}, outputs: {o: {type: uri_folder}}, jobs: {a: {
+            command: 'echo ${{inputs.n}} | cat ${{inputs.d}} - >${{outputs.o}}/f', outputs: {o: '${{parent.outputs.o}}'},
+            inputs: {d: '${{parent.inputs.d}}', n: '${{parent.inputs.n}}'}}}}"),
+        ("bad.yml", "endpoint_name: e\nname: bad\nmodel: m\nsettings:\n  mini_batch_size: lots\n"),
+    ] {
+        home.write(path, text)?;
+    }
+    refused("batch-deployment apply lab/d.yml", "there is no batch endpoint e")?;
+    assert_eq!(
+        said("apply lab")?,
+        "model m:1 created\nbatch-endpoint e created\nbatch-deployment e.one created\n"
+    );
+    assert_eq!(said("apply lab")?.matches("unchanged").count(), 3);
+    refused("batch-deployment apply bad.yml", "bad.yml:5:3")?;
+    home.write("m/word", "new ")?;
+    said("model apply lab/m.yml")?;
+    said("batch-deployment apply lab/d.yml --name two")?;
+    said("batch-deployment apply p.yml")?;
+    said("batch-endpoint invoke e --input in --run-name first")?;
+    said("batch-endpoint invoke e --deployment steps --input in/a --input n=7 --run-name third")?;
+    refused("batch-endpoint invoke e --deployment steps --input in/a --input m=7", "it has: d, n")?;
+    refused("batch-endpoint default e none", "it has: one, steps, two")?;
+    refused("batch-deployment delete e.one", "is the default")?;
+    said("batch-endpoint default e two")?;
+    let data = cluster.run("first")?["job"]["inputs"]["data"].take();
+    let invocation = json!({"name": "second", "inputs": {"data": data}});
+    for known in [false, true] {
+        let answer: Value = cluster.caller()?.post("/batch-endpoints/e/invoke", &invocation)?.json()?;
+        assert_eq!(answer["known"], known, "{answer}");
+    }
+    said("batch-endpoint delete e")?;
+    assert_eq!(cluster.json(["batch-deployment", "list"])?["items"], json!([]));
+    for (run, file, text) in [
+        ("first", "score/out.txt", "old a\n"),
+        ("second", "score/out.txt", "new a\n"),
+        ("third", "o/f", "a7\n"),
+    ] {
+        said(&format!("run wait {run}"))?;
+        said(&format!("run download {run}"))?;
+        assert_eq!(fs::read_to_string(home.path().join(run).join("named").join(file))?, text);
+    }
+    Ok(())
+}
+
+#[test]
+fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
+    let Some(shared) = shared_folder("public_batch_endpoints_and_deployments_are_accepted", "azureml") else {
+        return Ok(());
+    };
+    let cluster = TestCluster::up()?;
+    let (home, table) = (cluster.home(), fs::read_to_string(shared.join("dev.tsv"))?);
+    let copied = std::process::Command::new("cp")
+        .args(["-r", "--no-preserve=mode"])
+        .arg(shared.join("examples/cli"))
+        .arg(home.path())
+        .status()?;
+    assert!(copied.success());
+    for pool in ["cpu-cluster", "gpu-cluster", "batch-cluster-lp"] {
+        cluster
+            .apply(&format!("{{name: {pool}, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}}"))?;
+    }
+    home.write("model/MLmodel", "flavors: {}")?;
+    for model in ["bart-text-summarization", "imagenet-classifier", "text-embedding-ada-002"] {
+        typed(&cluster, &format!("model register {model} model"))?.succeeded()?;
+    }
+    let files = |kind: &'static str| {
+        table.lines().filter(move |row| row.contains(kind)).filter_map(|row| row.split('\t').next())
+    };
+    for file in files("\tendpoint.batch") {
+        typed(&cluster, &format!("batch-endpoint apply {file}"))?.succeeded()?;
+    }
+    typed(&cluster, "batch-endpoint apply --name e")?.succeeded()?;
+    let steps = "cli/endpoints/batch/deploy-pipelines/batch-scoring-with-preprocessing";
+    stand_ins::make(&home.path().join(steps).join("components/score/score.yml"), home.path())?;
+    for file in files("\tdeployment.batch") {
+        let folder = file.rsplit_once('/').context("no folder")?.0;
+        for code in ["code", "code/score-by-batch", "code/score-by-file"] {
+            home.write(&format!("{folder}/{code}/batch_driver.py"), "")?;
+        }
+        let apply = format!("batch-deployment apply {file} --endpoint e --name d");
+        // Their scripts give these files a model of Azure's catalogue.
+        if file.contains("foundation-models") {
+            let ended = typed(
+                &cluster,
+                &format!("{apply} --model azureml://registries/azureml/models/m/versions/1"),
+            )?;
+            assert!(ended.stderr.contains("Azure's catalogue"), "{ended}");
+            typed(&cluster, &format!("{apply} --model azureml:imagenet-classifier:1"))?.succeeded()?;
+        } else {
+            typed(&cluster, &apply)?.succeeded()?;
+        }
+    }
+    assert_eq!(files("\tdeployment.batch").count(), 16);
+    Ok(())
+}
