@@ -261,6 +261,6 @@ impl Drop for TestCluster {
 }
 
 /// A port that no process uses at this moment.
-fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }

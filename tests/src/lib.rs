@@ -44,6 +44,7 @@ mod registry;
 mod replicas;
 mod seed;
 mod stand_in_cloud;
+pub mod stores;
 mod tally;
 mod unix_user;
 pub mod wait;

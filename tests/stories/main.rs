@@ -32,6 +32,7 @@ mod rig;
 mod schedules;
 mod secrets;
 mod support;
+mod transfers;
 mod trees;
 mod unequal;
 mod unix_users;

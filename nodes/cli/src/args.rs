@@ -4,7 +4,7 @@ use crate::commands::access::{audit, context, login, secret, token, usage, user,
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
-use crate::commands::internal::{contained, inside, keeper, ranks};
+use crate::commands::internal::{contained, inside, keeper, ranks, transfer};
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
@@ -155,6 +155,9 @@ pub(crate) enum CliCommand {
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
+    /// Move and mount the data of a run; started by nodes
+    #[command(hide = true)]
+    Transfer(transfer::TransferArgs),
 }
 
 impl Cli {
@@ -207,6 +210,7 @@ impl Cli {
             CliCommand::SshProxy(proxy) => proxy.run(&global),
             CliCommand::Inside(inside) => return inside.run(),
             CliCommand::Ranks(ranks) => ranks.run(),
+            CliCommand::Transfer(transfer) => transfer.run(),
             CliCommand::Contained(contained) => contained.run(),
         };
         done.map_err(|failure| other_servers::suggest(failure, &global))

@@ -216,7 +216,7 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
             removed
                 .with_context(|| format!("n{node} belongs to an earlier membership and cannot be removed"))?;
         }
-        fs::remove_dir_all(folder.node(node))
+        tidegate_os::closed_folders::remove_folder(&folder.node(node))
             .with_context(|| format!("cannot delete the folder of n{node}"))?;
     }
     Ok(())

@@ -1,9 +1,75 @@
-//! Deletes folders whose owner has taken permissions from them, such as read-only environments.
+//! Deletes folders, also if their owner has taken permissions from them, but never through a mount.
 
-use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
+use std::{
+    ffi::OsString,
+    fs, io,
+    os::unix::{ffi::OsStringExt, fs::PermissionsExt},
+    path::{Path, PathBuf},
+};
 
 /// Deletes a folder with all that is in it. One that is absent is no error.
+///
+/// What is mounted in it stays, with the folders above: a run may have mounted a bucket into its working folder.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
+    // Most folders are gone or empty by now. This touches no mount, not even one that hangs.
+    match fs::remove_dir(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {}
+        _ => return Ok(()),
+    }
+    let folder = std::path::absolute(folder)?;
+    let (Some(parent), Some(name)) = (folder.parent(), folder.file_name()) else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let folder = parent.canonicalize()?.join(name);
+    remove_around(&folder, &mounts_below(&folder)?)
+}
+
+/// The mount points at and below a path without links, in the order in which they were mounted.
+pub fn mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let table = match fs::read("/proc/self/mountinfo") {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        table => table?,
+    };
+    let points =
+        table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
+    Ok(points.map(unescaped).filter(|point| point.starts_with(folder)).collect())
+}
+
+/// The kernel writes white space and backslashes as a backslash and three octal digits.
+fn unescaped(written: &[u8]) -> PathBuf {
+    let mut parts = written.split(|byte| *byte == b'\\');
+    let mut bytes = parts.next().unwrap_or_default().to_vec();
+    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
+        bytes.push(digits.iter().fold(0, |byte, digit| byte << 3 | digit & 7));
+        bytes.extend(rest);
+    }
+    OsString::from_vec(bytes).into()
+}
+
+fn remove_around(folder: &Path, mounts: &[PathBuf]) -> io::Result<()> {
+    if mounts.iter().any(|mount| mount == folder) {
+        tracing::warn!(mount = %folder.display(), "a mount is not deleted");
+        return Ok(());
+    }
+    if !mounts.iter().any(|mount| mount.starts_with(folder)) {
+        return remove_all(folder);
+    }
+    // Its owner could put a link in place of a folder meanwhile, so a folder of another user stays whole.
+    if std::os::unix::fs::MetadataExt::uid(&fs::symlink_metadata(folder)?)
+        != rustix::process::geteuid().as_raw()
+    {
+        tracing::warn!(folder = %folder.display(), "a folder with a mount is not deleted");
+        return Ok(());
+    }
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let is_plain_file = !entry.file_type()?.is_dir() && !mounts.contains(&entry.path());
+        if is_plain_file { fs::remove_file(entry.path()) } else { remove_around(&entry.path(), mounts) }?;
+    }
+    Ok(())
+}
+
+fn remove_all(folder: &Path) -> io::Result<()> {
     let mut removed = fs::remove_dir_all(folder);
     let is_closed = removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     // Root needs no permission.

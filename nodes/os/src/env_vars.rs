@@ -41,6 +41,10 @@ names! {
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
     /// Set for a run: a folder for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
+    /// Set for a run with mounts: the folder that has each by its name. Batch AI had the last two.
+    TIDEGATE_MOUNTS, AZ_BATCHAI_MOUNT_ROOT, AZ_BATCHAI_JOB_MOUNT_ROOT;
+    /// Set for a mount command of the operator: `ro` or `rw`.
+    TIDEGATE_MOUNT_MODE;
     /// Set for a run: a file that appears when the command must stop.
     TIDEGATE_NOTICE_FILE;
     /// Set for a run: a file that appears when the command should save a checkpoint, and go on.

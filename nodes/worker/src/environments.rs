@@ -12,7 +12,7 @@ mod indexes;
 mod layer;
 mod log;
 mod makers;
-mod once;
+pub(crate) mod once;
 mod program_choice;
 mod programs;
 mod project;
@@ -94,6 +94,11 @@ impl NodeEnvironments {
 
     pub(crate) fn configure(&self, live: LiveConfig) {
         self.live.send_replace(Arc::new(live));
+    }
+
+    /// Where the machine keeps what runs share.
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// The folder of the environments that were made, if this is one of them.

@@ -9,6 +9,7 @@ mod report;
 mod tree_collector;
 mod upload;
 
+pub(crate) use beside::size;
 pub(crate) use checkpoint::{LastCheckpoint, collect_checkpoint};
 pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
 pub(crate) use upload::store;

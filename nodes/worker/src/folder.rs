@@ -302,7 +302,7 @@ impl AttemptFolder {
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
+                true => tidegate_os::closed_folders::remove_folder(&entry.path())?,
                 false if entry.path() != self.stdout() => fs::remove_file(entry.path())?,
                 false => {}
             }

@@ -7,6 +7,7 @@
 //!                           │ contract   files by which a command and its node exchange messages
 //!                           │ prepare    makes an attempt's folder: environment, code, inputs
 //!                           │ containers fetches, builds and unpacks images
+//!                           │ data       fetches, mounts and sends what is in datastores
 //!                           │ finish     stores logs and outputs, and makes the report
 //!                           │ usage      measures CPU, memory and GPUs
 //!                           │ enter      starts commands of people inside attempts
@@ -24,6 +25,7 @@ mod clock;
 mod config;
 mod containers;
 mod contract;
+mod data;
 mod enter;
 mod environments;
 mod error;
@@ -50,6 +52,7 @@ mod usage;
 pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
 pub use contract::progress;
+pub use data::run_transfers;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
 pub use health::HealthCheckSettings;

@@ -7,7 +7,7 @@ use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
 use tidegate_keeper::KeeperConfig;
 use tidegate_launch::container::run_contained;
-use tidegate_worker::{WorkerConfig, run};
+use tidegate_worker::{WorkerConfig, run, run_transfers};
 
 fn main() -> ExitCode {
     let level = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
@@ -16,6 +16,7 @@ fn main() -> ExitCode {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["agent", config] => end(WorkerConfig::load(Path::new(config)).and_then(run)),
         ["contained", plan] => end(run_contained(Path::new(plan)).map(|code| std::process::exit(code))),
+        ["transfer", released @ .., folder] => end(run_transfers(Path::new(folder), !released.is_empty())),
         ["keeper", "--folder", folder, "--node", node, options @ ..] => {
             let mut config = KeeperConfig::new(*folder, *node);
             match options {

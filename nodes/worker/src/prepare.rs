@@ -21,6 +21,7 @@ use tidegate_wire::bulk::SecretText;
 use crate::{
     attempts::{AttemptRecord, Finish, PreparationFailure, Prepared},
     config::WorkerConfig,
+    data::{self, TransferStatus},
     environments::{ChosenEnvironment, NodeEnvironments},
     folder::WorkerFolder,
     job::{JobCache, NodeVariables, ParsedBody, why_not_started},
@@ -67,6 +68,7 @@ pub(crate) struct AttemptInputs {
     contents: FetchedContents,
     secrets: SecretValues,
     gang_key: Option<SecretText>,
+    data: TransferStatus,
 }
 
 impl Preparer {
@@ -78,12 +80,22 @@ impl Preparer {
             .as_ref()
             .ok()
             .filter(|job| job.is_self_contained() && job.spec.secrets().is_empty())?;
-        if job.checkpoint(assignment).is_some() || assignment.gang.is_some() {
+        if job.checkpoint(assignment).is_some()
+            || assignment.gang.is_some()
+            || job.spec.tidegate.data.is_some()
+        {
             return None;
         }
         let chosen = self.environments.available(&job.spec.environment)?.ok()?;
         let (contents, secrets) = (FetchedContents::default(), SecretValues::default());
-        Some(AttemptInputs { parsed, chosen, contents, secrets, gang_key: None })
+        Some(AttemptInputs {
+            parsed,
+            chosen,
+            contents,
+            secrets,
+            gang_key: None,
+            data: TransferStatus::default(),
+        })
     }
 
     /// Waits for everything that an attempt needs from elsewhere. Safe to cancel.
@@ -99,12 +111,13 @@ impl Preparer {
         let chosen = self.choose_environment(assignment, &job.spec).await?;
         let fetch = async {
             let contents = contents::fetch(self, job, assignment).await?;
+            let data = data::stage(self, assignment, &job.spec).await?;
             let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await?;
-            Ok::<_, End>((contents, secrets, secrets::gang_key(&self.remote, assignment).await?))
+            Ok::<_, End>((contents, secrets, secrets::gang_key(&self.remote, assignment).await?, data))
         };
         match fetch.await {
-            Ok((contents, secrets, gang_key)) => {
-                Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key })
+            Ok((contents, secrets, gang_key, data)) => {
+                Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data })
             }
             Err(end) => Err(GatherFailure { end, chosen: Some(chosen) }),
         }
@@ -231,7 +244,11 @@ fn record(
 ) -> AttemptRecord {
     AttemptRecord {
         assignment: assignment.clone(),
-        outputs: outputs.iter().map(|output| output.name.clone()).collect(),
+        outputs: outputs
+            .iter()
+            .filter(|output| !output.is_remote)
+            .map(|output| output.name.clone())
+            .collect(),
         environment: chosen.name.clone(),
         notes: chosen.note.iter().cloned().collect(),
         knows_code_files: true,

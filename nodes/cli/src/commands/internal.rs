@@ -4,3 +4,4 @@ pub(crate) mod contained;
 pub(crate) mod inside;
 pub(crate) mod keeper;
 pub(crate) mod ranks;
+pub(crate) mod transfer;

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::{ContentId, NodeId};
 use tidegate_scheduler::job::AttemptSettings;
-use tidegate_scheduler::message::ToWorker;
+use tidegate_scheduler::message::{End, FromWorker, Report, ToWorker};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::CommandJob;
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
-use tidegate_wire::node::{ATTEMPT_SETTINGS_PROTOCOL, FromNode, ToNode};
+use tidegate_wire::node::{ATTEMPT_SETTINGS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, ToNode};
 use tokio::sync::oneshot;
 
 /// The most job specifications that a link remembers as sent. Beyond, it forgets all and sends them again.
@@ -111,6 +113,7 @@ impl Handler<SendToNode> for NodeLinkActor {
         {
             let spec = assignment.body;
             match self.handles.job_specs.get(&spec) {
+                Some(bytes) if self.is_too_old(&message, &bytes) => return,
                 Some(bytes) => self.send_spec(spec, &bytes, ctx),
                 None => return self.fetch_spec(spec, message, ctx),
             }
@@ -120,6 +123,31 @@ impl Handler<SendToNode> for NodeLinkActor {
 }
 
 impl NodeLinkActor {
+    /// Ends an attempt whose datastores the agent does not know. It would call the job invalid, and no other node would get it.
+    fn is_too_old(&self, message: &ToWorker, spec: &[u8]) -> bool {
+        let has_data = || CommandJob::from_json_bytes(spec).is_ok_and(|job| job.tidegate.data.is_some());
+        let ToWorker::Start(assignment) = message else { return false };
+        if self.link.protocol() >= DATASTORES_PROTOCOL || !has_data() {
+            return false;
+        }
+        let reason =
+            format!("the agent of {} is too old for datastores and mounts; upgrade its machine", self.node);
+        let report = Report {
+            fence: assignment.fence,
+            end: End::System { reason },
+            started: WallMicros(0),
+            ended: crate::clock::wall(),
+            cpu_micros: 0,
+            max_rss_kib: 0,
+            artifacts: Vec::new(),
+            notes: Vec::new(),
+        };
+        self.handles
+            .core
+            .input(Input::Worker { node: self.node, message: FromWorker::Ended(Box::new(report)) });
+        true
+    }
+
     fn send_spec(&mut self, id: ContentId, bytes: &[u8], ctx: &mut Context<NodeLinkActor>) {
         if self.sent.len() >= MAX_REMEMBERED {
             self.sent.clear();
@@ -141,6 +169,7 @@ impl NodeLinkActor {
             }
         };
         ctx.wait(fetch.into_actor(self).map(move |found, actor, ctx| match found {
+            Ok(bytes) if actor.is_too_old(&message, &bytes) => {}
             Ok(bytes) => {
                 actor.send_spec(id, &bytes, ctx);
                 actor.send(&ToNode::Say(message), ctx);

@@ -4,9 +4,9 @@
 //! agent's process; `worker.log` is the agent's output.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, Permissions},
+    fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Read, Seek, SeekFrom},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -161,40 +161,13 @@ impl LocalNodeFolder {
 
     /// Removes the folder with its content. Succeeds if it does not exist.
     pub(super) fn remove(&self) -> io::Result<()> {
-        let removed = match fs::remove_dir_all(&self.path) {
-            // A run may have removed the write permission from its folders. Root needs none, and must change no mode where runs of
-            // other users can put links.
-            Err(error)
-                if error.kind() == io::ErrorKind::PermissionDenied
-                    && !rustix::process::geteuid().is_root() =>
-            {
-                make_accessible(&self.path)?;
-                fs::remove_dir_all(&self.path)
-            }
-            removed => removed,
-        };
-        match removed {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        tidegate_os::closed_folders::remove_folder(&self.path)
     }
-}
-
-/// Gives the owner all permissions on the folder and all folders in it. Does not follow links.
-fn make_accessible(folder: &Path) -> io::Result<()> {
-    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            make_accessible(&entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::{fs::Permissions, io::Write, os::unix::fs::PermissionsExt};
 
     use super::*;
 

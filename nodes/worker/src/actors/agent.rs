@@ -272,6 +272,8 @@ pub(super) enum AgentEvent {
         fence: Fence,
         progress: Progress,
     },
+    /// A mount of a command has died.
+    LostData(Fence),
     /// A checkpoint of a command is in the store.
     Saved {
         fence: Fence,
@@ -315,6 +317,7 @@ impl Handler<AgentEvent> for AgentActor {
                 self.attempts.on_removed_from_cluster();
             }
             AgentEvent::Progressed { fence, progress } => self.attempts.on_progress(now, fence, progress),
+            AgentEvent::LostData(fence) => self.attempts.order_stop(fence),
             AgentEvent::Saved { fence, content } => self.attempts.on_saved(now, fence, content),
         }
         self.carry_out_actions(ctx);

@@ -135,7 +135,16 @@ pub(super) async fn watch(
             time::sleep(CHECK_INTERVAL).await;
         }
     };
+    let has_lost_data = async {
+        crate::data::watch(&preparer, fence).await;
+        // The order is lost while there is no keeper.
+        loop {
+            agent.do_send(AgentEvent::LostData(fence));
+            time::sleep(CHECK_INTERVAL * 10).await;
+        }
+    };
     tokio::select! {
+        () = has_lost_data => {}
         _dropped = over => {}
         () = watching => return,
         never = preparer.api.follow_event_files(fence) => match never {},

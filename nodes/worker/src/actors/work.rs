@@ -24,6 +24,7 @@ use super::{
 use crate::{
     attempts::{Finish, PreparationFailure, Prepared},
     contract::Notice,
+    data,
     finish::{self, CollectedResults, Effort, FinishedReport, LastCheckpoint},
     folder::read_report,
     health::{CheckOccasion, OperatorCheck},
@@ -117,7 +118,8 @@ impl AgentActor {
             finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);
             let has_logged = finisher.preparer.api.has_logged(finish.assignment.fence);
-            match if has_logged { Err(finish) } else { finisher.collect(finish, Effort::Light) } {
+            let has_data = data::is_staged(&finisher.preparer, &finish);
+            match if has_logged || has_data { Err(finish) } else { finisher.collect(finish, Effort::Light) } {
                 Ok(found) => finisher.make_report(found),
                 // Large, or waits for a controller: in a task of its own, so that short runs need not wait for it.
                 Err(finish) => drop(runtime.spawn(finisher.store(finish).in_current_span())),
@@ -141,9 +143,11 @@ impl AgentActor {
     }
 
     pub(super) fn remove(&self, fences: Vec<Fence>, agent: Addr<AgentActor>) {
-        let (node, api) = (self.preparer.node.clone(), self.preparer.api.clone());
+        let preparer = self.preparer.clone();
         self.threads.run(move || {
+            let Preparer { node, api, .. } = &*preparer;
             for fence in &fences {
+                data::release(&preparer, *fence);
                 if let Err(error) = node.release(&node.attempt(*fence)) {
                     tracing::warn!(%fence, %error, "cannot delete the whole folder of an attempt");
                 }
@@ -218,8 +222,11 @@ impl AttemptFinisher {
         catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault.to_string())))
     }
 
-    async fn store(self, finish: Box<Finish>) {
+    async fn store(self, mut finish: Box<Finish>) {
         let fence = finish.assignment.fence;
+        if data::is_staged(&self.preparer, &finish) {
+            data::finish(&self.preparer, &mut finish).await;
+        }
         let collect = move || {
             let collected = self.collect(finish, Effort::Full);
             (collected.unwrap_or_else(|finish| finish::without_results(finish, "there is too much")), self)

@@ -80,7 +80,7 @@ impl Attempts {
     }
 
     /// Orders the keeper to stop an attempt. Without a keeper, this is done when the next one is connected.
-    pub(super) fn order_stop(&mut self, fence: Fence) {
+    pub(crate) fn order_stop(&mut self, fence: Fence) {
         let Some(attempt) = self.known.get(&fence).filter(|_| self.keeper_ready) else { return };
         let grace_ms = self.grace(attempt).0;
         let cause = match attempt.stopping {

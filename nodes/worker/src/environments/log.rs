@@ -29,7 +29,7 @@ impl PreparationLog {
     }
 
     /// The folder of the attempt.
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         self.path.parent().unwrap_or(&self.path)
     }
 

@@ -21,7 +21,7 @@ use crate::threads::spawn_blocking;
 const LOCK_MAX_BYTES: u64 = 1 << 20;
 
 /// Whether a folder is complete.
-pub(super) fn is_ready(folder: &Path) -> bool {
+pub(crate) fn is_ready(folder: &Path) -> bool {
     mark(folder).exists()
 }
 
@@ -102,12 +102,12 @@ async fn lock(folder: PathBuf, log: PreparationLog) -> Result<(File, Option<Wait
     .await
 }
 
-fn open_lock(folder: &Path) -> io::Result<File> {
+pub(crate) fn open_lock(folder: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600).open(lock_file(folder))
 }
 
-fn try_lock(file: &File) -> io::Result<bool> {
+pub(crate) fn try_lock(file: &File) -> io::Result<bool> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(true),
         Err(rustix::io::Errno::WOULDBLOCK) => Ok(false),
@@ -124,7 +124,7 @@ pub(super) fn keep(folder: &Path) -> io::Result<File> {
 
 /// Notes that an attempt uses a folder, which is kept until the attempt's own folder is gone. Returns whether the folder is still
 /// there. Blocks.
-pub(super) fn note_use(folder: &Path, attempt: &Path) -> io::Result<bool> {
+pub(crate) fn note_use(folder: &Path, attempt: &Path) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
     flock(&file, FlockOperation::LockExclusive)?;
     if !is_ready(folder) {
@@ -150,7 +150,7 @@ fn users(file: &mut File) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes a folder, unless an attempt uses it or it is being made. Returns whether it did. `first` deletes what it is made
 /// from, so that no run begins to make it again from that. Blocks.
-pub(super) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
+pub(crate) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
     if !try_lock(&file)? || !is_ready(folder) || !users(&mut file)?.is_empty() {
         return Ok(false);
@@ -193,7 +193,7 @@ pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
 }
 
 /// Marks a folder as complete.
-pub(super) fn write_mark(folder: &Path, bytes: u64) -> io::Result<()> {
+pub(crate) fn write_mark(folder: &Path, bytes: u64) -> io::Result<()> {
     let mut file = open_mark(folder)?;
     file.set_len(0)?;
     file.write_all(bytes.to_string().as_bytes())

@@ -121,7 +121,7 @@ fn short(path: &str) -> String {
     path.chars().take(200).collect()
 }
 
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let unit = [("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter().find(|(_, bits)| bytes >> bits > 0);
     unit.map_or(format!("{bytes} B"), |(name, bits)| {
         format!("{:.1} {name}", bytes as f64 / f64::from(1_u32 << bits))

@@ -6,7 +6,7 @@ use tidegate_spec::{
 };
 use tidegate_store::Digest;
 
-use crate::folder::AttemptFolder;
+use crate::{data::output_key, folder::AttemptFolder};
 
 /// A job, and what its attempts need.
 #[derive(Debug)]
@@ -46,6 +46,8 @@ pub(crate) struct OutputPlan {
     pub(crate) name: String,
     /// The command writes one file of this name, and not a folder.
     pub(crate) is_file: bool,
+    /// It goes to a datastore, and not to the controllers.
+    pub(crate) is_remote: bool,
 }
 
 /// Why a job cannot run. Another attempt would not help.
@@ -75,14 +77,17 @@ impl JobPlan {
             Some((_, Some(InputContent::Tree(digest)))) => Some(digest),
             Some((key, _)) => return Err(JobPlanError::NotUploaded { key: key.to_owned() }),
         };
+        let remote = spec.tidegate.data.as_deref();
         let inputs = spec
             .inputs
             .iter()
+            .filter(|(name, _)| !remote.is_some_and(|data| data.inputs.contains_key(*name)))
             .filter_map(|(name, input)| plan_input(name, input))
             .collect::<Result<_, _>>()?;
         let output = |(name, output): (&String, &tidegate_spec::JobOutput)| OutputPlan {
             name: name.clone(),
             is_file: output.kind() == DataKind::UriFile,
+            is_remote: remote.is_some_and(|data| data.outputs.contains_key(name)),
         };
         let outputs = spec.outputs.iter().map(output).collect();
         Ok(JobPlan { spec, template, preparation, code, inputs, outputs })
@@ -147,7 +152,7 @@ impl JobPlan {
             CommandReference::Input(name) => self.input_text(name, paths),
             CommandReference::Output(name) => {
                 let output = self.outputs.iter().find(|output| output.name == *name)?;
-                Some(output.path(folder).display().to_string())
+                Some(output.path(folder, paths).display().to_string())
             }
             CommandReference::Name => Some(run.to_owned()),
         };
@@ -165,7 +170,12 @@ impl JobPlan {
 
 impl OutputPlan {
     /// The path to which the command writes the output.
-    pub(crate) fn path(&self, folder: &AttemptFolder) -> std::path::PathBuf {
+    pub(crate) fn path(&self, folder: &AttemptFolder, paths: &[(String, String)]) -> std::path::PathBuf {
+        if let Some((_, path)) =
+            paths.iter().find(|(key, _)| self.is_remote && *key == output_key(&self.name))
+        {
+            return path.into();
+        }
         let made = folder.output(&self.name);
         if self.is_file { made.join(&self.name) } else { made }
     }

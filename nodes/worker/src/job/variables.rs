@@ -6,7 +6,7 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
 
 use super::{JobPlan, defaults, gang, ranks};
-use crate::{folder::AttemptFolder, gpus::NodeGpus};
+use crate::{data::MOUNTS, folder::AttemptFolder, gpus::NodeGpus};
 
 /// The agent's variables that commands get. Tokens and the like stay with the agent.
 const PASSED: [&str; 7] = [
@@ -127,7 +127,17 @@ pub(crate) fn variables(
         }
     }
     for output in &job.outputs {
-        all.set(&format!("AZURE_ML_OUTPUT_{}", output.name), output.path(folder).display().to_string());
+        all.set(
+            &format!("AZURE_ML_OUTPUT_{}", output.name),
+            output.path(folder, paths).display().to_string(),
+        );
+    }
+    if let Some((_, mounts)) = paths.iter().find(|(key, _)| key == MOUNTS) {
+        for name in
+            [env_vars::TIDEGATE_MOUNTS, env_vars::AZ_BATCHAI_MOUNT_ROOT, env_vars::AZ_BATCHAI_JOB_MOUNT_ROOT]
+        {
+            all.set(name, mounts);
+        }
     }
     for (name, value) in &job.spec.environment_variables {
         all.set_with_former(name, &value.to_text());

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     containers::{PreparedImage, ready_driver},
+    data::TransferStatus,
     environments::ChosenEnvironment,
     folder::AttemptFolder,
     job::JobPlan,
@@ -30,7 +31,7 @@ impl Preparer {
         mut start: StartRequest,
         folder: &AttemptFolder,
         account: Option<&UnixAccount>,
-        job: &JobPlan,
+        (job, data): (&JobPlan, &TransferStatus),
     ) -> Result<ToKeeper, FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         if let Some(account) = account {
@@ -50,8 +51,9 @@ impl Preparer {
                 .into_iter()
                 .chain(uv)
                 .chain(self.api.python_hook())
+                .chain(data.read_only.iter().cloned())
                 .collect(),
-            writable: Vec::new(),
+            writable: data.writable.clone(),
             environment: self.environments.overlaid(chosen, account).map(Path::to_owned),
             work: folder.work(),
             user: account.map(|account| account.rights.clone()),

@@ -41,7 +41,7 @@ impl Preparer {
         job: &JobPlan,
         gathered: &AttemptInputs,
     ) -> Result<Prepared, FolderFailure> {
-        let AttemptInputs { chosen, contents, secrets, gang_key, .. } = gathered;
+        let AttemptInputs { chosen, contents, secrets, gang_key, data, .. } = gathered;
         self.node.ensure_link().map_err(|error| folder_failure(self.node.root(), &error))?;
         self.check_resources(assignment)?;
         let account = self.account(assignment)?;
@@ -61,7 +61,8 @@ impl Preparer {
         if let Some(checkpoint) = job.checkpoint(assignment) {
             contents.write_checkpoint(checkpoint, &folder.checkpoint())?;
         }
-        let paths = write_inputs(self, job, contents, &folder)?;
+        let mut paths = write_inputs(self, job, contents, &folder)?;
+        paths.extend(data.paths.iter().cloned());
         make_outputs(job, &folder).map_err(in_folder)?;
         let layered =
             self.environments.with_layer(chosen, folder.files(), account.as_deref()).map_err(in_folder)?;
@@ -79,7 +80,9 @@ impl Preparer {
         add_preparation(&mut start, assignment, job, chosen, &folder, &paths)?;
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
-            (Some(image), account) => self.contain(image, chosen, start, &folder, account.as_deref(), job)?,
+            (Some(image), account) => {
+                self.contain(image, chosen, start, &folder, account.as_deref(), (job, data))?
+            }
             (None, None) => ToKeeper::Start(start),
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
         };
@@ -152,9 +155,9 @@ impl Preparer {
         let cwd = folder.work();
         let argv = match (&chosen.image, account) {
             (Some(image), _) => image.command_line(&command)?,
-            (None, None) => command_line(&command, &env, &cwd),
-            // The agent does not know which programs another user can start. A shell of that user finds out.
-            (None, Some(_)) => shell_line(&command),
+            (None, None) if job.spec.tidegate.data.is_none() => command_line(&command, &env, &cwd),
+            // The agent does not know which programs another user can start, and looks into no mount. A shell finds out.
+            (None, _) => shell_line(&command),
         };
         Ok(StartRequest {
             fence: assignment.fence.0,
@@ -225,7 +228,10 @@ fn make_outputs(job: &JobPlan, folder: &AttemptFolder) -> io::Result<()> {
         return Ok(());
     }
     make(&folder.files().join("named"))?;
-    job.outputs.iter().try_for_each(|output| make(&folder.output(&output.name)))
+    job.outputs
+        .iter()
+        .filter(|output| !output.is_remote)
+        .try_for_each(|output| make(&folder.output(&output.name)))
 }
 
 /// What the job says about its container.

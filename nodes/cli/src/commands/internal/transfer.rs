@@ -1,0 +1,21 @@
+//! `tidegate transfer` moves and mounts the data of one attempt. Nodes start it.
+
+use crate::error::CliError;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct TransferArgs {
+    /// The folder with what to move
+    folder: PathBuf,
+    /// Only detach the mounts, and delete the folder
+    #[arg(long)]
+    released: bool,
+}
+
+impl TransferArgs {
+    pub(crate) fn run(self) -> Result<(), CliError> {
+        crate::tracing_setup::log_to_stderr();
+        Ok(tidegate_worker::run_transfers(&self.folder, self.released).map_err(anyhow::Error::from)?)
+    }
+}

@@ -1,0 +1,21 @@
+//! Inputs, outputs and mounts in datastores.
+//!
+//! An attempt that has some gets a process of its own, `tidegate transfer`. It outlives the agent, and it alone touches a
+//! store or a mount. So a restart of the agent ends no transfer, and a store that hangs holds up no other run.
+//!
+//! ```text
+//! client ── orders, in a FIFO ──▶ process ── staging ─┬─ cache    downloads, once for the machine
+//!        ◀── status, in a file ──         └─ activity └─ mounts   outside every folder that is ever deleted
+//! ```
+
+mod activity;
+mod cache;
+mod client;
+mod files;
+mod mounts;
+mod process;
+mod staging;
+
+pub(crate) use client::{finish, is_staged, release, stage, watch};
+pub(crate) use files::{MOUNTS, TransferStatus, output_key};
+pub use process::run_transfers;

@@ -1,0 +1,113 @@
+//! What the transfer process is doing: for the run's log, for the agent, and for the thread that notices when it hangs.
+
+use std::{
+    fs::File,
+    io::Write,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use tidegate_remote::Moved;
+
+use super::files::{TransferFolder, TransferPlan, TransferStatus};
+use crate::finish::size;
+
+/// The first line of progress comes after this time, and further ones after the second.
+const PROGRESS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
+
+pub(super) struct TransferActivity {
+    pub(super) plan: TransferPlan,
+    pub(super) folder: TransferFolder,
+    status: Mutex<TransferStatus>,
+    /// The step under way, and until when it must show a sign of life.
+    step: Mutex<Option<(String, Instant)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl TransferActivity {
+    pub(super) fn read(folder: TransferFolder) -> std::io::Result<Self> {
+        Ok(Self {
+            plan: folder.plan()?,
+            status: Mutex::new(folder.status()?),
+            step: Mutex::default(),
+            folder,
+        })
+    }
+
+    pub(super) fn status(&self) -> TransferStatus {
+        lock(&self.status).clone()
+    }
+
+    /// A status that is done stays as it is.
+    pub(super) fn change(&self, change: impl FnOnce(&mut TransferStatus)) {
+        let mut status = lock(&self.status);
+        if !status.is_done {
+            change(&mut status);
+            if let Err(error) = self.folder.write_status(&status) {
+                // The agent would wait for ever, but it notices an end.
+                tracing::error!(%error, "cannot write the status of a transfer");
+                std::process::exit(1);
+            }
+        }
+    }
+
+    /// A line in the run's log. The folder is not made again: its absence says that the attempt is gone.
+    pub(super) fn log(&self, text: &str) {
+        let line = format!("[tidegate: {}]\n", tidegate_spec::hide_passwords(text));
+        let _while_an_agent_restarts = File::options()
+            .append(true)
+            .open(&self.plan.log)
+            .and_then(|mut log| log.write_all(line.as_bytes()));
+    }
+
+    /// A line in the log that stays with the run's state too.
+    pub(super) fn note(&self, text: String) {
+        self.log(&text);
+        self.change(|status| status.notes.push(text));
+    }
+
+    /// Begins a step, which may be silent for `patience` times as long as a store.
+    pub(super) fn begin(&self, what: String, patience: u32) {
+        // The store's own limit comes first, and has the better message.
+        let limit = Duration::from_secs(self.plan.patience_seconds) * patience * 2 + Duration::from_secs(10);
+        *lock(&self.step) = Some((what, Instant::now() + limit));
+    }
+
+    pub(super) fn rest(&self) {
+        *lock(&self.step) = None;
+    }
+
+    pub(super) fn hanging_step(&self) -> Option<String> {
+        lock(&self.step).take_if(|(_, until)| *until < Instant::now()).map(|(what, _)| what)
+    }
+
+    /// Begins a step that reports its progress. `total`: what it has to move, if that is known.
+    pub(super) fn progress(&self, what: String, total: Option<Moved>) -> impl FnMut(Moved) + use<'_> {
+        self.begin(what.clone(), 1);
+        let (mut last, mut pause) = ((Instant::now(), 0), PROGRESS[0]);
+        move |moved| {
+            self.begin(what.clone(), 1);
+            let passed = last.0.elapsed();
+            if passed < pause {
+                return;
+            }
+            let rate = size((moved.bytes.saturating_sub(last.1) as f64 / passed.as_secs_f64()) as u64);
+            self.log(&match total {
+                Some(Moved { bytes, files }) => {
+                    format!(
+                        "{what}: {} of {}, {} of {files} files, {rate}/s",
+                        size(moved.bytes),
+                        size(bytes),
+                        moved.files
+                    )
+                }
+                None if moved.bytes > 0 => format!("{what}: {}, {rate}/s", size(moved.bytes)),
+                None => what.clone(),
+            });
+            (last, pause) = ((Instant::now(), moved.bytes), PROGRESS[1]);
+        }
+    }
+}

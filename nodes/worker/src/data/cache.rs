@@ -1,0 +1,241 @@
+//! Downloads, which the nodes of a machine share. They lie beside the environments, and count against the same limit.
+//!
+//! An entry is named `data-SOURCE-LISTING` by two digests, and has `files/` and the `listing`. No run sees it: each gets a view.
+
+use std::{
+    collections::HashSet,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink},
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::mount::{MountFlags, mount};
+use tidegate_os::closed_folders::remove_folder;
+use tidegate_remote::{ListedFile, Listing, Moved, Remote};
+use tidegate_spec::RemoteStore;
+use tidegate_store::Digest;
+
+use super::{
+    activity::TransferActivity,
+    files::{self, TransferFailure, TransferItem},
+};
+use crate::{
+    environments::once::{is_ready, made_folders, note_use, open_lock, remove_unused, try_lock, write_mark},
+    finish::size,
+};
+
+const PREFIX: &str = "data-";
+/// After this time nobody is expected to continue a download that was cut.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+fn short_digest(value: &impl serde::Serialize) -> io::Result<String> {
+    Ok(data_encoding::HEXLOWER.encode(&Digest::of(&serde_json::to_vec(value)?).as_bytes()[..12]))
+}
+
+/// The folder of the cache that has all of a listing. It is kept as long as the attempt's transfer folder.
+pub(super) fn fetch(
+    activity: &TransferActivity,
+    item: &TransferItem,
+    remote: &Remote,
+    listing: &Listing,
+) -> Result<PathBuf, TransferFailure> {
+    let (plan, source) = (&activity.plan, &item.source);
+    // Who may list need not be allowed to read. So those share an entry who have the same keys, or the same rights in a folder.
+    let is_folder = matches!(source.store, RemoteStore::Folder { .. } | RemoteStore::Nfs { .. });
+    let user = plan.user.as_ref().filter(|_| is_folder).map(|user| user.user);
+    let workspace = Some(&plan.workspace).filter(|_| !source.store.secrets().is_empty());
+    let family = format!(
+        "{PREFIX}{}-",
+        short_digest(&(&source.store, source.path.trim_matches('/'), user, workspace))?
+    );
+    let entry = plan.cache.join(format!("{family}{}", short_digest(listing)?));
+    let all = format!("{} files, {}", listing.files().count(), size(listing.bytes()));
+    loop {
+        let lock = open_lock(&entry)?;
+        let mut waiting = activity
+            .progress(format!("{}: waiting for another run that fetches the same", item.title()), None);
+        while !try_lock(&lock)? {
+            waiting(Moved::default());
+            thread::sleep(Duration::from_millis(100));
+        }
+        if is_ready(&entry) {
+            activity.log(&format!("{}: {all}, from the cache of this machine", item.title()));
+        } else {
+            let (began, fetched) = (Instant::now(), fill(activity, item, remote, listing, &entry, &family)?);
+            let seconds = began.elapsed().as_secs();
+            activity.log(&format!(
+                "{}: {all}; {} fetched from {} in {seconds} s",
+                item.title(),
+                size(fetched),
+                source.address
+            ));
+        }
+        drop(lock);
+        if note_use(&entry, &activity.folder.0)? {
+            return Ok(entry.join("files"));
+        }
+    }
+}
+
+/// Completes an entry. Returns how many bytes it lacked.
+fn fill(
+    activity: &TransferActivity,
+    item: &TransferItem,
+    remote: &Remote,
+    listing: &Listing,
+    entry: &Path,
+    family: &str,
+) -> Result<u64, TransferFailure> {
+    let place = entry.join("files");
+    activity.rest();
+    DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
+    files::write(&entry.join("listing"), listing)?;
+    let lacks = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
+    for other in entries(&activity.plan.cache, family)?.iter().filter(|other| *other != entry) {
+        // Files of another version that have not changed. That entry may be incomplete, or be deleted just now.
+        let Ok(theirs) = files::read::<Listing>(&other.join("listing")) else { continue };
+        let theirs: HashSet<&ListedFile> = theirs.files().collect();
+        for file in listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(lacks)
+        {
+            let to = place.join(&file.path);
+            fs::create_dir_all(to.parent().unwrap_or(&place))?;
+            let _else_it_is_fetched = fs::hard_link(other.join("files").join(&file.path), to);
+        }
+    }
+    let sum = |sum: Moved, file: &ListedFile| Moved {
+        bytes: sum.bytes.saturating_add(file.size),
+        files: sum.files + 1,
+    };
+    let lacking = listing.files().filter(lacks).fold(Moved::default(), sum);
+    make_room(activity, lacking.bytes)?;
+    let what = format!("{}: fetching {}", item.title(), item.source.address);
+    remote.download(listing, &place, &mut activity.progress(what, Some(lacking)))?;
+    activity.rest();
+    let listed: HashSet<PathBuf> = listing
+        .entries
+        .iter()
+        .flat_map(|it| Path::new(&it.path).ancestors().map(|up| place.join(up)))
+        .collect();
+    write_mark(entry, seal(&place, &listed)?)?;
+    Ok(lacking.bytes)
+}
+
+/// Makes files read-only, and deletes what cut downloads have left. Returns the space that the rest takes.
+fn seal(folder: &Path, listed: &HashSet<PathBuf>) -> io::Result<u64> {
+    let mut bytes = 0;
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
+    for entry in fs::read_dir(folder)? {
+        let (path, found) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
+        match (listed.contains(&path), found.is_dir()) {
+            (true, true) => bytes += seal(&path, listed)?,
+            (false, true) => remove_folder(&path)?,
+            (false, false) => fs::remove_file(&path)?,
+            (true, false) if found.is_symlink() => {}
+            (true, false) => {
+                fs::set_permissions(
+                    &path,
+                    fs::Permissions::from_mode(if found.mode() & 0o100 == 0 { 0o444 } else { 0o555 }),
+                )?;
+                bytes += found.blocks() * 512;
+            }
+        }
+    }
+    Ok(bytes)
+}
+
+fn entries(cache: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
+    let all = fs::read_dir(cache)?
+        .flatten()
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+    Ok(all.map(|entry| entry.path()).filter(|path| path.is_dir()).collect())
+}
+
+/// The free bytes of a disk, and how many of them caches leave to runs: a tenth of the disk.
+pub(super) fn disk_space(folder: &Path) -> io::Result<(u64, u64)> {
+    let disk = rustix::fs::statvfs(folder)?;
+    Ok((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize / 10))
+}
+
+/// Deletes the downloads that were unused for longest until these bytes fit.
+fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFailure> {
+    let cache = &activity.plan.cache;
+    let ours = entries(cache, PREFIX)?;
+    for cut in ours.iter().filter(|entry| !is_ready(entry)) {
+        let age =
+            fs::metadata(cut).and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
+        let lock = open_lock(cut)?;
+        if age.is_some_and(|age| age > ABANDONED_AFTER) && try_lock(&lock)? && !is_ready(cut) {
+            remove_folder(cut)?;
+        }
+    }
+    let mut made = made_folders(cache)?;
+    made.sort_by_key(|folder| folder.used);
+    for folder in made.iter().filter(|folder| ours.contains(&folder.path)) {
+        let (free, spare) = disk_space(cache)?;
+        if free < bytes.saturating_add(spare) {
+            remove_unused(&folder.path, || Ok(()))?;
+        }
+    }
+    let free = disk_space(cache)?.0.saturating_sub(activity.plan.keep_free_bytes);
+    if bytes > free {
+        let (bytes, free) = (size(bytes), size(free));
+        return Err(TransferFailure::passing(format!(
+            "its {bytes} do not fit the node's disk, which has {free} free; use `ro_mount`"
+        )));
+    }
+    Ok(())
+}
+
+/// A view of an entry in which a run can add, replace and delete files. Returns `own`, a new folder, or else `point`.
+pub(super) fn view(
+    activity: &TransferActivity,
+    files: &Path,
+    listing: &Listing,
+    own: &Path,
+    point: &Path,
+) -> io::Result<PathBuf> {
+    activity.rest();
+    DirBuilder::new().mode(0o700).create(own)?;
+    // Root could write through a hard link into the cache.
+    let is_root =
+        rustix::process::geteuid().is_root() && activity.plan.user.as_ref().is_none_or(|user| user.user == 0);
+    if is_root && overlay(files, own, point).is_ok() {
+        return Ok(point.to_owned());
+    }
+    let mut folders = std::collections::BTreeSet::from([own.to_owned()]);
+    for entry in &listing.entries {
+        let (from, to) = (files.join(&entry.path), own.join(&entry.path));
+        let folder = if entry.is_folder { &to } else { to.parent().unwrap_or(own) };
+        if !folders.contains(folder) {
+            fs::create_dir_all(folder)?;
+            folders.extend(folder.ancestors().take_while(|up| *up != own).map(Path::to_owned));
+        }
+        match &entry.link {
+            _ if entry.is_folder => {}
+            Some(target) => symlink(target, &to)?,
+            None if !is_root && fs::hard_link(&from, &to).is_ok() => {}
+            None => drop(fs::copy(&from, &to)?),
+        }
+    }
+    // The top comes last: until then the user cannot enter.
+    for (folder, user) in
+        folders.iter().rev().filter_map(|folder| Some((folder, activity.plan.user.as_ref()?)))
+    {
+        lchown(folder, Some(user.user), Some(user.group))?;
+    }
+    Ok(own.to_owned())
+}
+
+fn overlay(files: &Path, own: &Path, point: &Path) -> io::Result<()> {
+    let work = own.with_extension("work");
+    fs::create_dir_all(&work).and_then(|()| fs::create_dir_all(point))?;
+    let options =
+        format!("lowerdir={},upperdir={},workdir={}", files.display(), own.display(), work.display());
+    let options = std::ffi::CString::new(options)?;
+    mount("overlay", point, "overlay", MountFlags::NOSUID | MountFlags::NODEV, options.as_c_str())
+        .inspect_err(|_| drop(fs::remove_dir(point)))
+        .map_err(io::Error::from)
+}

@@ -1,0 +1,339 @@
+//! The agent's side: starts the transfer process of an attempt, gives it orders, and reads its status.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::{fs::OpenOptionsExt, process::CommandExt},
+    path::PathBuf,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use rustix::fs::{CWD, Mode, OFlags, fcntl_setfl, mkfifoat};
+use tidegate_os::closed_folders::remove_folder;
+use tidegate_remote::{RCLONE_VERSION, RemoteAccess, find_rclone};
+use tidegate_scheduler::{
+    ids::Fence,
+    message::{Assignment, End},
+};
+use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
+use tidegate_store::Digest;
+use tokio::time::sleep;
+
+use super::files::{
+    ItemMode, ItemRole, StoreSecrets, TransferFailure, TransferFolder, TransferItem, TransferOrder,
+    TransferPlan, TransferStatus,
+};
+use crate::{
+    attempts::Finish,
+    environments::{EnvironmentUser, PreparationLog, once::note_use},
+    folder::{let_pass, make},
+    link::BlobTransferError,
+    prepare::Preparer,
+    threads::spawn_blocking,
+};
+
+const POLL: Duration = Duration::from_millis(50);
+const WATCH: Duration = Duration::from_millis(500);
+/// How often a running attempt asks whether its secrets were replaced.
+const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
+/// The exit code of a command that has succeeded, but whose files have not arrived: `EX_IOERR`.
+const UNSENT: i32 = 74;
+const DIED: &str = "the process that moves the run's data has died";
+
+fn folder_of(preparer: &Preparer, fence: Fence) -> TransferFolder {
+    // Nodes of several clusters may share the machine's folder for mounts.
+    let node = Digest::of(preparer.node.root().as_os_str().as_encoded_bytes());
+    let node = data_encoding::HEXLOWER.encode(&node.as_bytes()[..6]);
+    TransferFolder(preparer.environments.folder().join(format!("transfers/{node}-{}", fence.0)))
+}
+
+/// Waits until the inputs are there, the mounts work and the outputs can be written. The work goes on if this is dropped.
+pub(crate) async fn stage(
+    preparer: &Preparer,
+    assignment: &Assignment,
+    job: &CommandJob,
+) -> Result<TransferStatus, End> {
+    let Some(data) = &job.tidegate.data else { return Ok(TransferStatus::default()) };
+    let system = |error: io::Error| End::System { reason: format!("cannot prepare the run's data: {error}") };
+    let (folder, attempt) =
+        (folder_of(preparer, assignment.fence), preparer.node.new_attempt(assignment.fence, false));
+    let log = PreparationLog::new(attempt.stdout());
+    log.open().map_err(system)?;
+    // An attempt can start anew.
+    while folder.released().exists() && is_alive(&folder) {
+        sleep(POLL).await;
+    }
+    if !is_alive(&folder) {
+        let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
+        let account = spawn_blocking(move || accounts.find(name.as_deref()))
+            .await
+            .map_err(|error| system(error.into()))?;
+        let account = account.map_err(|error| End::CannotStart { reason: error.to_string() })?;
+        let items = items(job, data, &assignment.run);
+        let needs_rclone =
+            items.iter().any(|item| item.mode != ItemMode::Direct && item.source.store.needs_rclone());
+        let plan = TransferPlan {
+            rclone: if needs_rclone { Some(rclone(preparer, &log).await?) } else { None },
+            items,
+            allowed: data.allowed.clone(),
+            run: assignment.run.clone(),
+            workspace: assignment.workspace.clone(),
+            patience_seconds: job.tidegate.data_timeout.unwrap_or(RemoteAccess::default().patience.as_secs()),
+            grace_ms: assignment.grace.0,
+            keep_free_bytes: preparer.config.keep_free_mib.max(256) << 20,
+            cache: preparer.environments.folder().to_owned(),
+            attempt: attempt.root().to_owned(),
+            log: attempt.stdout(),
+            notice: preparer.node.new_attempt(assignment.fence, account.is_some()).notice(),
+            user: account.map(|account| account.rights.clone()),
+        };
+        let new = folder.clone();
+        spawn_blocking(move || create(&new, &plan))
+            .await
+            .map_err(|error| system(error.into()))?
+            .map_err(system)?;
+    }
+    let secrets = secrets(preparer, assignment.fence, &folder).await;
+    let secrets = secrets.map_err(|error| End::System {
+        reason: format!("cannot get the secrets of its datastores: {error}"),
+    })?;
+    tell(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
+    let status = wait(&folder, |status| status.is_ready || status.failure.is_some()).await.map_err(system)?;
+    match status.failure.clone() {
+        None => Ok(status),
+        Some(TransferFailure { reason, is_lasting: true }) => Err(End::CannotStart { reason }),
+        Some(TransferFailure { reason, .. }) => Err(End::System { reason }),
+    }
+}
+
+fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
+    let item = |role, name: &String, source: &RemotePath, mode, is_written, is_file| {
+        let mut source = source.clone();
+        for text in [&mut source.path, &mut source.address].into_iter().filter(|_| role != ItemRole::Input) {
+            *text = text.replace("${{name}}", run);
+        }
+        TransferItem { role, name: name.clone(), source, mode, is_written, is_file }
+    };
+    let outputs = data.outputs.iter().filter_map(|(name, path)| {
+        let output = job.outputs.get(name)?;
+        let is_file = output.kind() == DataKind::UriFile;
+        let mode = match output.mode {
+            Some(OutputMode::Direct) => ItemMode::Direct,
+            mode if is_file || mode == Some(OutputMode::Upload) => ItemMode::Copy,
+            _ => ItemMode::Mount,
+        };
+        Some(item(ItemRole::Output, name, path, mode, true, Some(is_file)))
+    });
+    let mounts = data.mounts.iter().map(|(name, mount)| {
+        item(ItemRole::Mount, name, &mount.source, ItemMode::Mount, mount.is_writable, Some(false))
+    });
+    let inputs = data.inputs.iter().filter_map(|(name, path)| {
+        let input = job.inputs.get(name)?.data()?;
+        let mode = match input.mode {
+            Some(InputMode::Direct) => ItemMode::Direct,
+            Some(InputMode::Download | InputMode::EvalDownload) => ItemMode::Copy,
+            Some(InputMode::RoMount | InputMode::EvalMount) | None => ItemMode::Mount,
+        };
+        let is_file = match input.kind {
+            Some(DataKind::UriFile) => Some(true),
+            Some(DataKind::UriFolder | DataKind::Mltable) => Some(false),
+            _ => None,
+        };
+        Some(item(ItemRole::Input, name, path, mode, false, is_file))
+    });
+    // Inputs come last, so that no long download precedes the news that an output cannot be written.
+    outputs.chain(mounts).chain(inputs).collect()
+}
+
+/// The machine's rclone, or else one from conda-forge, which the node makes as it makes any environment.
+async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
+    let system =
+        |error: &dyn std::error::Error| End::System { reason: format!("cannot get rclone: {error}") };
+    let lack = match spawn_blocking(|| find_rclone(None)).await.map_err(|error| system(&error))? {
+        Ok(program) => return Ok(program),
+        Err(lack) => lack,
+    };
+    let refuse = |why: &str| End::CannotStart {
+        reason: format!("{lack}: install it on the node, which cannot fetch it itself: {why}"),
+    };
+    if !preparer.environments.live().conda {
+        return Err(refuse("it makes no conda environments"));
+    }
+    let packages = serde_json::json!({"channels": ["conda-forge"], "dependencies": [format!("rclone>={RCLONE_VERSION}")]});
+    let job =
+        serde_json::json!({"command": "rclone", "environment": {"name": "rclone", "conda_file": packages}});
+    let wanted = CommandJob::from_json(&job).map_err(|error| system(&error))?.environment;
+    match preparer
+        .environments
+        .choose(&wanted, EnvironmentUser { log, account: None, logins: None }, None)
+        .await
+    {
+        Ok(chosen) => {
+            let (place, attempt) = (chosen.venv.unwrap_or_default(), log.folder().to_owned());
+            let program = place.join("bin/rclone");
+            let noted =
+                spawn_blocking(move || note_use(&place, &attempt).and_then(|_| let_pass(&place))).await;
+            noted.map_err(|error| system(&error))?.map_err(|error| system(&error))?;
+            Ok(program)
+        }
+        Err(End::CannotStart { reason }) => Err(refuse(&reason)),
+        Err(end) => Err(end),
+    }
+}
+
+fn create(folder: &TransferFolder, plan: &TransferPlan) -> io::Result<()> {
+    let all = folder.0.parent().unwrap_or(&folder.0);
+    fs::create_dir_all(all)?;
+    if plan.user.is_some() {
+        let_pass(all).and_then(|()| let_pass(&plan.cache))?;
+    }
+    remove_folder(&folder.0)?;
+    make(&folder.0)?;
+    folder.write_plan(plan)?;
+    Ok(mkfifoat(CWD, folder.orders(), Mode::RUSR | Mode::WUSR)?)
+}
+
+/// The secrets that exist. The leader refuses them to an attempt that it has given up.
+async fn secrets(
+    preparer: &Preparer,
+    fence: Fence,
+    folder: &TransferFolder,
+) -> Result<StoreSecrets, BlobTransferError> {
+    let mut names: Vec<String> =
+        folder.plan()?.items.iter().flat_map(|item| item.source.store.secrets()).collect();
+    names.sort();
+    names.dedup();
+    let values = preparer.remote.secrets(fence, &names).await?;
+    Ok(names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?.0))).collect())
+}
+
+fn open_orders(folder: &TransferFolder) -> io::Result<File> {
+    File::options().write(true).custom_flags(libc::O_NONBLOCK).open(folder.orders())
+}
+
+fn is_alive(folder: &TransferFolder) -> bool {
+    open_orders(folder).is_ok()
+}
+
+async fn tell(preparer: &Preparer, folder: &TransferFolder, order: TransferOrder) -> io::Result<()> {
+    let (program, folder) = (preparer.node.programs().join("tidegate"), folder.clone());
+    spawn_blocking(move || send(program, &folder, &order)).await?
+}
+
+/// Starts the process first if none lives: it goes on from what the last one has left. Blocks.
+fn send(program: PathBuf, folder: &TransferFolder, order: &TransferOrder) -> io::Result<()> {
+    let mut orders = match open_orders(folder) {
+        Err(error) if error.raw_os_error() == Some(libc::ENXIO) => {
+            let mut command = Command::new(program);
+            command.arg("transfer").arg(&folder.0).current_dir("/").stdout(Stdio::null());
+            command.stdin(File::options().read(true).write(true).open(folder.orders())?);
+            // SAFETY: it makes one system call.
+            unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+            let mut child = command.spawn()?;
+            std::thread::Builder::new().spawn(move || child.wait())?;
+            open_orders(folder)?
+        }
+        opened => opened?,
+    };
+    fcntl_setfl(&orders, OFlags::empty())?;
+    // The first line end closes what a killed agent has left.
+    orders.write_all(format!("\n{}\n", serde_json::to_string(order)?).as_bytes())
+}
+
+async fn wait(
+    folder: &TransferFolder,
+    until: impl Fn(&TransferStatus) -> bool,
+) -> io::Result<TransferStatus> {
+    loop {
+        let (was_alive, status) = (is_alive(folder), folder.status()?);
+        if until(&status) {
+            return Ok(status);
+        }
+        if !was_alive {
+            return Err(io::Error::other(DIED));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// While the command runs: passes new secrets on, and returns if a mount is lost.
+pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
+    let folder = folder_of(preparer, fence);
+    if !folder.orders().exists() {
+        return std::future::pending().await;
+    }
+    let renew = async {
+        loop {
+            if let Ok(secrets) = secrets(preparer, fence, &folder).await
+                && let Err(error) = tell(preparer, &folder, TransferOrder::Secrets(secrets)).await
+            {
+                tracing::warn!(%error, "cannot pass the secrets of datastores on");
+            }
+            // A new process finds out at once what the death of the last one has cost.
+            let _is_due = tokio::time::timeout(SECRETS_INTERVAL, async {
+                while {
+                    sleep(WATCH).await;
+                    is_alive(&folder)
+                } {}
+            })
+            .await;
+        }
+    };
+    let fail = async {
+        while !folder.status().is_ok_and(|status| status.failure.is_some()) {
+            sleep(WATCH).await;
+        }
+    };
+    tokio::select! {
+        () = renew => {}
+        () = fail => {}
+    }
+}
+
+/// Whether an attempt has data for which [`finish`] must be called.
+pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
+    finish.ending.started.0 > 0 && folder_of(preparer, finish.assignment.fence).orders().exists()
+}
+
+/// After the command: waits until all that it has written has arrived, and else fails the attempt.
+pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
+    let fence = finish.assignment.fence;
+    let folder = folder_of(preparer, fence);
+    let finished = async {
+        if !folder.status()?.is_done {
+            let secrets = match secrets(preparer, fence, &folder).await {
+                Ok(secrets) => Some(secrets),
+                Err(BlobTransferError::Refused(_)) => None,
+                Err(error) => return Err(io::Error::other(error)),
+            };
+            tell(preparer, &folder, TransferOrder::Finish(secrets)).await?;
+        }
+        wait(&folder, |status| status.is_done).await
+    };
+    let mut status = finished.await.unwrap_or_else(|error| TransferStatus {
+        failure: Some(TransferFailure::passing(format!("cannot finish the run's data: {error}"))),
+        ..TransferStatus::default()
+    });
+    let end = &mut finish.ending.end;
+    if let Some(TransferFailure { reason, .. }) = status.failure {
+        *end = End::System { reason };
+    } else if !status.unsent.is_empty() && *end == End::Succeeded {
+        // No failure of the system, which would repeat a run that has done its work.
+        *end = End::Exited { code: UNSENT };
+        status.unsent.push("the command itself has succeeded".to_owned());
+    }
+    finish.notes.splice(..0, status.unsent);
+    finish.notes.extend(status.notes);
+}
+
+/// Lets the process of an attempt, if it has one, detach its mounts, delete its files and end. Blocks.
+pub(crate) fn release(preparer: &Preparer, fence: Fence) {
+    let (program, folder) = (preparer.node.programs().join("tidegate"), folder_of(preparer, fence));
+    match File::create(folder.released()).and_then(|_| send(program, &folder, &TransferOrder::Release)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(%fence, %error, "cannot release the data of an attempt")
+        }
+        _ => {}
+    }
+}

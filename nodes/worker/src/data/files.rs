@@ -1,0 +1,199 @@
+//! The files by which an agent and the transfer process of an attempt talk. The two may be of different releases.
+//!
+//! ```text
+//! ENVIRONMENTS/transfers/NODE-FENCE/
+//!   plan, status   written by the agent, and by the process
+//!   orders         a FIFO, so that secrets reach no disk. It has a reader as long as the process lives
+//!   inputs/        what can be fetched again      outputs/   what stays if it has not arrived
+//! ```
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    unix_user::RunUser,
+};
+use tidegate_remote::RemoteError;
+use tidegate_spec::{AllowedPlaces, RemotePath};
+
+/// In [`TransferStatus::paths`], the folder with the mounts of the pool and the job. No input has this name.
+pub(crate) const MOUNTS: &str = "mounts.";
+
+/// The key of an output in [`TransferStatus::paths`].
+pub(crate) fn output_key(name: &str) -> String {
+    format!("outputs.{name}")
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct TransferPlan {
+    pub(super) items: Vec<TransferItem>,
+    pub(super) allowed: AllowedPlaces,
+    pub(super) run: String,
+    pub(super) workspace: String,
+    pub(super) user: Option<RunUser>,
+    pub(super) rclone: Option<PathBuf>,
+    pub(super) patience_seconds: u64,
+    pub(super) grace_ms: u64,
+    pub(super) keep_free_bytes: u64,
+    /// Where the machine keeps downloads.
+    pub(super) cache: PathBuf,
+    /// The attempt's folder, standard output and notice file.
+    pub(super) attempt: PathBuf,
+    pub(super) log: PathBuf,
+    pub(super) notice: PathBuf,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct TransferItem {
+    pub(super) role: ItemRole,
+    pub(super) name: String,
+    pub(super) source: RemotePath,
+    pub(super) mode: ItemMode,
+    pub(super) is_written: bool,
+    /// `None`: whichever it is.
+    pub(super) is_file: Option<bool>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ItemRole {
+    Input,
+    Output,
+    Mount,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ItemMode {
+    Copy,
+    Mount,
+    Direct,
+}
+
+impl TransferItem {
+    /// Unique among the items of an attempt.
+    pub(super) fn key(&self) -> String {
+        format!("{:?}-{}", self.role, self.name)
+    }
+
+    /// For people.
+    pub(super) fn title(&self) -> String {
+        format!("{} `{}`", format!("{:?}", self.role).to_lowercase(), self.name)
+    }
+}
+
+/// Values by name.
+pub(super) type StoreSecrets = BTreeMap<String, String>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum TransferOrder {
+    /// The first begins the work, later ones replace the secrets.
+    Secrets(StoreSecrets),
+    /// The command has ended. Without secrets the attempt was given up, and writes no more.
+    Finish(Option<StoreSecrets>),
+    Release,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TransferStatus {
+    pub(super) is_ready: bool,
+    pub(super) is_done: bool,
+    /// What the command gets for each input and output.
+    pub(crate) paths: Vec<(String, String)>,
+    /// What a container must see.
+    pub(crate) read_only: Vec<PathBuf>,
+    pub(crate) writable: Vec<PathBuf>,
+    pub(super) notes: Vec<String>,
+    /// Why the command cannot start, or cannot go on.
+    pub(super) failure: Option<TransferFailure>,
+    /// Why files that the command has written have not arrived.
+    pub(super) unsent: Vec<String>,
+    /// From the command's end until all has arrived.
+    pub(super) keeps_outputs: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct TransferFailure {
+    pub(super) reason: String,
+    /// Another attempt would fail in the same way.
+    pub(super) is_lasting: bool,
+}
+
+impl TransferFailure {
+    pub(super) fn lasting(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_lasting: true }
+    }
+
+    pub(super) fn passing(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_lasting: false }
+    }
+
+    pub(super) fn of(self, item: &TransferItem) -> Self {
+        Self { reason: format!("{}: {}", item.title(), self.reason), ..self }
+    }
+}
+
+impl From<RemoteError> for TransferFailure {
+    fn from(error: RemoteError) -> Self {
+        Self { reason: error.to_string(), is_lasting: error.is_lasting() }
+    }
+}
+
+impl From<io::Error> for TransferFailure {
+    fn from(error: io::Error) -> Self {
+        Self::passing(format!("the node cannot handle the files: {error}"))
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct TransferFolder(pub(super) PathBuf);
+
+impl TransferFolder {
+    pub(super) fn orders(&self) -> PathBuf {
+        self.0.join("orders")
+    }
+
+    /// Exists while the process cleans up.
+    pub(super) fn released(&self) -> PathBuf {
+        self.0.join("released")
+    }
+
+    pub(super) fn inputs(&self) -> PathBuf {
+        self.0.join("inputs")
+    }
+
+    pub(super) fn outputs(&self) -> PathBuf {
+        self.0.join("outputs")
+    }
+
+    pub(super) fn plan(&self) -> io::Result<TransferPlan> {
+        read(&self.0.join("plan"))
+    }
+
+    pub(super) fn write_plan(&self, plan: &TransferPlan) -> io::Result<()> {
+        write(&self.0.join("plan"), plan)
+    }
+
+    pub(super) fn status(&self) -> io::Result<TransferStatus> {
+        match read(&self.0.join("status")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(TransferStatus::default()),
+            status => status,
+        }
+    }
+
+    pub(super) fn write_status(&self, status: &TransferStatus) -> io::Result<()> {
+        write(&self.0.join("status"), status)
+    }
+}
+
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
+}
+
+pub(super) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    atomic_file::write(path, serde_json::to_vec(value)?, PRIVATE, Durability::Unsynced)
+}

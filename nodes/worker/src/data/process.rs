@@ -1,0 +1,131 @@
+//! The transfer process: one thread works, one reads orders, and one notices when the work hangs or the attempt is gone.
+
+use std::{
+    convert::Infallible,
+    fs, io,
+    os::unix::process::CommandExt,
+    path::Path,
+    process::Command,
+    sync::{Arc, mpsc},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::{WaitOptions, wait};
+use tidegate_os::closed_folders::remove_folder;
+
+use super::{
+    activity::TransferActivity,
+    files::{TransferFailure, TransferFolder, TransferOrder},
+    mounts::MountFolder,
+    staging::DataStaging,
+};
+
+const TICK: Duration = Duration::from_millis(200);
+/// A new agent deletes the folder of an attempt that was being prepared, and makes it again when the leader repeats its order.
+const ORPHANED_AFTER: Duration = Duration::from_secs(120);
+
+/// Serves the attempt whose transfer folder this is, until it is released. `is_released`: only cleans up.
+///
+/// # Errors
+///
+/// The folder cannot be read, or not be deleted.
+pub fn run_transfers(folder: &Path, is_released: bool) -> io::Result<()> {
+    let folder = TransferFolder(folder.to_owned());
+    if is_released {
+        return clean_up(&folder);
+    }
+    let activity = Arc::new(TransferActivity::read(folder.clone())?);
+    let (orders, arriving) = mpsc::channel();
+    let (worker, guard) = (activity.clone(), activity);
+    thread::Builder::new().spawn(move || {
+        if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&worker, &arriving))).is_err() {
+            std::process::exit(1);
+        }
+    })?;
+    thread::Builder::new().spawn(move || {
+        let Err(error) = supervise(&guard);
+        tracing::error!(%error, "cannot release the data of an attempt");
+    })?;
+    for line in io::stdin().lines() {
+        match line.ok().and_then(|line| serde_json::from_str(&line).ok()) {
+            Some(TransferOrder::Release) => break,
+            Some(order) => drop(orders.send(order)),
+            None => {}
+        }
+    }
+    Err(release(&folder))
+}
+
+fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
+    let mut staging = DataStaging::new(activity);
+    let (mut has_begun, mut noticed) = (activity.status().is_ready, None);
+    let fail = |failure| activity.change(|status| drop(status.failure.get_or_insert(failure)));
+    if has_begun && !activity.status().is_done {
+        staging.check_inheritance().unwrap_or_else(fail);
+    }
+    while !activity.status().is_done {
+        match orders.recv_timeout(TICK) {
+            Ok(TransferOrder::Secrets(secrets)) if has_begun => staging.replace_secrets(secrets),
+            Ok(TransferOrder::Secrets(secrets)) => {
+                has_begun = true;
+                staging.begin(secrets).unwrap_or_else(fail);
+            }
+            Ok(TransferOrder::Finish(secrets)) => staging.finish(secrets),
+            Ok(TransferOrder::Release) | Err(_) => staging.check_mounts().unwrap_or_else(fail),
+        }
+        activity.rest();
+        // A process that waits for a mount cannot be killed until that mount answers or ends.
+        noticed = noticed.or_else(|| activity.plan.notice.symlink_metadata().ok().map(|_| Instant::now()));
+        if noticed.is_some_and(|at| at.elapsed() > Duration::from_millis(activity.plan.grace_ms) + TICK * 10)
+        {
+            staging.end_mounts();
+        }
+    }
+}
+
+fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
+    let (attempt, mut seen) = (&activity.plan.attempt, Instant::now());
+    while attempt.parent().is_some_and(Path::exists) && seen.elapsed() < ORPHANED_AFTER {
+        if attempt.exists() {
+            seen = Instant::now();
+        }
+        if let Some(step) = activity.hanging_step() {
+            let reason = format!("{step}: it does not answer");
+            activity.change(|status| {
+                if status.keeps_outputs {
+                    status.unsent.push(format!(
+                        "{reason}; the node keeps the files in {}",
+                        activity.folder.outputs().display()
+                    ));
+                } else {
+                    status.failure.get_or_insert(TransferFailure::passing(reason));
+                }
+                status.is_done = true;
+            });
+        }
+        thread::sleep(TICK);
+    }
+    Err(release(&activity.folder))
+}
+
+/// Replaces this process, which ends its threads, also one that hangs, and with them their children.
+fn release(folder: &TransferFolder) -> io::Error {
+    let _is_gone = fs::File::create(folder.released());
+    Command::new("/proc/self/exe").arg0("tidegate").args(["transfer", "--released"]).arg(&folder.0).exec()
+}
+
+fn clean_up(folder: &TransferFolder) -> io::Result<()> {
+    let since = Instant::now();
+    while wait(WaitOptions::NOHANG).is_ok() && since.elapsed() < TICK * 25 {
+        thread::sleep(TICK / 20);
+    }
+    MountFolder::of(folder)?.clear(folder.plan().ok().as_ref());
+    if !folder.status()?.keeps_outputs {
+        // A new start of the same attempt may make the folder again at once.
+        let old = folder.0.with_extension(std::process::id().to_string());
+        return remove_folder(if fs::rename(&folder.0, &old).is_ok() { &old } else { &folder.0 });
+    }
+    remove_folder(&folder.inputs())?;
+    fs::remove_file(folder.orders())
+}

@@ -1,0 +1,397 @@
+//! Gives each input, output and mount of an attempt a path before the command, and sees to it that all arrives after it.
+
+mod finishing;
+
+use std::{
+    fs::{self, DirBuilder, File},
+    net::IpAddr,
+    os::unix::fs::{DirBuilderExt, chown, symlink},
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+    time::Duration,
+};
+
+use rustix::process::geteuid;
+use tidegate_remote::{
+    ListDepth, Listing, MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault,
+    checked_addresses, unsent_files,
+};
+use tidegate_spec::{RemotePath, RemoteStore};
+
+use super::{
+    activity::TransferActivity,
+    cache,
+    files::{ItemMode, ItemRole, MOUNTS, StoreSecrets, TransferFailure, TransferItem, output_key},
+    mounts::{self, MountFolder, is_mounted},
+};
+use crate::folder::plain_name;
+
+type Staged<T> = Result<T, TransferFailure>;
+
+pub(super) struct DataStaging<'a> {
+    activity: &'a TransferActivity,
+    access: RemoteAccess,
+    by_rclone: Vec<LiveMount<'a>>,
+    /// The mount points of the operator's commands.
+    by_command: Vec<(&'a TransferItem, PathBuf)>,
+}
+
+struct LiveMount<'a> {
+    item: &'a TransferItem,
+    rclone: RcloneMount,
+    point: PathBuf,
+    has_failed: bool,
+}
+
+impl<'a> DataStaging<'a> {
+    pub(super) fn new(activity: &'a TransferActivity) -> Self {
+        let plan = &activity.plan;
+        let access = RemoteAccess {
+            allowed: plan.allowed.clone(),
+            secrets: StoreSecrets::new(),
+            rclone: plan.rclone.clone(),
+            patience: Duration::from_secs(plan.patience_seconds),
+            user: plan.user.clone(),
+        };
+        Self { activity, access, by_rclone: Vec::new(), by_command: Vec::new() }
+    }
+
+    fn mounts(&self) -> Staged<MountFolder> {
+        Ok(MountFolder::of(&self.activity.folder)?)
+    }
+
+    /// A folder of the item on the node's disk.
+    fn place(&self, item: &TransferItem) -> PathBuf {
+        let folder = &self.activity.folder;
+        if item.is_written { folder.outputs() } else { folder.inputs() }.join(item.key())
+    }
+
+    /// The cache of the item's mount.
+    fn cache(&self, item: &TransferItem) -> PathBuf {
+        self.place(item).with_extension("cache")
+    }
+
+    pub(super) fn begin(&mut self, secrets: StoreSecrets) -> Staged<()> {
+        let (activity, mounts) = (self.activity, self.mounts()?);
+        self.access.secrets = secrets;
+        mounts.make(&activity.plan)?;
+        for folder in [&activity.folder.0, &activity.folder.inputs(), &activity.folder.outputs()] {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            mounts::open_to_user(folder, &activity.plan)?;
+        }
+        for item in &activity.plan.items {
+            activity.begin(format!("{}: {}", item.title(), item.source.address), 1);
+            let path = self.stage(item, &mounts).map_err(|failure| failure.of(item))?;
+            let (key, path) = match item.role {
+                ItemRole::Input => (item.name.clone(), path),
+                ItemRole::Output => (output_key(&item.name), path),
+                ItemRole::Mount if path == mounts.point(item) => (MOUNTS.to_owned(), mounts.named()),
+                ItemRole::Mount => {
+                    symlink(path, mounts.point(item)).map(|()| (MOUNTS.to_owned(), mounts.named()))?
+                }
+            };
+            activity.change(|status| status.paths.push((key, path.display().to_string())));
+        }
+        activity.change(|status| {
+            status.writable.retain(|path| !path.starts_with(mounts.named()));
+            status.writable.push(mounts.named());
+            status.is_ready = true;
+        });
+        Ok(())
+    }
+
+    /// Returns what the command gets.
+    fn stage(&mut self, item: &'a TransferItem, mounts: &MountFolder) -> Staged<PathBuf> {
+        let point = mounts.point(item);
+        match &item.source.store {
+            _ if item.mode == ItemMode::Direct => return Ok(item.source.url().into()),
+            RemoteStore::Command { mount, .. } => return self.mount_by_command(item, mount, point),
+            RemoteStore::Nfs { server, port, export } => {
+                self.mount_nfs(item, (server, *port, export), &mounts.export(item))?
+            }
+            _ => {}
+        }
+        let remote = self.open(item)?;
+        let no_fuse = (item.mode == ItemMode::Mount && item.source.store.needs_rclone())
+            .then(mounts::why_no_fuse)
+            .flatten();
+        let can_mount = item.mode == ItemMode::Mount
+            && no_fuse.is_none()
+            && !matches!(item.source.store, RemoteStore::Web { .. });
+        let listing = if item.is_written {
+            let stays = remote.check_writing(item.is_file == Some(true))?;
+            stays.into_iter().for_each(|note| self.activity.note(format!("{}: {note}", item.title())));
+            Listing::default()
+        } else {
+            self.list(item, &remote, can_mount)?
+        };
+        if let Some(why) = no_fuse.filter(|_| !listing.is_file) {
+            if item.is_written && item.role == ItemRole::Mount {
+                return Err(TransferFailure::passing(format!("this node cannot mount: {why}")));
+            }
+            let instead = if item.is_written { "uploaded after the command" } else { "downloaded" };
+            self.activity.note(format!("{} is {instead}, since this node cannot mount: {why}", item.title()));
+        }
+        if can_mount && let Some((opened, real)) = remote.on_this_machine()? {
+            return self.show_folder(item, &opened, real, point, listing.is_file);
+        }
+        if can_mount && !listing.is_file {
+            return self.mount_by_rclone(item, remote, mounts);
+        }
+        if item.is_written {
+            return self.make_output(item);
+        }
+        let files = cache::fetch(self.activity, item, &remote, &listing)?;
+        let view = self.show(cache::view(self.activity, &files, &listing, &self.place(item), &point)?);
+        let [file] = &listing.entries[..listing.entries.len() * usize::from(listing.is_file)] else {
+            return Ok(view);
+        };
+        // Commands get the path without quotes.
+        let plain = view.join(plain_name(&file.path));
+        if plain != view.join(&file.path) {
+            self.access.act().and_then(|_acting| symlink(&file.path, &plain))?;
+        }
+        Ok(plain)
+    }
+
+    /// An NFS export is a folder once it is mounted.
+    fn open(&self, item: &TransferItem) -> Staged<Remote> {
+        if !matches!(item.source.store, RemoteStore::Nfs { .. }) {
+            return Ok(Remote::open(&item.source, &self.access)?);
+        }
+        let (point, mut access) = (self.mounts()?.export(item), self.access.clone());
+        if !is_mounted(&point) {
+            return Err(TransferFailure::passing(format!("{} is no longer mounted", item.source.address)));
+        }
+        let root = point.display().to_string();
+        access.allowed.folders = vec![root.clone()];
+        Ok(Remote::open(&RemotePath { store: RemoteStore::Folder { root }, ..item.source.clone() }, &access)?)
+    }
+
+    /// A mount of a mistyped prefix, or with a wrong key, would succeed. So each source is listed first.
+    fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<Listing> {
+        let RemotePath { address, listing: recorded, .. } = &item.source;
+        let depth = if can_mount && recorded.is_none() { ListDepth::One } else { ListDepth::All };
+        let listing = remote.list_reporting(
+            depth,
+            &mut self.activity.progress(format!("{}: listing {address}", item.title()), None),
+        )?;
+        match (item.is_file, listing.is_file) {
+            (Some(true), false) => {
+                return Err(TransferFailure::lasting(format!(
+                    "{address} is a folder; its `type` is `uri_folder`"
+                )));
+            }
+            (Some(false), true) => {
+                return Err(TransferFailure::lasting(format!(
+                    "{address} is a file; its `type` is `uri_file`"
+                )));
+            }
+            _ => {}
+        }
+        if recorded.as_ref().is_some_and(|recorded| *recorded != listing.digest()) {
+            self.activity.note(format!(
+                "{}: the files of {address} have changed since this version was made",
+                item.title()
+            ));
+        }
+        Ok(listing)
+    }
+
+    /// Lets a container see a path.
+    fn show(&self, path: PathBuf) -> PathBuf {
+        self.activity.change(|status| status.writable.push(path.clone()));
+        path
+    }
+
+    fn make_output(&self, item: &TransferItem) -> Staged<PathBuf> {
+        let place = self.place(item);
+        DirBuilder::new().mode(0o700).create(&place)?;
+        self.access.user.as_ref().map_or(Ok(()), |user| chown(&place, Some(user.user), Some(user.group)))?;
+        Ok(output_path(item, &self.show(place)))
+    }
+
+    /// A folder of the machine needs no program. Root binds what was checked, and can protect it.
+    fn show_folder(
+        &self,
+        item: &TransferItem,
+        opened: &File,
+        real: PathBuf,
+        point: PathBuf,
+        is_file: bool,
+    ) -> Staged<PathBuf> {
+        if geteuid().is_root() {
+            let name = Path::new(&item.source.path).file_name().unwrap_or_default().to_string_lossy();
+            let point = if is_file { point.with_extension(plain_name(&name)) } else { point };
+            if is_file { File::create(&point).map(drop) } else { fs::create_dir(&point) }?;
+            match mounts::bind(opened, &point, item.is_written) {
+                // Root in a container may be unable to mount.
+                Err(_) if !is_mounted(&point) => {
+                    fs::remove_dir(&point).or_else(|_| fs::remove_file(&point))?
+                }
+                bound => return Ok(bound.map(|()| self.show(point))?),
+            }
+        }
+        self.activity.change(|status| {
+            if item.is_written { &mut status.writable } else { &mut status.read_only }.push(real.clone())
+        });
+        Ok(real)
+    }
+
+    fn mount_nfs(
+        &self,
+        item: &TransferItem,
+        (server, port, export): (&str, Option<u16>, &str),
+        point: &Path,
+    ) -> Staged<()> {
+        if !geteuid().is_root() {
+            return Err(TransferFailure::lasting(
+                "only a node that is root mounts NFS; mount it on the machine, and use a folder",
+            ));
+        }
+        let checked = checked_addresses(&self.access, server, port.unwrap_or(2049));
+        let address =
+            checked.map_err(|fault| RemoteError { address: item.source.address.clone(), fault })?[0];
+        let host = match address.ip() {
+            IpAddr::V4(four) => four.to_string(),
+            IpAddr::V6(six) => format!("[{six}]"),
+        };
+        let options = format!(
+            "nosuid,nodev,retry=0,port={},{}",
+            address.port(),
+            if item.is_written { "rw" } else { "ro" }
+        );
+        fs::create_dir(point)?;
+        mounts::run(
+            Command::new("mount").args(["-t", "nfs", "-o", &options, &format!("{host}:{export}")]).arg(point),
+        )
+    }
+
+    fn mount_by_command(
+        &mut self,
+        item: &'a TransferItem,
+        words: &[String],
+        point: PathBuf,
+    ) -> Staged<PathBuf> {
+        fs::create_dir(&point)?;
+        mounts::run_operators(words, &self.activity.plan, item, &point)?;
+        if !is_mounted(&point) {
+            return Err(TransferFailure::lasting(
+                "its command has succeeded, but has mounted nothing at its last argument",
+            ));
+        }
+        self.by_command.push((item, point.clone()));
+        if !item.is_written && geteuid().is_root() {
+            mounts::protect(&point)?;
+        }
+        self.probe(point)
+    }
+
+    fn mount_by_rclone(
+        &mut self,
+        item: &'a TransferItem,
+        remote: Remote,
+        mounts: &MountFolder,
+    ) -> Staged<PathBuf> {
+        let (point, cache) = (mounts.point(item), self.cache(item));
+        let socket = mounts.sockets().join(self.by_rclone.len().to_string());
+        // Nobody but root can write into the bare folder.
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&point)
+            .and_then(|()| DirBuilder::new().mode(0o700).create(&cache))?;
+        let keep_free_bytes = cache::disk_space(&cache)?.1;
+        let mut rclone = remote
+            .mount(&MountPlaces { point: point.clone(), cache, socket, keep_free_bytes }, item.is_written)?;
+        while !is_mounted(&point) {
+            let ended = rclone.ended();
+            thread::sleep(Duration::from_millis(20));
+            if let Some(status) = ended {
+                let fault = rclone
+                    .take_error()
+                    .unwrap_or_else(|| RemoteFault::Failed(format!("rclone has ended ({status})")));
+                return Err(RemoteError { address: item.source.address.clone(), fault }.into());
+            }
+        }
+        self.by_rclone.push(LiveMount { item, rclone, point: point.clone(), has_failed: false });
+        self.probe(point)
+    }
+
+    /// Lists a mount as the run's user.
+    fn probe(&self, point: PathBuf) -> Staged<PathBuf> {
+        let listed = self.access.act().and_then(|_acting| fs::read_dir(&point)?.next().transpose());
+        listed.map_err(|error| {
+            TransferFailure::passing(format!("it is mounted, but cannot be listed: {error}"))
+        })?;
+        Ok(self.show(point))
+    }
+
+    /// The mounts of rclone have ended with the last process.
+    pub(super) fn check_inheritance(&self) -> Staged<()> {
+        let lost = self.activity.plan.items.iter().find(|item| self.cache(item).exists());
+        lost.map_or(Ok(()), |item| Err(died(item, "its process was killed")))
+    }
+
+    pub(super) fn check_mounts(&mut self) -> Staged<()> {
+        for mount in &mut self.by_rclone {
+            // The command sees only an I/O error.
+            if let Some(fault) = mount.rclone.take_error().filter(|_| !mount.has_failed) {
+                mount.has_failed = true;
+                self.activity.note(format!("{}: {}: {fault}", mount.item.title(), mount.item.source.address));
+            }
+            if let Some(status) = mount.rclone.ended() {
+                return Err(died(mount.item, &format!("rclone has ended ({status})")));
+            }
+        }
+        let points = self.by_rclone.iter().map(|mount| (mount.item, &mount.point));
+        let mut points = points.chain(self.by_command.iter().map(|(item, point)| (*item, point)));
+        if let Some((item, _)) = points.find(|(_, point)| !is_mounted(point)) {
+            return Err(died(item, "it was unmounted"));
+        }
+        for LiveMount { item, .. } in self.by_rclone.iter().filter(|mount| mount.item.is_written) {
+            let cache = self.cache(item);
+            if cache::disk_space(&cache)?.0 < self.activity.plan.keep_free_bytes
+                && unsent_files(&cache).is_ok_and(|all| !all.is_empty())
+            {
+                return Err(TransferFailure::passing(
+                    "the run writes faster than its files arrive, and the node's disk is nearly full",
+                )
+                .of(item));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn replace_secrets(&mut self, secrets: StoreSecrets) {
+        let before = std::mem::replace(&mut self.access.secrets, secrets);
+        for mount in &mut self.by_rclone {
+            let source = &mount.item.source;
+            if source.store.secrets().iter().any(|name| before.get(name) != self.access.secrets.get(name)) {
+                match Remote::open(source, &self.access)
+                    .and_then(|remote| remote.give_keys(&mut mount.rclone))
+                {
+                    Ok(()) => self.activity.log(&format!("{} has its new secret", mount.item.title())),
+                    Err(error) => self
+                        .activity
+                        .note(format!("{}: its secret was replaced: {error}", mount.item.title())),
+                }
+            }
+        }
+    }
+
+    /// Ends rclone. What has not arrived stays in the caches.
+    pub(super) fn end_mounts(&mut self) {
+        self.by_rclone.clear();
+    }
+}
+
+fn died(item: &TransferItem, how: &str) -> TransferFailure {
+    TransferFailure::passing(format!("the mount of {} has died: {how}", item.source.address)).of(item)
+}
+
+/// Where the command writes an output that is uploaded from `place`.
+fn output_path(item: &TransferItem, place: &Path) -> PathBuf {
+    let name = Path::new(&item.source.path).file_name().filter(|_| item.is_file == Some(true));
+    name.map_or(place.to_owned(), |name| place.join(plain_name(&name.to_string_lossy())))
+}

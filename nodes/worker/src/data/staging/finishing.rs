@@ -1,0 +1,115 @@
+//! After the command: sends what it has written, and finds out whether all has arrived.
+
+use std::{
+    fs::File,
+    io, thread,
+    time::{Duration, Instant},
+};
+
+use tidegate_remote::{Moved, RemoteError, unsent_files};
+use tidegate_spec::RemoteStore;
+
+use super::{DataStaging, Staged, output_path};
+use crate::data::{
+    files::{ItemMode, StoreSecrets, TransferFailure, TransferItem},
+    mounts::{self, is_mounted},
+};
+
+impl DataStaging<'_> {
+    /// Without `secrets`, another attempt may be writing to the same paths, so nothing is sent.
+    pub(in crate::data) fn finish(&mut self, secrets: Option<StoreSecrets>) {
+        let activity = self.activity;
+        let broken = self.check_mounts().err();
+        activity.change(|status| {
+            status.failure = status.failure.take().or(broken);
+            status.keeps_outputs = true;
+        });
+        let is_wanted = secrets.map(|secrets| self.replace_secrets(secrets)).is_some();
+        for item in activity.plan.items.iter().filter(|item| item.is_written && item.mode != ItemMode::Direct)
+        {
+            let sent = if is_wanted {
+                self.send(item)
+            } else {
+                Err(TransferFailure::passing("the attempt was given up"))
+            };
+            match sent {
+                Ok(()) => activity.log(&format!("{} is complete in {}", item.title(), item.source.address)),
+                Err(failure) => {
+                    let kept = [self.place(item), self.cache(item).join("vfs")]
+                        .into_iter()
+                        .find(|kept| kept.exists());
+                    let kept = kept.map(|kept| format!("; the node keeps the files in {}", kept.display()));
+                    let reason = format!("{}{}", failure.of(item).reason, kept.unwrap_or_default());
+                    activity.log(&reason);
+                    activity.change(|status| status.unsent.push(reason));
+                }
+            }
+        }
+        self.end_mounts();
+        activity.change(|status| (status.keeps_outputs, status.is_done) = (!status.unsent.is_empty(), true));
+    }
+
+    fn send(&mut self, item: &TransferItem) -> Staged<()> {
+        let (activity, point) = (self.activity, self.mounts()?.point(item));
+        let what = format!("{}: sending to {}", item.title(), item.source.address);
+        if self.cache(item).exists() {
+            self.wait_for_mount(item, &what)?;
+            self.by_rclone.retain(|mount| mount.item.key() != item.key());
+            return Ok(self
+                .open(item)?
+                .upload_unsent(&self.cache(item), &mut activity.progress(what, None))?);
+        }
+        if self.place(item).exists() {
+            let from = output_path(item, &self.place(item));
+            if from.symlink_metadata().is_err() {
+                return Err(TransferFailure::lasting("the command has not written this file"));
+            }
+            let left_out = self.open(item)?.upload(&from, &mut activity.progress(what, None))?;
+            left_out.into_iter().for_each(|note| activity.note(format!("{}: {note}", item.title())));
+            return Ok(());
+        }
+        // The kernel tells nothing of its progress.
+        activity.begin(what, 5);
+        let is_command = matches!(item.source.store, RemoteStore::Command { .. });
+        let folder = match is_command {
+            true if is_mounted(&point) => point.clone(),
+            true => return Err(TransferFailure::passing("it is no longer mounted")),
+            false => self.open(item)?.on_this_machine()?.map_or(point.clone(), |(_, real)| real),
+        };
+        let synced = self
+            .access
+            .act()
+            .and_then(|_acting| rustix::fs::syncfs(File::open(&folder)?).map_err(io::Error::from));
+        synced
+            .map_err(|error| TransferFailure::passing(format!("its files have not all arrived: {error}")))?;
+        if is_command { mounts::end_command_mount(&activity.plan, item, &point) } else { Ok(()) }
+    }
+
+    /// Lets a mount go on with its uploads as long as they work. What is left then is sent again, with the newest secrets.
+    fn wait_for_mount(&mut self, item: &TransferItem, what: &str) -> Staged<()> {
+        let (cache, patience) = (self.cache(item), self.access.patience);
+        let Some(mount) = self.by_rclone.iter_mut().find(|mount| mount.item.key() == item.key()) else {
+            return Ok(());
+        };
+        let (mut progress, before) = (self.activity.progress(what.to_owned(), None), mount.rclone.bytes());
+        let mut active = (Instant::now(), before);
+        let unsent = || {
+            unsent_files(&cache).map_err(|fault| RemoteError { address: item.source.address.clone(), fault })
+        };
+        // A folder of the cache can vanish while it is read.
+        while !unsent().is_ok_and(|files| files.is_empty()) {
+            if mount.rclone.bytes() != active.1 {
+                active = (Instant::now(), mount.rclone.bytes());
+            }
+            if mount.rclone.ended().is_some()
+                || mount.rclone.take_error().is_some()
+                || active.0.elapsed() > patience
+            {
+                break;
+            }
+            progress(Moved { bytes: active.1 - before, files: 0 });
+            thread::sleep(Duration::from_millis(100));
+        }
+        Ok(())
+    }
+}

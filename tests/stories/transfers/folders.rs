@@ -1,0 +1,91 @@
+//! Folders of the machine and mount commands, which need no other program.
+
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
+
+use anyhow::{Result, ensure};
+use tidegate_tests::{CommandResult, TestCluster, has_programs, wait};
+
+use super::{DataLab, input, output, wait_until_unmounted};
+
+fn lab(config: &str) -> Result<DataLab> {
+    let lab = DataLab::up(TestCluster::options(), config)?;
+    lab.home.write("allowed/set/a", "first\n")?;
+    lab.cluster
+        .apply(&format!("{{name: share, type: folder, path: {}/allowed}}", lab.home.path().display()))?;
+    Ok(lab)
+}
+
+#[test]
+fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
+    let lab = lab("")?;
+    let (allowed, download) = (lab.home.path().join("allowed"), input("share/paths/set", "mode: download"));
+    let change = "cat <in>/a; rm <in>/a; echo own > <in>/a";
+    lab.run("copy", change, &download, &["first"])?;
+    lab.run("again", change, &download, &["first", "from the cache of this machine"])?;
+
+    // Neither size nor time shows this change.
+    let file = allowed.join("set/a");
+    let time = fs::metadata(&file)?.modified()?;
+    fs::write(&file, "other\n")?;
+    fs::File::options().write(true).open(&file)?.set_modified(time)?;
+    let write = "cp <in>/a <out>/b; cd <out>; mkdir empty; ln -s /etc out; echo : > tool; chmod +x tool";
+    lab.run("changed", write, &(download + &output("share/paths/made/${{name}}", "mode: upload")), &[])?;
+    let check = "cd <in>; cat b; test -d empty -a -x tool; test $(readlink out) = /etc; echo seen > <out>/c";
+    lab.run(
+        "next",
+        check,
+        &(input("share/paths/made/changed", "") + &output("share/paths/last", "")),
+        &["other"],
+    )?;
+    assert_eq!(fs::read_to_string(allowed.join("last/c"))?, "seen\n");
+    lab.run("direct", "echo at <in>.", &input("share/paths/set", "mode: direct"), &["/allowed/set."])?;
+
+    let closed = lab.home.write("closed/file", "not for runs")?;
+    symlink(lab.home.path().join("closed"), allowed.join("link"))?;
+    lab.fails("reads", &input("share/paths/link", ""), &["/closed is in no folder that"])?;
+    lab.fails("writes", &output("share/paths/link/new", ""), &["/closed is in no folder that"])?;
+    ensure!(!closed.with_file_name("new").exists());
+    lab.fails("typo", &input("share/paths/sett", ""), &["share/paths/sett", "nothing is there"])?;
+    Ok(())
+}
+
+#[test]
+fn pools_and_jobs_have_mounts_and_no_clean_up_crosses_one() -> Result<()> {
+    if !has_programs("pools_and_jobs_have_mounts_and_no_clean_up_crosses_one", &["mount"], "mount")? {
+        return Ok(());
+    }
+    let mut lab = lab("[data.mount_commands.scratch]\nmount = ['mount', '--bind', 'HOME/scratch']\n\
+         [data.mount_commands.lossy]\nmount = ['mount', '--bind', 'HOME/scratch']\nunmount = ['sh', '-c', 'echo disk quota; exit 1']")?;
+    let kept = lab.home.write("scratch/kept", "kept")?;
+    let mounts = "{set: {path: 'azureml://datastores/share/paths/set'}}";
+    lab.cluster.apply(&format!("{{name: with, type: amlcompute, size: Standard_D2s_v3, max_instances: 1, tidegate: {{mounts: {mounts}}}}}"))?;
+    let job = |command: &str| {
+        format!("compute: with\ntidegate: {{mounts: {{tmp: {{command: {command}, mode: rw_mount}}}}}}")
+    };
+    let command =
+        "cd $TIDEGATE_MOUNTS; pwd > HOME/mounts; cp set/a tmp/new; touch set/x || echo is protected";
+    lab.run("both", command, &job("scratch"), &["Read-only file system"])?;
+    assert_eq!(fs::read_to_string(kept.with_file_name("new"))?, "first\n");
+    wait_until_unmounted(&lab.line("mounts")?)?;
+    lab.submit("lossy", "true", &job("lossy"))?;
+    lab.expect("lossy", "Failed", &["mount `tmp`", "disk quota", "the command itself has succeeded"])?;
+
+    // The command leaves a mount in its own folder, which is deleted after the run, and again with its node.
+    lab.run(
+        "own",
+        "mkdir '../a b'; mount --bind HOME/scratch '../a b'; realpath '../a b' > HOME/own",
+        "",
+        &[],
+    )?;
+    let point = lab.line("own")?;
+    let cleaned = wait::until("the run's folder to be deleted", || {
+        Ok((!Path::new(&point).with_file_name("wd").exists()).then_some(()))
+    })
+    .and_then(|()| lab.cluster.tidegate(["pool", "delete", "two"])?.succeeded())
+    .and_then(|_| lab.cluster.wait_for_nodes("two", 0))
+    .and_then(|()| lab.cluster.stop());
+    CommandResult::run(Command::new("umount").arg(&point))?.succeeded()?;
+    cleaned?;
+    assert_eq!(fs::read_to_string(kept)?, "kept");
+    Ok(())
+}
