@@ -9,8 +9,8 @@ use crate::leaving::remove_nodes;
 use crate::node_files::OwnSettings;
 use anyhow::{Context as _, anyhow};
 use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 use tidegate_api::{
     JoinAnswer, JoinRequest, JoinTokenText, MachineMember, MachineRequest, NodeOffer, write_secret,
 };

@@ -237,9 +237,9 @@ impl Rclone {
                 Ok(RcloneLine { stats: Some(RcloneStats { bytes, transfers }), .. }) => {
                     moved = Moved { bytes, files: transfers }
                 }
-                Ok(line) if line.is_error() => drop(report.first_error.get_or_insert(line)),
+                Ok(line) if line.is_error() => report.first_error = report.first_error.take().or(Some(line)),
                 Ok(line) if line.msg.to_lowercase().contains("copied (") => {
-                    drop(report.copied.insert(line.object))
+                    report.copied.insert(line.object);
                 }
                 Ok(_) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,

@@ -60,7 +60,7 @@ pub fn run_transfers(folder: &Path, is_released: bool) -> io::Result<()> {
 fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
     let mut staging = DataStaging::new(activity);
     let (mut has_begun, mut noticed) = (activity.status().is_ready, None);
-    let fail = |failure| activity.change(|status| drop(status.failure.get_or_insert(failure)));
+    let fail = |failure| activity.change(|status| status.failure = status.failure.take().or(Some(failure)));
     if has_begun && !activity.status().is_done {
         staging.check_inheritance().unwrap_or_else(fail);
     }
