@@ -190,7 +190,7 @@ mutants: ## Switch on known bugs one by one; the simulator must find each; print
 
 soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
 	.ci/needs test clients soak
-	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY)
+	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY) optuna==5.1.0
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \
 		-p tidegate-gateway

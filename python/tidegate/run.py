@@ -17,7 +17,7 @@ from ._link import Link, segment
 from ._modes import Awaiting, HasCalls, Mode, call, stream
 from ._program import log
 from .errors import Refused, RunFailed, Unreachable, WaitTimeout
-from .types import ElementView, Explanation, KeepAnswer, OutputView, RunChange, RunDetails, RunState, RunStatus, Touched
+from .types import ElementView, Explanation, KeepAnswer, OutputView, RunChange, RunDetails, RunState, RunStatus, Touched, TrialView
 
 LogStream = Literal["stdout", "stderr", "both"]
 
@@ -246,6 +246,23 @@ class Run(HasCalls[Mode]):
     async def _steps(self, *states: str) -> dict[str, "Run[Mode]"]:
         begun = [it for it in await self._link.table(self._path + "/tree", "") if it["depth"] == 1 and {"step", "name"} <= set(it)]
         return {it["step"]: Run(self._mode, self._link, it["name"]) for it in begun if not states or it.get("state") in states}
+
+    @call
+    async def trials(
+        self, *, order: Literal["best", "number", "newest"] = "best", state: str | None = None, limit: int | None = None
+    ) -> Table[TrialView]:
+        """The trials of a sweep that have begun. The `value` of one is the best that it has logged of the objective's metric."""
+        return await self._link.table(self._path + "/trials", "name state value step values", {"order": order, "state": state}, limit)
+
+    @call
+    async def best(self) -> TrialView:
+        """The best trial of a sweep so far. Once the sweep has completed, `download()` gets the outputs of that trial."""
+        sweep = await self._ask("GET", "/trials", limit=1)
+        if "best" not in sweep:
+            why = sweep.get("notes", [f"it is {sweep['state']}" if "metric" in sweep else "it has no `objective`"])
+            raise Refused(f"no trial of sweep {self.name} has a value: {'; '.join(why)}")
+        best: TrialView = sweep["best"]
+        return best
 
     @call
     async def result(self, output: str = "result", *, timeout: float | None = None) -> Any:

@@ -3,6 +3,7 @@
 //! The other simulation shows that replicas apply the same entries, so one state is enough here.
 
 mod promises;
+mod sweeps;
 
 use crate::verdict::SimulationVerdict;
 use promises::TreePromises;
@@ -41,7 +42,7 @@ struct TreeWorld {
     names: u32,
 }
 
-/// Plays the trees of a seed.
+/// Plays the trees and the sweep of a seed.
 pub fn simulate_trees(seed: u64) -> SimulationVerdict {
     let mut world = TreeWorld::new(seed);
     for _ in 0..MOVES {
@@ -51,7 +52,8 @@ pub fn simulate_trees(seed: u64) -> SimulationVerdict {
         world.make_progress();
     }
     let TreeWorld { state, promises, .. } = world;
-    let broken: Vec<String> = promises.broken.into_iter().chain(state.check()).take(5).collect();
+    let broken: Vec<String> =
+        promises.broken.into_iter().chain(state.check()).chain(sweeps::play(seed)).take(5).collect();
     let open = state.runs().iter().filter(|(_, run)| run.ended.is_none());
     let what: Vec<String> =
         open.map(|(_, run)| format!("T8 no step is forgotten: {} never ends", run.name)).collect();
@@ -60,6 +62,20 @@ pub fn simulate_trees(seed: u64) -> SimulationVerdict {
         (true, false) => SimulationVerdict::Stuck { what },
         (true, true) => SimulationVerdict::Kept,
     }
+}
+
+/// Makes a pool with a node for eight runs.
+fn one_node() -> [Command; 3] {
+    let capacity = Resources { vcpu: 8, ..ONE_VCPU };
+    let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
+    [
+        Command::Client {
+            key: None,
+            command: ClientCommand::ApplyPool(Box::new(PoolSettings::new("pool", size, 1))),
+        },
+        Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }),
+        Command::Observed(Observation::NodeReady { node: NODE, incarnation: 1 }),
+    ]
 }
 
 impl TreeWorld {
@@ -73,11 +89,7 @@ impl TreeWorld {
             decided: Vec::new(),
             names: 0,
         };
-        let capacity = Resources { vcpu: 8, ..ONE_VCPU };
-        let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
-        world.ask(ClientCommand::ApplyPool(Box::new(PoolSettings::new("pool", size, 1))));
-        world.apply(Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }));
-        world.apply(Command::Observed(Observation::NodeReady { node: NODE, incarnation: 1 }));
+        one_node().into_iter().for_each(|command| world.apply(command));
         world
     }
 

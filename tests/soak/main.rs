@@ -12,6 +12,7 @@ mod large_requests;
 mod mpi;
 mod ray;
 mod rented;
+mod sweeps;
 mod systemd;
 mod torch;
 mod virtual_machine;

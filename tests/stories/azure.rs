@@ -3,4 +3,4 @@
 mod examples;
 mod pipelines;
 mod real_files;
-mod stand_ins;
+pub(crate) mod stand_ins;

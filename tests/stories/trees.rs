@@ -2,6 +2,7 @@
 
 mod leaders;
 mod reuse;
+mod sweeps;
 mod views;
 
 use anyhow::Result;

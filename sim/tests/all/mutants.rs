@@ -46,8 +46,8 @@ fn a_shrunk_simulation_fails_in_the_same_way() {
 }
 
 #[test]
-fn the_bugs_of_trees_are_found() {
-    for mutant in Mutant::ALL.into_iter().skip_while(|mutant| *mutant != Mutant::StepTwice).take(10) {
+fn the_bugs_of_trees_and_sweeps_are_found() {
+    for mutant in Mutant::ALL.into_iter().skip_while(|mutant| *mutant != Mutant::StepTwice).take(17) {
         let play =
             |seed| tidegate_scheduler::mutants::with(Some(mutant), || tidegate_sim::simulate_trees(seed));
         let found = (1..300).map(|seed| (seed, play(seed))).find(|(_, verdict)| !verdict.is_kept());

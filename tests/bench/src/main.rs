@@ -34,6 +34,7 @@ mod run_lists;
 mod server;
 mod singles;
 mod small_files;
+mod sweeps;
 mod syscalls;
 mod throughput;
 mod tracking;
@@ -68,6 +69,7 @@ const MEASUREMENTS: [(&str, Measure); 31] = [
     ("failover", failover::measure),
     ("pipeline_chain", pipelines::chain),
     ("pipeline_failover", pipelines::failover),
+    ("sweep_10000", sweeps::grid),
     ("lost_machines", lost_machines::measure),
     ("agents_5000", many_agents::measure),
     ("memory_queued_single", memory::singles),

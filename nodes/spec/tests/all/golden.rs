@@ -105,6 +105,22 @@ fn command_jobs_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
+fn sweeps_give_the_azure_ml_clients_rest_body() {
+    let Some(azureml) = shared() else { return };
+    let rows: Vec<_> = rows(&azureml).into_iter().filter(|row| row.kind == "job.sweep").collect();
+    assert!(!rows.is_empty());
+    for row in &rows {
+        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let [wanted, got] = [golden(&azureml, row, "/jobs/"), rest_body(&document)].map(|mut body| {
+            let trial = body["properties"]["trial"].take().as_object().cloned().unwrap();
+            body["properties"].as_object_mut().unwrap().extend(trial);
+            body["properties"].take()
+        });
+        compare_job(row, wanted, got);
+    }
+}
+
+#[test]
 fn distributed_jobs_are_supported() {
     let Some(azureml) = shared() else { return };
     let job = |path: &str| match read_file(azureml.join("examples/cli/jobs").join(path)) {
@@ -168,7 +184,7 @@ fn files_of_other_kinds_are_refused_with_their_kind() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();
     let is_read = |kind: &str| {
-        ["job.command", "compute.amlcompute"].contains(&kind) || pipelines::KINDS.contains(&kind)
+        ["job.command", "job.sweep", "compute.amlcompute"].contains(&kind) || pipelines::KINDS.contains(&kind)
     };
     for row in rows(&azureml).iter().filter(|row| !is_read(&row.kind)) {
         let path = azureml.join("examples").join(&row.path);

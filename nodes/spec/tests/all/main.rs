@@ -6,3 +6,4 @@ mod pipelines;
 mod properties;
 mod rest;
 mod schedules;
+mod sweeps;
