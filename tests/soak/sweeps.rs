@@ -121,7 +121,7 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
         let time = |time: &Value| time.as_str().and_then(tidegate_spec::parse_moment).context("no time");
         let mut seconds = 0.0;
         for trial in sweep["items"].as_array().into_iter().flatten() {
-            seconds += (time(&trial["ended_at"])? - time(&trial["started_at"])?) as f64;
+            seconds += (time(&trial["ended_at"])? - time(&trial["started_at"])?) as f64 / 1e6;
         }
         println!("{name}: {seconds:.0} s on nodes, {}, best {}", sweep["counts"], sweep["best"]);
         anyhow::Ok((sweep["best"]["value"].as_f64().context("no best trial")?, seconds))
