@@ -3,6 +3,7 @@
 mod leaders;
 mod parallel;
 mod reuse;
+mod sweeps;
 mod views;
 
 use anyhow::Result;
