@@ -52,7 +52,11 @@ fn put_component(body: &mut Object, component: &Value) {
 /// Unlike the rest of the API, steps have their keys in snake case.
 fn step(name: &str, keys: &Value) -> Value {
     let mut body = Object(keys.as_object().cloned().unwrap_or_default());
-    let mut inline = json!({"type": "command"});
+    let is_parallel = PipelineDocument::is_parallel(keys);
+    let mut inline = json!({"type": if is_parallel { "parallel" } else { "command" }});
+    if is_parallel {
+        put_mini_batches(&mut body, keys);
+    }
     for key in ["command", "code", "environment"].into_iter().filter(|_| keys["component"].is_null()) {
         if let Some(value) = body.0.shift_remove(key) {
             inline[key] = value;
@@ -68,7 +72,14 @@ fn step(name: &str, keys: &Value) -> Value {
             |name: &str| keys["component"].is_object() && keys["component"]["inputs"][name].is_null();
         let port = |name: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
             _ if side == "inputs" && is_unknown(name) => None,
-            Some(binding) if is_expression(binding) => Some(json!({"value": binding, kind: "literal"})),
+            Some(binding) if is_expression(binding) => {
+                let mut bound = json!({"value": binding, kind: "literal"});
+                let mode = as_in_job(side, &json!({"type": "mltable", "path": "x", "mode": port["mode"]}));
+                if let Some(mut mode) = mode.filter(|_| is_parallel && side == "inputs") {
+                    bound["mode"] = mode["mode"].take();
+                }
+                Some(bound)
+            }
             _ if port.is_null() => None,
             _ => in_snake_case(&as_in_job(side, port)?),
         };
@@ -78,8 +89,25 @@ fn step(name: &str, keys: &Value) -> Value {
         let job = CommandJob::from_json(&json!({"command": "true", key: keys[key]}));
         body.put_some(key, job.ok().and_then(|job| in_snake_case(&job.rest_body()["properties"][key])));
     }
-    put_component(&mut body, if keys["command"].is_null() { &keys["component"] } else { &inline });
+    put_component(
+        &mut body,
+        if keys["command"].is_null() && !keys["task"].is_object() { &keys["component"] } else { &inline },
+    );
     body.into()
+}
+
+/// Sizes are in bytes, and the keys of partitions are one text.
+fn put_mini_batches(body: &mut Object, keys: &Value) {
+    let size = keys["mini_batch_size"].as_str().unwrap_or_default().to_lowercase();
+    for (unit, shift) in [("kb", 10), ("mb", 20), ("gb", 30)] {
+        let number = size.strip_suffix(unit).and_then(|number| number.trim().parse::<u32>().ok());
+        body.put_some("mini_batch_size", number.map(|number| u64::from(number) << shift));
+    }
+    if let Some(names) = keys["partition_keys"].as_array() {
+        let names: Vec<String> = names.iter().map(Value::to_string).collect();
+        body.put("partition_keys", format!("[{}]", names.join(", ")));
+        body.put("mini_batch_size", 0);
+    }
 }
 
 fn in_snake_case(map: &Value) -> Option<Value> {

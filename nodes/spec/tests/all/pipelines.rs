@@ -150,7 +150,18 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         ),
         ("  b: {comand: x}".to_owned(), "p.yml:4", "did you mean `command`?"),
         ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
-        ("  b: {type: parallel}".to_owned(), "p.yml:4", "not supported yet: a step of type `parallel`"),
+        ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
+        ("  b: {type: parallel}".to_owned(), "p.yml:4", "task"),
+        (parallel("mini_batch_size: 5 cows"), "p.yml:6", "a number of files such as 10"),
+        (parallel("partition_keys: [a], mini_batch_size: 5"), "p.yml:6", "each partition is one mini-batch"),
+        (parallel("retry_settings: {timout: 5}"), "p.yml:6", "`timeout`"),
+        (parallel("distribution: {type: mpi}"), "p.yml:6", "distribution"),
+        (
+            parallel("outputs: {p: {}}").replace("s.py", "s.py, append_row_to: '${{outputs.o}}'"),
+            "p.yml:5",
+            "no output `o`",
+        ),
+        (parallel("").replace("inputs.d", "inputs.data"), "p.yml:4", "the step has no input `data`"),
         ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
         ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
         ("  b: {command: x, outputs: {o: {name: n}}}".to_owned(), "p.yml:4", "as a data asset; for a model"),
@@ -190,4 +201,10 @@ fn a_registered_component_that_names_itself_ends() {
     let error = document.compile(&mut |_, _| Some(("1".to_owned(), pipeline.clone()))).unwrap_err();
     assert!(error.to_string().contains("if a component names itself"), "{error}");
     fuzz_read(pipeline.to_string().as_bytes());
+}
+
+/// A parallel step of three lines, the last of which has these keys.
+fn parallel(keys: &str) -> String {
+    let input = "inputs: {d: {path: data}}, input_data: '${{inputs.d}}'";
+    format!("  b: {{type: parallel, {input},\n    task: {{code: src, entry_script: s.py}},\n    {keys}}}")
 }

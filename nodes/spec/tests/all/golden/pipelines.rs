@@ -58,8 +58,7 @@ fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refuse
         let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(document.kind(), row.kind, "{}", row.path);
         if let Some(finding) = document.findings().first() {
-            let must_run =
-                ["R0", "R1"].contains(&row.class.as_str()) && !finding.to_string().contains("`parallel`");
+            let must_run = ["R0", "R1"].contains(&row.class.as_str());
             if must_run || !finding.is_unsupported() || finding.place().line.is_none() {
                 wrong.push(finding.to_string());
             }
