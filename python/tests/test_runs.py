@@ -224,3 +224,20 @@ def test_the_types_are_those_of_the_server(client):
     # A server may have more keys than its clients know.
     stale = lines(Path(tidegate.types.__file__).read_text()) - lines("\n".join(described.values()))
     assert not stale, "run `make python-types`"
+
+
+def test_a_sweep_has_its_trials_and_a_best_one(client):
+    job = {
+        "trial": {"command": "echo ${{search_space.x}} > outputs/x && tidegate metric score=${{search_space.x}}"},
+        "search_space": {"x": {"type": "choice", "values": [1, 3, 2]}},
+        "sampling_algorithm": "grid",
+        "objective": {"goal": "maximize", "primary_metric": "score"},
+    }
+    sweep = client.submit(job, hold=True, cpus=1)
+    with pytest.raises(tidegate.Refused, match="has a value: it is Queued"):
+        sweep.best()
+    sweep.release()
+    sweep.wait()
+    assert [trial["value"] for trial in sweep.trials()] == [3, 2, 1]
+    assert sweep.best()["values"] == {"x": 3}
+    assert sweep.read("outputs/x") == b"3\n"

@@ -564,3 +564,20 @@ class ScheduleStatus(TypedDict):
     paused: bool
     unusable: NotRequired[str | None]
     workspace: str
+
+
+TrialState = Literal["Queued", "Running", "Completed", "Stopped", "Failed", "Canceled"]
+
+
+class TrialView(TypedDict):
+    ended_at: NotRequired[Timestamp | None]
+    name: str
+    number: int
+    reports: int
+    result: NotRequired[str | None]
+    reused_from: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
+    state: TrialState
+    step: NotRequired[int | None]
+    value: NotRequired[float | None]
+    values: dict[str, Any]

@@ -174,7 +174,7 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
 }
 
 #[test]
-fn a_pipeline_costs_what_its_steps_do() -> Result<()> {
+fn a_pipeline_costs_what_its_steps_do_and_a_sweep_stops_at_its_limit() -> Result<()> {
     let Some(cloud) = StandInCloud::start("the cost of a pipeline", "ec2")? else { return Ok(()) };
     let mut cluster = Replicas::found(1)?;
     cluster.configure(&cloud.account())?;
@@ -193,6 +193,14 @@ fn a_pipeline_costs_what_its_steps_do() -> Result<()> {
     ensure!(a > 0.0 && b > 0.0 && (all - a - b).abs() < 0.01, "{run}");
     let report = it.json("cost --by run")?.to_string();
     ensure!(report.contains("\"steps\"") && !report.contains("steps-a"), "{report}");
+
+    let space = json!({"x": {"type": "randint", "upper": 9}});
+    let limits = json!({"max_cost": 0.000_01, "max_concurrent_trials": 1});
+    let job = json!({"trial": {"command": "exec sleep 600"}, "compute": "spot", "search_space": space, "limits": limits});
+    let file = it.cluster.home().write("steps/job.json", job.to_string())?;
+    it.json(&format!("submit {} --name sweep", file.display()))?;
+    let result = it.finish("sweep")?["result"].to_string();
+    ensure!(result.contains("1 stopped; the sweep reached its limit of $0.00001"), "{result}");
     it.cluster.finish()
 }
 

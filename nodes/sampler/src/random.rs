@@ -1,6 +1,6 @@
 //! Seeded random numbers. They are written out here, since a seed must give the same trials in each release.
 
-/// SplitMix64.
+/// The generator SplitMix64.
 pub(crate) struct SplitMix(u64);
 
 impl SplitMix {

@@ -126,7 +126,10 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
         "{explained}"
     );
     let node = cluster.run("s-1")?["attempts"][0]["node"].as_str().unwrap_or_default().to_owned();
-    said(&cluster, &format!("node evict {node} --notice 5s"))?;
+    assert_eq!(
+        cluster.caller()?.post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 20}))?.status,
+        202
+    );
     let sweep = ended(&cluster, "s", "Completed")?;
     assert_eq!([each(&sweep, "value"), each(&sweep, "reports")], [json!([5.0]), json!([2])]);
     Ok(())

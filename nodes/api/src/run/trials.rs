@@ -100,15 +100,15 @@ pub struct SweepView {
 /// Numbers of trials by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrialCounts {
-    /// Waiting.
+    /// Those that wait for a node.
     pub queued: u32,
-    /// On nodes.
+    /// Those that are on nodes.
     pub running: u32,
-    /// Succeeded.
+    /// Those whose commands have succeeded.
     pub completed: u32,
     /// Stopped by the sweep.
     pub stopped: u32,
-    /// Failed.
+    /// Those whose commands have failed.
     pub failed: u32,
     /// Cancelled by a user.
     pub canceled: u32,
@@ -123,7 +123,7 @@ pub struct TrialView {
     pub number: u32,
     /// The name of its run.
     pub name: String,
-    /// Its state.
+    /// Where it stands now.
     pub state: TrialState,
     /// The value of each parameter.
     #[schema(value_type = Object)]

@@ -20,7 +20,7 @@ use tidegate_wire::artifacts::Artifacts;
 /// Reports, time and cost change no revision, so they are looked at this often.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// While so many trials wait for nodes, a decision can wait this long, and then starts many at once.
-const LONG_QUEUE: (usize, Duration) = (256, Duration::from_millis(20));
+const LONG_QUEUE: (usize, Duration) = (512, Duration::from_millis(50));
 
 /// What the leader has computed for a sweep. A new leader computes it again.
 #[derive(Default)]
@@ -35,11 +35,19 @@ pub(super) fn ticks(sweep: &SweepSettings) -> bool {
 }
 
 pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ApiResult<()> {
+    let now = SweepSnapshot::take(parent.app, parent.id).await?;
+    act(parent, memory, &now).await?;
+    if now.queued() >= LONG_QUEUE.0 {
+        tokio::time::sleep(LONG_QUEUE.1).await;
+    }
+    Ok(())
+}
+
+async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSnapshot) -> ApiResult<()> {
     let (app, id) = (parent.app, parent.id);
     let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
-    let now = SweepSnapshot::take(app, id).await?;
     let Some(revision) = now.state.steered_revision(id) else { return Ok(()) };
-    memory.curves.refresh(app, sweep, &now).await?;
+    memory.curves.refresh(app, sweep, now).await?;
     let cost = if sweep.rules.max_cost.is_some() { costs::of_run(app, id).await? } else { None };
     let facts = SweepFacts {
         phases: &now.phases,
@@ -51,7 +59,7 @@ pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory)
     let command = match sweep.rules.next(&facts) {
         None => return Ok(()),
         Some(SweepAction::Start(positions)) => {
-            match memory.starter.start(parent, &now, facts.curves, positions).await {
+            match memory.starter.start(parent, now, facts.curves, positions).await {
                 // It would be the same for each further trial. Those that run may finish.
                 Err(problem) if !is_passing(&problem) && now.phases.iter().any(|it| it.is_open()) => {
                     return Ok(());
@@ -63,12 +71,7 @@ pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory)
                     );
                     TreeCommand::End { parent: id, revision, result: RunResult::new(Ending::Failed, why) }
                 }
-                done => {
-                    if now.queued() >= LONG_QUEUE.0 {
-                        tokio::time::sleep(LONG_QUEUE.1).await;
-                    }
-                    return done;
-                }
+                done => return done,
             }
         }
         Some(SweepAction::StopPoor(poor)) => {
@@ -85,7 +88,7 @@ pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory)
         Some(SweepAction::End(limit)) => {
             // A limit that has stopped the last trials has ended the sweep, too.
             let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
-            TreeCommand::End { parent: id, revision, result: result(parent, sweep, &now, limit).await? }
+            TreeCommand::End { parent: id, revision, result: result(parent, sweep, now, limit).await? }
         }
     };
     send(app, command).await

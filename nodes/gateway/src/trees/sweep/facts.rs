@@ -29,7 +29,7 @@ pub(crate) type TrialValue = (Option<f64>, u64);
 pub(crate) struct SweepSnapshot {
     pub(crate) state: State,
     pub(crate) workspace: String,
-    /// By position.
+    /// These two are by position.
     pub(crate) phases: Vec<TrialPhase>,
     pub(crate) runs: Vec<Option<RunId>>,
     /// Since its first trial, or since it was retried.
