@@ -1,5 +1,6 @@
 //! An operator sees trouble: `tidegate doctor`, the metrics and the logs.
 
+mod portal;
 mod prometheus;
 
 use anyhow::{Context, Result, ensure};

@@ -54,6 +54,7 @@ pub use join::{
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
 pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
+pub use node::capacity::{NodeGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder};
 pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;
@@ -65,6 +66,10 @@ pub use provider::{
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
+pub use run::many::{
+    ChosenElements, ChosenRuns, ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RefusedRun,
+    RunCounts, TouchedRuns,
+};
 pub use run::tree::{ChildView, StepPreview};
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, NeedView, ProgressView,
@@ -74,10 +79,15 @@ pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
 pub use secret::{SecretPut, SecretView};
 pub use spelling::{UnknownWord, read_region, read_tier};
+pub use status::past::{
+    ChangeDigest, EventView, InterruptionKind, InterruptionReport, InterruptionSum, InterruptionView,
+    SeriesView, SpanKind, TimelineSpan,
+};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
+pub use user::session::{SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,

@@ -1,5 +1,7 @@
 //! Types of the node routes.
 
+pub(crate) mod capacity;
+
 use crate::resource_use::NodeUseView;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -93,6 +93,8 @@ pub enum CostGroup {
     Run,
     /// Each day in UTC.
     Day,
+    /// Each experiment, with the whole cost of its runs that are remembered.
+    Experiment,
 }
 
 /// What a report of cost covers.
@@ -104,7 +106,8 @@ pub struct CostQuery {
     /// What each row is; `pool` if absent.
     #[param(inline)]
     pub by: Option<CostGroup>,
-    /// A year, month or day in UTC, such as `2027-03`, or `all`. This month if absent. Not with `by=run`.
+    /// A year, month or day in UTC, such as `2027-03`; days such as `2027-03-01..2027-03-07`; or `all`. This month if absent.
+    /// Not with `by=run` and `by=experiment`.
     pub period: Option<String>,
     /// The most rows: 1 to 10000, 100 if absent.
     pub limit: Option<usize>,

@@ -1,5 +1,6 @@
 //! Types for runs, their elements and their attempts.
 
+pub(crate) mod many;
 pub(crate) mod tree;
 
 use crate::resource_use::AttemptUseView;
@@ -162,6 +163,12 @@ pub struct RunSummary {
     /// lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
+    /// The first of these reasons as a sentence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<String>,
+    /// What it and the runs below it have cost on rented VMs, in US dollars. Only in lists with `details`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_cost: Option<f64>,
 }
 
 /// Progress that a command reports.
@@ -390,12 +397,21 @@ pub struct ElementView {
     pub element: u32,
     /// State of the element.
     pub state: RunState,
-    /// The node that the element is placed on.
+    /// The node that the element is placed on, or on which it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// How the element ended, as text. Only for an element that has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// Exit code of its command, once it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
+    /// When its command started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Timestamp>,
+    /// When it ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Timestamp>,
 }
 
 /// Status of a run, for clients that wait for it.

@@ -1,5 +1,7 @@
 //! Type of the status route.
 
+pub(crate) mod past;
+
 use crate::controller::ControllerView;
 use crate::pool::NodeCounts;
 use serde::{Deserialize, Serialize};

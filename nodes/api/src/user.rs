@@ -1,5 +1,7 @@
 //! Types of the routes for users, their use of the cluster, and the audit log.
 
+pub(crate) mod session;
+
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The command line: all commands and how each is started.
 
-use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
+use crate::commands::access::{audit, context, login, secret, token, ui, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
@@ -57,6 +57,8 @@ pub(crate) enum CliCommand {
     Run(run::RunCommand),
     #[command(flatten)]
     ShortRun(run::ShortRunCommand),
+    /// Open the portal in a browser, signed in
+    Ui(ui::UiArgs),
     /// Let ssh, scp, rsync and editors into runs
     SshConfig(ssh::SshConfigArgs),
     /// Create, change, list, drain and delete pools
@@ -143,6 +145,9 @@ pub(crate) enum CliCommand {
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
     Keeper(keeper::KeeperArgs),
+    /// Answer a question of the portal's planner; started by servers
+    #[command(hide = true)]
+    PlanForServer,
     /// Connect ssh to a run; started by ssh
     #[command(hide = true)]
     SshProxy(ssh::SshProxyArgs),
@@ -170,6 +175,7 @@ impl Cli {
             CliCommand::Apply(apply) => apply.run(format, &global),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),
+            CliCommand::Ui(ui) => ui.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
             CliCommand::Top(top) => top.run(format, &client()?),
@@ -196,6 +202,7 @@ impl Cli {
             CliCommand::Resume => server_drain::resume(format, &client()?),
             CliCommand::Drill(drill) => drill.run(format, &client()?),
             CliCommand::Plan(plan) => plan.run(format, &global),
+            CliCommand::PlanForServer => plan::for_server::run(),
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Metric(metric) => return metric.run(format),

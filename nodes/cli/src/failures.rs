@@ -118,6 +118,9 @@ mod tests {
     #[test]
     fn failed_elements_are_grouped_by_cause() {
         let failed = |element: u32, result: &str| ElementView {
+            exit_code: None,
+            started_at: None,
+            ended_at: None,
             element,
             state: RunState::Failed,
             node: None,

@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         tidegate_controller::set_commit(commit);
     }
     tidegate_worker::set_version(env!("BUILD_VERSION"));
+    tidegate_gateway::set_portal(tidegate_portal::file);
     let cli = args::Cli::parse_from(commands::plan::mark_questions(std::env::args_os()));
     let workspace = cli.global.workspace.clone();
     match cli.run() {

@@ -17,7 +17,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
-use tidegate_store::Digest;
+use tidegate_store::{Digest, SeriesStore};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use utoipa::openapi::OpenApi;
@@ -34,6 +34,10 @@ pub(crate) struct App {
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) memory: RequestMemory,
     pub(crate) openapi: Arc<OpenApi>,
+    /// This controller's samples for charts.
+    pub(crate) series: Arc<SeriesStore>,
+    /// The URL for clients on this machine.
+    pub(crate) url: String,
     /// SHA-256 of the program for machines, once it was needed.
     pub(crate) program_digest: OnceCell<Digest>,
 }
@@ -53,7 +57,9 @@ impl App {
         };
         App {
             admission: Admission::new(controller.clone(), admission),
-            guard: Guard::new(listen, secure, &config),
+            guard: Guard::new(listen, secure, &config, &controller),
+            series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
+            url: String::new(),
             https_files: None,
             memory: RequestMemory::default(),
             openapi: Arc::new(openapi),

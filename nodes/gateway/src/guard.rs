@@ -4,10 +4,12 @@ mod host;
 mod permit;
 mod request_rate;
 mod rights;
+mod session;
 mod token;
 
 pub(crate) use permit::{Permit, RECHECK_INTERVAL};
 pub(crate) use rights::{RouteNeed, check as check_right, own_workspace};
+pub(crate) use session::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 
 use crate::caller::Caller;
 use crate::config::GatewayConfig;
@@ -15,10 +17,13 @@ use crate::problem::{ApiError, bad_request};
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use host::AllowedHosts;
 use request_rate::RequestRates;
+use session::Sessions;
 use std::net::{IpAddr, SocketAddr};
-use tidegate_scheduler::access::Requester;
+use tidegate_controller::Controller;
+use tidegate_scheduler::access::{Requester, SERVER_USER};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
+use tidegate_scheduler::time::WallMicros;
 use token::ServerToken;
 
 /// Browsers send this header with every request over HTTPS, and other programs do not.
@@ -28,12 +33,45 @@ pub(crate) struct Guard {
     hosts: AllowedHosts,
     token: ServerToken,
     rates: RequestRates,
+    pub(crate) sessions: Sessions,
 }
 
 impl Guard {
-    pub(crate) fn new(listen: SocketAddr, secure: bool, config: &GatewayConfig) -> Guard {
+    pub(crate) fn new(
+        listen: SocketAddr,
+        secure: bool,
+        config: &GatewayConfig,
+        controller: &Controller,
+    ) -> Guard {
         let hosts = AllowedHosts::new(listen, secure, &config.names);
-        Guard { hosts, token: ServerToken::new(&config.token), rates: RequestRates::default() }
+        Guard {
+            hosts,
+            token: ServerToken::new(&config.token),
+            rates: RequestRates::default(),
+            sessions: Sessions::new(controller.watch_authority()),
+        }
+    }
+
+    /// Refuses a request for another server, or from a foreign page.
+    pub(crate) fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let (host, origin) = (single_value(headers, header::HOST)?, single_value(headers, header::ORIGIN)?);
+        self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))
+    }
+
+    /// The user whose token or session key the header `Authorization` has.
+    fn user(&self, authorization: Option<&str>, users: &Users) -> Result<String, ApiError> {
+        let Some(session) = self.sessions.of(authorization)? else {
+            return self.token.user(authorization, users);
+        };
+        let owner = self.token.owner(session.token, users).ok();
+        owner.filter(|owner| *owner == session.user).ok_or_else(session::ended)
+    }
+
+    /// A session of this user, which is over until it is given a lifetime.
+    pub(crate) fn grant(&self, user: &str, read_only: bool, users: &Users) -> Result<SessionGrant, ApiError> {
+        let own = users.get(user).map(|user| user.token);
+        let token = if user == SERVER_USER { self.token.id() } else { own.ok_or_else(session::ended)? };
+        Ok(SessionGrant { user: user.to_owned(), token: token.into(), expires: WallMicros(0), read_only })
     }
 
     /// Returns the user who sent the request, or an error if it must not be answered.
@@ -43,9 +81,8 @@ impl Guard {
         from: Option<IpAddr>,
         users: &Users,
     ) -> Result<Caller, ApiError> {
-        let (host, origin) = (single_value(headers, header::HOST)?, single_value(headers, header::ORIGIN)?);
-        self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))?;
-        let user = self.token.user(single_value(headers, header::AUTHORIZATION)?, users)?;
+        self.check_host(headers)?;
+        let user = self.user(single_value(headers, header::AUTHORIZATION)?, users)?;
         self.rates.count(&user, users.get(&user).and_then(|user| user.requests_per_second))?;
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string());
         Ok(Caller(Requester { user, from }))

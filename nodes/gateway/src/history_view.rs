@@ -172,23 +172,6 @@ async fn copied_logs(app: &App, fence: Fence) -> Option<Report> {
     })
 }
 
-/// How these elements of a run ended, in the same order.
-pub(crate) async fn results(
-    app: &App,
-    run: RunId,
-    elements: Vec<u32>,
-    in_words: impl Fn(&End) -> String + Send + 'static,
-) -> Result<Vec<Option<String>>, ApiError> {
-    query(app, move |history| {
-        let result = |element| {
-            let last = history.attempts(Slot { run, element })?.pop();
-            Ok(last.map(HistoryAttempt::read).transpose()?.and_then(|attempt| attempt.result_by(&in_words)))
-        };
-        elements.into_iter().map(result).collect()
-    })
-    .await
-}
-
 /// An attempt as history records it.
 #[derive(Clone, Debug)]
 pub(crate) struct HistoryAttempt {

@@ -25,6 +25,7 @@ use crate::body_pace::{abandon, paced};
 use crate::guard::{Permit, RouteNeed};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal, no_leader};
+use crate::routes::portal::sessions;
 use crate::routes::{self, table};
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
@@ -34,8 +35,18 @@ use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tokio::time::timeout;
 
 /// Paths that every controller answers itself, even if it knows no leader.
-const LOCAL_PATHS: [&str; 6] =
-    ["/healthz", "/readyz", "/openapi.json", "/api/v1/program", "/api/v1/vitals", "/metrics"];
+const LOCAL_PATHS: [&str; 10] = [
+    "/healthz",
+    "/readyz",
+    "/openapi.json",
+    "/api/v1/program",
+    "/api/v1/vitals",
+    "/metrics",
+    "/api/v1/sessions",
+    "/api/v1/sessions:code",
+    "/api/v1/sessions:redeem",
+    "/api/v1/tickets",
+];
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
@@ -47,6 +58,11 @@ async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<
         return internal("the gateway was started without its routes").error_response();
     };
     let mut request = RequestHead::of(&request);
+    let route = table::find(&request.method, request.path());
+    if let Some(Err(problem)) = route.map(|route| sessions::check_route(&app, &request.headers, route)) {
+        abandon(body.into_inner());
+        return problem.error_response();
+    }
     if LOCAL_PATHS.contains(&request.path()) {
         return local.answer(&request, body.into_inner()).await;
     }
@@ -57,7 +73,7 @@ async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<
     // The client of a command inside a run may send nothing for long.
     let body = if routes::runs::exec::is_exec(request.path()) { body } else { paced(body) };
     // The right is watched here and not with the routes: only this controller knows its own first token.
-    let need = table::find(&request.method, request.path()).map_or(RouteNeed::Open, |route| route.need);
+    let need = route.map_or(RouteNeed::Open, |route| route.need);
     let permit = match request.workspace(need, &app.controller.users()) {
         Ok((workspace, _)) => Permit::new(app.clone(), &request.headers, need, workspace),
         Err(problem) => return problem.error_response(),

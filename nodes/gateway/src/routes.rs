@@ -8,7 +8,9 @@ pub(crate) mod cluster;
 mod content;
 pub(crate) mod mlflow;
 pub(crate) mod parameters;
+pub(crate) mod past;
 pub(crate) mod pools;
+pub(crate) mod portal;
 pub(crate) mod runs;
 pub(crate) mod table;
 pub(crate) mod unmatched;
@@ -45,6 +47,16 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
     Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
     User => [health::openapi, users::whoami, users::make_token],
+    Open => [portal::sessions::redeem],
+    User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket],
+    InWorkspace(Reader) => [
+        runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
+    ],
+    InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
+    InWorkspaces(Reader) => [
+        runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
+        past::series::of_pools, pools::overview::map, pools::overview::holders,
+    ],
     Anywhere(Reader) => [
         status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
         blobs::get, blobs::head, nodes::show, providers::sizes,

@@ -56,6 +56,11 @@ impl RunWatcher {
 }
 
 fn concerns(what: &What, wanted: RunId) -> bool {
+    run_of(what) == Some(wanted) || matches!(what, What::Forgotten { runs } if runs.contains(&wanted))
+}
+
+/// The one run that an event is about.
+pub(crate) fn run_of(what: &What) -> Option<RunId> {
     match what {
         What::Submitted { run, .. }
         | What::Canceled { run, .. }
@@ -68,15 +73,15 @@ fn concerns(what: &What, wanted: RunId) -> bool {
         | What::Incomplete { run, .. }
         | What::CancelRequested { run, .. }
         | What::Held { run, .. }
-        | What::RunSet { run, .. } => *run == wanted,
+        | What::RunSet { run, .. } => Some(*run),
         What::Started { slot, .. }
         | What::Ended { slot, .. }
         | What::Requeued { slot, .. }
         | What::Abandoned { slot, .. }
         | What::Checkpointed { slot, .. }
-        | What::Preempted { slot, .. } => slot.run == wanted,
-        What::Forgotten { runs } => runs.contains(&wanted),
-        What::Requested { .. }
+        | What::Preempted { slot, .. } => Some(slot.run),
+        What::Forgotten { .. }
+        | What::Requested { .. }
         | What::PoolApplied { .. }
         | What::PoolSettings { .. }
         | What::PoolDeleted { .. }
@@ -84,6 +89,6 @@ fn concerns(what: &What, wanted: RunId) -> bool {
         | What::QuotaSet { .. }
         | What::ReportedLate { .. }
         | What::Tracked(_)
-        | What::Node { .. } => false,
+        | What::Node { .. } => None,
     }
 }

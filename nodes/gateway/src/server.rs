@@ -151,8 +151,11 @@ impl Gateway {
         let (ca, https_files) = (controller.watch_authority(), https.files.clone());
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));
         let certificates = certificates.transpose().map_err(io::Error::other)?;
-        let app =
-            web::Data::new(App { https_files, ..App::new(controller, config, (address, secure), openapi()) });
+        let app = web::Data::new(App {
+            https_files,
+            url: url.clone(),
+            ..App::new(controller, config, (address, secure), openapi())
+        });
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
         // Clients that connect now wait in the port's queue, because the port stays open.
         drop(startup_responder);
@@ -162,6 +165,7 @@ impl Gateway {
                 .app_data(app.clone())
                 .app_data(LocalRoutes::new(app.clone()))
                 .wrap(middleware::from_fn(guard_request))
+                .wrap(middleware::from_fn(routes::portal::for_browsers))
                 .default_service(web::route().to(relay::relay))
         };
         let server = match &certificates {
@@ -184,6 +188,7 @@ impl Gateway {
             let server = async {
                 tokio::select! {
                     ended = server => ended,
+                    () = routes::past::sampler::keep_sampling(&of_trees) => Ok(()),
                     () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
                     () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
                 }

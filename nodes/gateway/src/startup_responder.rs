@@ -67,6 +67,10 @@ impl Drop for StartupResponder {
 async fn answer(request: HttpRequest) -> HttpResponse {
     match request.path() {
         "/healthz" => crate::routes::cluster::health::healthy(),
+        _ if crate::routes::portal::files::is_page(&request) => HttpResponse::ServiceUnavailable()
+            .insert_header(("refresh", "2"))
+            .content_type("text/plain; charset=utf-8")
+            .body("Tidegate is starting. This page loads by itself when it is ready.\n"),
         _ => starting().error_response(),
     }
 }

@@ -21,6 +21,7 @@ mod referenced;
 mod removed;
 mod rows;
 mod run_list;
+mod scans;
 mod schema;
 
 #[cfg(test)]

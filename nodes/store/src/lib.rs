@@ -20,6 +20,7 @@ mod history;
 mod log_copies;
 mod materialize;
 mod scan;
+mod series;
 mod sqlite;
 mod tree;
 
@@ -47,5 +48,6 @@ pub use scan::{
     CodeRules, DATA_FOLDER, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions,
     ScannedFolder, UnsupportedFiles, preview_code, scan_folder, scan_folder_by,
 };
+pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{Digest, DigestWriter, NotADigest};
 pub use tree::{FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind};

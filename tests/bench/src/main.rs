@@ -47,7 +47,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 31] = [
+const MEASUREMENTS: [(&str, Measure); 32] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -73,6 +73,7 @@ const MEASUREMENTS: [(&str, Measure); 31] = [
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
+    ("portal", run_lists::portal::measure),
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),

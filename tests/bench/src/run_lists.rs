@@ -1,5 +1,7 @@
 //! The time for a page of the list of runs, with 1,000,000 runs.
 
+pub(crate) mod portal;
+
 use std::time::Instant;
 
 use anyhow::{Result, ensure};

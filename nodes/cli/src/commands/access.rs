@@ -5,6 +5,7 @@ pub(crate) mod context;
 pub(crate) mod login;
 pub(crate) mod secret;
 pub(crate) mod token;
+pub(crate) mod ui;
 pub(crate) mod usage;
 pub(crate) mod user;
 pub(crate) mod workspace;

@@ -6,6 +6,7 @@ mod boots;
 mod caution;
 mod evictions;
 mod file;
+pub(crate) mod for_server;
 mod history;
 mod node_time;
 mod nodes;

@@ -263,6 +263,10 @@ impl SubmitArgs {
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
+        // A child is submitted at a port of its parent's node, which has no portal.
+        if format == OutputFormat::Table && job.parent_job_name.is_none() {
+            note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
+        }
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);

@@ -28,12 +28,13 @@ pub(crate) fn up(
 ) -> Result<(), CliError> {
     let pool = pool.replace('\n', "\n        ");
     note(format_args!(
-        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  next  in the folder of your program: tidegate submit --stream -- COMMAND\n\
+        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  web   the portal is at {}/; `tidegate ui` opens it signed in\n  next  in the folder of your program: tidegate submit --stream -- COMMAND\n\
          Press Ctrl-C to stop: no more runs start, and the server waits for active ones.",
         env!("BUILD_VERSION"),
         servers.join(", "),
         data.display(),
-        kept(retention)
+        kept(retention),
+        servers.first().map_or("", String::as_str)
     ));
     match format {
         OutputFormat::Table => Ok(()),

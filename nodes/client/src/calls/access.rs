@@ -4,8 +4,8 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
-    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, UnixUserPut, UsageView, UserCreate,
-    UserToken, UserTokenCreate, UserView, WorkspaceLimits, WorkspaceView,
+    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, SignInCode, UnixUserPut,
+    UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits, WorkspaceView,
 };
 
 /// Which changes are listed. The fields are the query parameters of `GET /audit`.
@@ -24,6 +24,11 @@ impl Client {
 
     pub fn whoami(&self) -> Result<UserView, ClientError> {
         self.get("/whoami", &[])
+    }
+
+    /// A code with which a browser signs in at the server that has answered.
+    pub fn sign_in_code(&self, body: SessionCreate) -> Result<SignInCode, ClientError> {
+        self.post("/sessions:code", &[], &body)
     }
 
     pub fn create_user(&self, body: &UserCreate) -> Result<UserToken, ClientError> {

@@ -45,7 +45,7 @@ impl Permit {
 
     /// Returns the user if the token is valid now; `None` if the request needs no token.
     pub(crate) fn check_token(&self) -> Result<Option<String>, ApiError> {
-        let user = || self.app.guard.token.user(self.authorization.as_deref(), &self.app.controller.users());
+        let user = || self.app.guard.user(self.authorization.as_deref(), &self.app.controller.users());
         (self.need != RouteNeed::Open).then(user).transpose()
     }
 

@@ -38,6 +38,11 @@ impl ServerToken {
         let Some(given) = given else {
             return Err(unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"));
         };
+        self.owner(given, users)
+    }
+
+    /// The user who has the token with this digest, if that is valid.
+    pub(super) fn owner(&self, given: Digest, users: &Users) -> Result<String, ApiError> {
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
             return if users.is_revoked(&self.id()) {
                 Err(unauthorized(

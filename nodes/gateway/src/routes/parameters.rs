@@ -4,8 +4,9 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{self, ApiError};
 use serde::Deserialize;
-use tidegate_api::SubmitRequest;
+use tidegate_api::{SubmitRequest, Timestamp};
 use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::time::WallMicros;
 use utoipa::{IntoParams, ToSchema};
 
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
@@ -29,6 +30,13 @@ impl WorkspaceQuery {
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
+pub(crate) struct WorkspacesQuery {
+    /// Only this workspace. If absent, all of them for a user with a role in the whole cluster.
+    pub(crate) workspace: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct UploadQuery {
     /// The workspace that gets the content. If absent, it belongs to the user until a run or an environment names it.
     pub(crate) workspace: Option<String>,
@@ -41,6 +49,22 @@ impl UploadQuery {
         workspace.map_or(Ok(()), |workspace| app.require(caller, AccessRole::Contributor, workspace))?;
         Ok(workspace)
     }
+}
+
+/// Parses a time, or a span before now.
+pub(crate) fn time(parameter: &str, text: &str) -> Result<WallMicros, ApiError> {
+    let ago = |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
+    let found = match tidegate_spec::parse_duration(text) {
+        Some(seconds) => Some(ago(seconds).unwrap_or(0)),
+        None => tidegate_spec::parse_start(text),
+    };
+    found.map(WallMicros).ok_or_else(|| {
+        let text: String = text.chars().take(40).collect();
+        let detail = format!(
+            "`{text}` is not a valid time; use a span such as 2d or 1h30m, or a date such as 2027-03-31"
+        );
+        problem::bad_request(detail).at(parameter)
+    })
 }
 
 /// Parses a cursor that is a plain number.

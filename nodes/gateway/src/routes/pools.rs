@@ -4,6 +4,7 @@ mod agent_rights;
 pub(crate) mod costs;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
+pub(crate) mod overview;
 pub(crate) mod providers;
 pub(crate) mod quotas;
 mod rented_pools;

@@ -3,6 +3,8 @@
 //! Every list reads the index `runs_by_state`, which has all columns that filters compare and is sorted by run within each
 //! state. So a page reads only index entries of the requested states, and stops when it is full.
 
+use std::collections::HashMap;
+
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params_from_iter};
 use tidegate_scheduler::event::Ending;
@@ -83,6 +85,29 @@ impl RunHistory {
             Ok(items)
         })?;
         Ok(page(items, limit, |row| HistoryCursor::after(row.run)))
+    }
+
+    /// The numbers of all runs that match the filter, the newest first.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn matching_runs(&self, filter: &RunFilter) -> Result<Vec<RunId>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            let conditions = conditions(filter, has_rare_tag(db, filter)?);
+            let mut list = db.prepare_cached(&list_query(&filter.endings, &conditions.text))?;
+            list.query_map(params_from_iter(&conditions.values), |row| row.get(0).map(RunId))?.collect()
+        })?)
+    }
+
+    /// For each run that has ended: the microseconds from the start of its first command to its end.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn durations(&self) -> Result<HashMap<RunId, u64>, HistoryError> {
+        let query = "SELECT run, max(ended - started, 0) FROM runs WHERE started NOTNULL AND ended NOTNULL";
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(query)?.query_map([], |row| Ok((RunId(row.get(0)?), row.get(1)?)))?.collect()
+        })?)
     }
 
     /// The runs among `runs` that match the filter, in the same order: up to `limit`, and never more than 1000.

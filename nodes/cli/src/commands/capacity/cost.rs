@@ -22,9 +22,9 @@ but no traffic, tax or discount. Days are in UTC.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CostArgs {
     /// What each row is
-    #[arg(long, default_value = "pool", value_parser = ["pool", "provider", "team", "user", "run", "day"])]
+    #[arg(long, default_value = "pool", value_parser = ["pool", "provider", "team", "user", "run", "day", "experiment"])]
     by: String,
-    /// A year, month or day, such as 2027-03, or `all` [default: this month]
+    /// A year, month or day, such as 2027-03; days such as 2027-03-01..2027-03-07; or `all` [default: this month]
     #[arg(long)]
     period: Option<String>,
     /// Show at most this many rows, the dearest first

@@ -1,6 +1,7 @@
 //! Reports what rented VMs have cost.
 
 use crate::app::App;
+use crate::history_view;
 use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
@@ -12,6 +13,7 @@ use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::costs::{CostLedger, CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
+use tidegate_store::RunHistory;
 
 /// Reports what rented VMs have cost up to now: for work, lost work, boots and idle time.
 ///
@@ -25,19 +27,25 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
     let CostQuery { workspace, by, period, limit } = query.into_inner();
     let by = by.unwrap_or_default();
     let period = match (period, by) {
-        (None, CostGroup::Run) => "all".to_owned(),
+        (None, CostGroup::Run | CostGroup::Experiment) => "all".to_owned(),
         (None, _) => day(wall())[.."2027-03".len()].to_owned(),
         (Some(period), _) if period == "all" => period,
-        (Some(_), CostGroup::Run) => {
+        (Some(_), CostGroup::Run | CostGroup::Experiment) => {
             return Err(bad_request("a run has one cost, and no period").at("period"));
         }
-        (Some(period), _) if is_period(&period) => period,
+        (Some(period), _) if is_period(&period) || is_range(&period) => period,
         (Some(_), _) => {
-            return Err(bad_request("give a year, month or day, such as 2027-03, or `all`").at("period"));
+            return Err(bad_request(
+                "give a year, month or day, such as 2027-03, days such as 2027-03-01..2027-03-07, or `all`",
+            )
+            .at("period"));
         }
     };
     let state = app.read(|core| core.state().fork()).await?;
     let mut rows = rows(&state, by, &period, workspace.as_deref());
+    if by == CostGroup::Experiment {
+        rows = history_view::query(&app, move |history| by_experiment(history, rows)).await?;
+    }
     let mut total = CostParts::default();
     rows.iter().for_each(|(_, parts)| total += *parts);
     let limit = limit.unwrap_or(100).clamp(1, 10_000);
@@ -61,7 +69,7 @@ type RowKey = (Option<String>, String);
 fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(RowKey, CostParts)> {
     let ledger = state.ledger_at(wall());
     let is_wanted = |workspace: &str| only.is_none_or(|only| only == workspace);
-    if by == CostGroup::Run {
+    if matches!(by, CostGroup::Run | CostGroup::Experiment) {
         let mut roots: BTreeMap<RunId, CostParts> = BTreeMap::new();
         for (run, parts) in ledger.runs() {
             *roots.entry(state.trees().ancestors(run).last().unwrap_or(run)).or_default() += parts;
@@ -77,9 +85,10 @@ fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(
     let mut rows: BTreeMap<RowKey, CostParts> = BTreeMap::new();
     for (start, key, parts) in ledger.days().filter(|(_, key, _)| is_wanted(&key.workspace)) {
         let (day, workspace) = (day(start), Some(key.workspace.to_string()));
-        if period == "all" || day.starts_with(period) {
+        let is_within = |(first, last)| (first..=last).contains(&day.as_str());
+        if period == "all" || day.starts_with(period) || period.split_once("..").is_some_and(is_within) {
             let row = match by {
-                CostGroup::Pool | CostGroup::Run => (workspace, key.pool.to_string()),
+                CostGroup::Pool | CostGroup::Run | CostGroup::Experiment => (workspace, key.pool.to_string()),
                 CostGroup::Team => (workspace, key.team.to_string()),
                 CostGroup::Provider => (None, key.provider.to_string()),
                 CostGroup::User => (None, key.user.to_string()),
@@ -89,6 +98,24 @@ fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(
         }
     }
     rows.into_iter().collect()
+}
+
+fn by_experiment(
+    history: &RunHistory,
+    runs: Vec<(RowKey, CostParts)>,
+) -> ApiResult<Vec<(RowKey, CostParts)>> {
+    let mut rows: BTreeMap<RowKey, CostParts> = BTreeMap::new();
+    for ((workspace, run), parts) in runs {
+        let row = history.find_run(workspace.as_deref().unwrap_or_default(), &run)?;
+        *rows.entry((workspace, row.map(|row| row.submit.experiment).unwrap_or_default())).or_default() +=
+            parts;
+    }
+    Ok(rows.into_iter().collect())
+}
+
+fn is_range(text: &str) -> bool {
+    let is_day = |text: &str| is_period(text) && text.len() == "2027-03-01".len();
+    text.split_once("..").is_some_and(|(first, last)| is_day(first) && is_day(last) && first <= last)
 }
 
 fn day(wall: WallMicros) -> String {

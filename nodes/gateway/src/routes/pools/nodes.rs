@@ -10,7 +10,7 @@ use crate::use_view::with_agent;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
-use tidegate_api::{Eviction, NodeDrain, NodeView, Page, Timestamp};
+use tidegate_api::{Eviction, NodeDrain, NodeState, NodeView, Page, Timestamp};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -25,13 +25,23 @@ const LONGEST_DEADLINE_S: u64 = 365 * 86_400;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(crate) struct NodeListQuery {
+pub(crate) struct NodeFilterQuery {
     /// Only nodes of this workspace.
     workspace: Option<String>,
     /// Only nodes of this pool.
     pool: Option<String>,
     /// Only nodes on this machine. Only machines that joined have names.
     machine: Option<String>,
+    /// Only nodes in this state.
+    #[param(inline)]
+    state: Option<NodeState>,
+    /// Only nodes with an element of the run that has this name.
+    run: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct NodeListQuery {
     /// Largest number of nodes per page: 1 to 10000, 1000 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page.
@@ -39,17 +49,21 @@ pub(crate) struct NodeListQuery {
 }
 
 /// Lists the nodes of all pools, in the order in which they were requested.
-#[utoipa::path(operation_id = "list_nodes", tag = "nodes", params(NodeListQuery), responses(
+#[utoipa::path(operation_id = "list_nodes", tag = "nodes", params(NodeFilterQuery, NodeListQuery), responses(
     (status = 200, description = "One page of nodes", body = Page<NodeView>),
 ))]
 #[get("/api/v1/nodes")]
-pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) -> ApiResult {
+pub(crate) async fn list(
+    app: web::Data<App>,
+    filter: web::Query<NodeFilterQuery>,
+    query: web::Query<NodeListQuery>,
+) -> ApiResult {
     let query = query.into_inner();
     let after = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
     let limit = query.limit.unwrap_or(1000).clamp(1, 10_000);
     let (items, next_cursor) = app
         .read(move |core| {
-            let wanted = |id: &NodeId, node: &Node| id.0 > after && wanted(core, *id, node, &query);
+            let wanted = |id: &NodeId, node: &Node| id.0 > after && filter.fits(core, *id, node);
             let nodes = core.state().nodes().filter(|(id, node)| wanted(id, node));
             let mut items: Vec<(NodeId, NodeView)> =
                 nodes.take(limit + 1).map(|(id, node)| (id, view(core, id, node))).collect();
@@ -195,7 +209,7 @@ pub(crate) async fn revoke(
     Ok(HttpResponse::Accepted().json(before))
 }
 
-fn id(name: &str) -> Result<NodeId, ApiError> {
+pub(crate) fn id(name: &str) -> Result<NodeId, ApiError> {
     let number = name.strip_prefix('n').and_then(|number| number.parse().ok());
     number.map(NodeId).ok_or_else(|| {
         let name: String = name.chars().take(40).collect();
@@ -210,14 +224,22 @@ async fn find(app: &App, id: NodeId) -> Result<NodeView, ApiError> {
     found.map(|view| with_agent(app, id, view)).ok_or_else(|| Refusal::UnknownNode(id).into())
 }
 
-fn wanted(core: &Core, id: NodeId, node: &Node, query: &NodeListQuery) -> bool {
-    let Some(pool) = core.state().pool(node.pool) else { return false };
-    let settings = &pool.settings;
-    let machine = core.state().machines().node(id);
-    let is_on = |name: &String| machine.is_some_and(|machine| *machine.name == **name);
-    query.machine.as_ref().is_none_or(is_on)
-        && query.workspace.as_ref().is_none_or(|name| *name == settings.workspace)
-        && query.pool.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&settings.name))
+impl NodeFilterQuery {
+    pub(super) fn fits(&self, core: &Core, id: NodeId, node: &Node) -> bool {
+        let state = core.state();
+        let Some(pool) = state.pool(node.pool) else { return false };
+        let is_on = |name: &String| state.machines().node(id).is_some_and(|machine| *machine.name == **name);
+        let has = |name: &String| {
+            let mut runs =
+                node.attempts.iter().filter_map(|fence| state.run(state.attempt(*fence)?.slot.run));
+            runs.any(|run| *run.name == **name)
+        };
+        self.machine.as_ref().is_none_or(is_on)
+            && self.workspace.as_ref().is_none_or(|name| *name == pool.settings.workspace)
+            && self.pool.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&pool.settings.name))
+            && self.state.is_none_or(|wanted| wanted == vocabulary::node_state(core, id, node).0)
+            && self.run.as_ref().is_none_or(has)
+    }
 }
 
 fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {

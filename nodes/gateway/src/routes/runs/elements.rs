@@ -1,7 +1,7 @@
 //! Lists the elements of a run.
 
 use crate::app::App;
-use crate::history_view;
+use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::LiveRun;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::{self, WorkspaceQuery};
@@ -9,10 +9,12 @@ use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::str::FromStr;
-use tidegate_api::{ElementView, Page, RunState};
+use tidegate_api::{ElementView, Page, RunState, Timestamp};
+use tidegate_scheduler::ids::{NodeId, Slot};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, Refusal};
+use tidegate_store::RunHistory;
 use utoipa::IntoParams;
 
 /// Largest number of elements that one request examines, because the core is blocked meanwhile.
@@ -51,14 +53,26 @@ pub(crate) async fn elements(
             None => Err(ApiError::from(Refusal::UnknownRun(name))),
         })
         .await??;
-    let mut failed: Vec<_> =
-        page.items.iter_mut().filter(|element| element.state == RunState::Failed).collect();
-    if !failed.is_empty() {
-        let numbers = failed.iter().map(|element| element.element).collect();
-        let results = history_view::results(&app, run.id, numbers, move |end| run.result(end)).await?;
-        failed.iter_mut().zip(results).for_each(|(element, result)| element.result = result);
+    if page.items.iter().any(|element| element.state.is_over()) {
+        page = history_view::query(&app, move |history| {
+            let mut ended = page.items.iter_mut().filter(|element| element.state.is_over());
+            ended.try_for_each(|element| add_end(history, &run, element)).map(|()| page)
+        })
+        .await?;
     }
     Ok(HttpResponse::Ok().json(page))
+}
+
+/// Adds what the last attempt says.
+fn add_end(history: &RunHistory, run: &LiveRun, element: &mut ElementView) -> Result<(), ApiError> {
+    let last = history.attempts(Slot { run: run.id, element: element.element })?.pop();
+    let Some(last) = last.map(HistoryAttempt::read).transpose()? else { return Ok(()) };
+    element.result = last.result_by(|end| run.result(end)).filter(|_| element.state == RunState::Failed);
+    element.node = (last.node != NodeId::NONE).then(|| last.node.to_string());
+    element.exit_code = last.exit_code();
+    element.started_at = last.started.and_then(Timestamp::of);
+    element.ended_at = last.ended.and_then(Timestamp::of);
+    Ok(())
 }
 
 fn page(core: &Core, run: &Run, wanted: Option<RunState>, from: u32, limit: usize) -> Page<ElementView> {
@@ -79,7 +93,15 @@ fn page(core: &Core, run: &Run, wanted: Option<RunState>, from: u32, limit: usiz
             }
             ElementState::Waiting(_) | ElementState::Ended(_) => None,
         };
-        items.push(ElementView { element, state: current, node, result: None });
+        items.push(ElementView {
+            element,
+            state: current,
+            node,
+            result: None,
+            exit_code: None,
+            started_at: None,
+            ended_at: None,
+        });
     }
     let next_cursor = (until < run.elements.count()).then(|| until.to_string());
     Page { items, next_cursor }

@@ -165,6 +165,8 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         gpus: (run.gpu_milli > 0).then(|| vocabulary::gpus(run.gpu_milli)),
         command: None,
         waits_for: Vec::new(),
+        wait_reason: None,
+        total_cost: None,
     }
 }
 

@@ -1,8 +1,9 @@
-//! Adds to listed runs what takes longer to find: their commands, and why they wait.
+//! Adds to listed runs what takes longer to find: their commands and costs, and why they wait.
 
 use crate::app::{App, blocking};
 use crate::history_view;
 use crate::problem::ApiError;
+use crate::routes::pools::costs;
 use crate::routes::runs::explain::forecast_fork;
 use crate::trees::pipeline::plan_of_run;
 use serde_json::{Value, json};
@@ -16,6 +17,9 @@ const MAX_EXPLAINED: usize = 100;
 
 pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
+    for ((_, run), cost) in runs.iter_mut().zip(costs::of_runs(app, ids.clone()).await?) {
+        run.total_cost = cost.map(|cost| cost.total);
+    }
     let commands = history_view::query(app, move |history| {
         let of_run = |id| Ok(history.body(id)?.and_then(|body| command(&body)));
         ids.into_iter().map(of_run).collect::<Result<Vec<_>, ApiError>>()
@@ -44,12 +48,14 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
             {
                 reasons = forecast::reasons(&mut present, child);
             }
-            reasons.iter().filter_map(kind).collect()
+            reasons
         };
-        Ok::<Vec<Vec<String>>, ApiError>(ids.into_iter().map(of_run).collect())
+        Ok::<Vec<Vec<Blocker>>, ApiError>(ids.into_iter().map(of_run).collect())
     });
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
-        run.waits_for = reasons;
+        run.waits_for = reasons.iter().filter_map(kind).collect();
+        run.wait_reason =
+            reasons.first().map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
     }
     Ok(())
 }

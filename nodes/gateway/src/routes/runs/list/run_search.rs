@@ -29,13 +29,18 @@ pub(super) struct RunSearch<'a> {
 }
 
 /// A child that is no step may have another experiment than its parent, so a list of one experiment has it.
-fn is_left_out(trees: Option<&Trees>, filter: &RunFilter, run: RunId) -> bool {
+pub(super) fn is_left_out(trees: Option<&Trees>, filter: &RunFilter, run: RunId) -> bool {
     trees.is_some_and(|trees| {
         trees.step(run).is_some() || (filter.experiment.is_none() && trees.parent(run).is_some())
     })
 }
 
-fn begun(core: &Core) -> Vec<RunId> {
+/// A parent need not have the pool, the name or the tags of its children.
+pub(super) fn finds_children(filter: &RunFilter) -> bool {
+    filter.pool.is_some() || filter.text.is_some() || filter.tag.is_some()
+}
+
+pub(super) fn begun(core: &Core) -> Vec<RunId> {
     let state = core.state();
     let has_begun = |run: &RunId| state.run(*run).is_some_and(|run| run_state(core, run) != RunState::Queued);
     let parents = state.trees().open_parents().filter(has_begun);
@@ -49,9 +54,7 @@ impl<'a> RunSearch<'a> {
         states: &'a [RunState],
         with_children: bool,
     ) -> Result<RunSearch<'a>, ApiError> {
-        // A parent need not have the pool, the name or the tags of its children.
-        let finds_children =
-            with_children || filter.pool.is_some() || filter.text.is_some() || filter.tag.is_some();
+        let finds_children = with_children || finds_children(&filter);
         let trees =
             if finds_children { None } else { Some(app.read(|core| core.state().trees().clone()).await?) };
         let mut placed: Vec<RunId> =

@@ -1,0 +1,119 @@
+//! `tidegate ui` opens the portal in a browser, signed in.
+
+use crate::commands::run::names::{NameUse, resolve_name};
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::private_file::write_private;
+use anyhow::Context as _;
+use clap::Args;
+use serde::Serialize;
+use std::env::var_os;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use tidegate_api::{SessionCreate, SignInCode, Timestamp};
+use tidegate_client::{Client, user_folder};
+use tidegate_os::env_vars;
+use tidegate_os::search_path::find_program;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate ui                  open the portal
+  tidegate ui last             open the page of your newest run
+  tidegate ui --read-only --print
+
+The link signs one browser in, within five minutes. The session has your roles, and lasts 12 hours
+or until your token is replaced. BROWSER names the program that opens it.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct UiArgs {
+    /// Open the page of this run
+    run: Option<String>,
+    /// Sign in with a session that can change nothing, for a shared screen
+    #[arg(long)]
+    read_only: bool,
+    /// Only print the link
+    #[arg(long)]
+    print: bool,
+}
+
+#[derive(Serialize)]
+struct SignInLink {
+    url: String,
+    expires_at: Timestamp,
+}
+
+impl UiArgs {
+    pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if let Some(name) = &mut self.run {
+            resolve_name(client, name, NameUse::Read)?;
+            client.run(name, None)?;
+        }
+        let SignInCode { code, expires_at } =
+            client.sign_in_code(SessionCreate { read_only: self.read_only })?;
+        // Only the controller that has just answered knows the code.
+        let link =
+            SignInLink { url: format!("{}#code={code}", page(client, self.run.as_deref())), expires_at };
+        if !self.print && format == OutputFormat::Table {
+            let server = client.server();
+            match browser() {
+                Some(browser) => {
+                    open(&browser, &link.url)?;
+                    note("opening the portal in your browser. If it does not appear, open this link:");
+                }
+                None => note(without_browser(&server)),
+            }
+            if server.starts_with("https://") {
+                note(
+                    "(a browser that does not know the cluster's CA warns; docs/portal-api.md says how to add it)",
+                );
+            }
+        }
+        format.print(&link, |link| link.url.clone())
+    }
+}
+
+/// The address of the portal, or of a run's page.
+pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
+    let path = run.map_or_else(String::new, |run| format!("runs/{run}"));
+    let query = client.workspace().map_or_else(String::new, |name| format!("?workspace={name}"));
+    format!("{}/{path}{query}", client.server().trim_end_matches('/'))
+}
+
+/// Without a display, `xdg-open` would start a browser for text, which cannot show the portal.
+fn browser() -> Option<PathBuf> {
+    let named = var_os("BROWSER").filter(|name| !name.is_empty()).map(PathBuf::from);
+    let has_display =
+        ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| var_os(name).is_some_and(|it| !it.is_empty()));
+    named.or_else(|| find_program(&["xdg-open"]).filter(|_| has_display))
+}
+
+fn without_browser(server: &str) -> String {
+    let local =
+        server.strip_prefix("http://").and_then(|address| address.trim_end_matches('/').rsplit_once(':'));
+    let tunnel = local.map_or_else(String::new, |(host, port)| {
+        format!(" From another machine, first run there: ssh -L {port}:{host}:{port} THIS_MACHINE")
+    });
+    format!("this machine has no display; open the link in a browser within five minutes.{tunnel}")
+}
+
+/// The browser gets a private file that leads to the link, because other users can read the arguments of a process.
+fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
+    let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
+    std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let (file, url) = (folder.join("open-portal.html"), url.replace('&', "&amp;").replace('"', "&quot;"));
+    let page = format!(
+        "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Open the portal</a>\n"
+    );
+    write_private(&file, page.as_bytes())?;
+    // Not waited for: a browser that was not running yet ends only when it is closed.
+    let started = Command::new(browser)
+        .arg(&file)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
+    started
+        .map(drop)
+        .with_context(|| format!("cannot start {}; `tidegate ui --print` prints the link", browser.display()))
+}

@@ -1,0 +1,61 @@
+//! Answers one question for a server, which started this process for `GET /api/v1/plan`.
+
+use super::ask::{self, Choosing};
+use super::progress::PlanProgressBar;
+use super::sizes::Sizes;
+use super::study::Study;
+use super::{PlanArgs, printed};
+use crate::error::CliError;
+use crate::output;
+use clap::Parser;
+use std::time::Duration;
+use tidegate_api::{PlanAnswer, PlanOrder, PlanPoint, PlanReply};
+use tidegate_client::{Client, ServerTrust, Servers};
+use tidegate_planner::question::{CurvePoint, Question};
+
+/// Lower than that of controllers and runs.
+const NICENESS: i32 = 10;
+
+#[derive(Parser)]
+struct UsualPlan {
+    #[command(flatten)]
+    options: PlanArgs,
+}
+
+pub(crate) fn run() -> Result<(), CliError> {
+    let order = serde_json::from_reader(std::io::stdin()).map_err(anyhow::Error::from)?;
+    rustix::process::nice(NICENESS).map_err(anyhow::Error::from)?;
+    let reply = match answer(order) {
+        Ok(answer) => PlanReply::Answer(Box::new(answer)),
+        Err(CliError::Usage(why)) => PlanReply::Refused(why),
+        Err(error) => return Err(error),
+    };
+    output::line(&serde_json::json!(reply).to_string())
+}
+
+fn answer(order: PlanOrder) -> Result<PlanAnswer, CliError> {
+    let question = order.question.parse::<Question>().map_err(|error| CliError::Usage(error.to_string()))?;
+    let client = Client::of(Servers::new(vec![order.server])?, Some(order.token));
+    let client = client.trusting(ServerTrust::Ca(order.authority))?.in_workspace(Some(order.workspace));
+    let (UsualPlan { options }, sizes) = (UsualPlan::parse_from(["plan"]), Sizes::new(None)?);
+    let mut study = Study::of_cluster(&client, Duration::from_secs(order.seconds), None, &sizes)?;
+    let (choosing, progress) =
+        (Choosing { nodes: &options.nodes, sizes: &sizes, file: None }, PlanProgressBar::begin()?);
+    let answers = ask::answers(&[question], (&mut study, &choosing), &options.simulation, &progress)?;
+    let report = study.report(&options.simulation, answers, (false, false), &progress)?;
+    let answer = report.answers.first().filter(|_| report.is_complete).ok_or(CliError::Interrupted)?;
+    let point = |point: &CurvePoint| PlanPoint {
+        what: point.what.clone(),
+        cost_per_month: point.cost_per_month,
+        wait_seconds: point.wait_seconds,
+        is_answer: point.is_answer,
+    };
+    Ok(PlanAnswer {
+        sentence: answer.sentence.clone(),
+        caveats: answer.caveats.clone(),
+        commands: answer.best.iter().flat_map(|best| best.commands.clone()).collect(),
+        curve_shows: answer.curve_shows.clone(),
+        curve: answer.curve.iter().map(point).collect(),
+        report: printed::summary(&report),
+    })
+}

@@ -1,0 +1,146 @@
+//! Session keys, sign-in codes and download tickets of the portal.
+//!
+//! Keys and tickets are sealed with a key that follows from the cluster's CA, so every controller can check them and nothing is
+//! stored. They name the digest of their user's token, so a new token ends them.
+
+use crate::problem::{ApiError, internal, unauthorized};
+use dashmap::DashMap;
+use data_encoding::BASE64URL_NOPAD;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::wall;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::Digest;
+use tidegate_transport::tls::{ClusterCa, SealingKey};
+use tokio::sync::watch;
+
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(12);
+pub(crate) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
+/// Long enough to open an SSH tunnel.
+const CODE_LIFETIME: Duration = Duration::from_mins(5);
+/// A user's oldest code makes way for a new one.
+const CODES_OF_USER: usize = 20;
+const KEY_PREFIX: &str = "tgs.";
+const AS_KEY: &[u8] = b"key";
+const AS_TICKET: &[u8] = b"ticket";
+
+/// What a key or a ticket allows.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SessionGrant {
+    pub(crate) user: String,
+    /// Digest of the user's token.
+    pub(crate) token: Digest,
+    pub(crate) expires: WallMicros,
+    pub(crate) read_only: bool,
+}
+
+impl SessionGrant {
+    /// The same, from now on for this time.
+    pub(crate) fn lasting(self, time: Duration) -> SessionGrant {
+        SessionGrant { expires: WallMicros(wall().0 + time.as_micros() as u64), ..self }
+    }
+}
+
+pub(crate) struct Sessions {
+    ca: watch::Receiver<Arc<ClusterCa>>,
+    /// The codes of this controller that were not used yet, by their digests.
+    codes: DashMap<Digest, SessionGrant>,
+}
+
+impl Sessions {
+    pub(super) fn new(ca: watch::Receiver<Arc<ClusterCa>>) -> Sessions {
+        Sessions { ca, codes: DashMap::new() }
+    }
+
+    pub(crate) fn key(&self, grant: &SessionGrant) -> Result<String, ApiError> {
+        Ok(format!("{KEY_PREFIX}{}", self.seal(AS_KEY, grant)?))
+    }
+
+    /// The session whose key is in the header `Authorization`; `None` if that has no such key.
+    pub(crate) fn of(&self, authorization: Option<&str>) -> Result<Option<SessionGrant>, ApiError> {
+        let bearer = authorization.and_then(|header| header.split_once(' '));
+        let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let Some(key) = bearer.and_then(|(_, key)| key.trim().strip_prefix(KEY_PREFIX)) else {
+            return Ok(None);
+        };
+        let grant = self.open::<SessionGrant>(AS_KEY, key).filter(|grant| grant.expires > wall());
+        grant.map(Some).ok_or_else(ended)
+    }
+
+    /// A ticket for one path with its query.
+    pub(crate) fn ticket(&self, grant: &SessionGrant, target: &str) -> Result<String, ApiError> {
+        self.seal(AS_TICKET, &(grant, target))
+    }
+
+    pub(crate) fn open_ticket(&self, ticket: &str) -> Result<(SessionGrant, String), ApiError> {
+        let opened = self.open::<(SessionGrant, String)>(AS_TICKET, ticket);
+        opened.filter(|(grant, _)| grant.expires > wall()).ok_or_else(|| {
+            unauthorized(
+                "this address of a download is wrong, or older than a minute; start the download again",
+            )
+        })
+    }
+
+    /// A new code, and when it expires.
+    pub(crate) fn code(&self, grant: SessionGrant) -> (String, WallMicros) {
+        self.codes.retain(|_, known| known.expires > wall());
+        let own = self.codes.iter().filter(|known| known.user == grant.user);
+        let own: Vec<(WallMicros, Digest)> = own.map(|known| (known.expires, *known.key())).collect();
+        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= CODES_OF_USER) {
+            self.codes.remove(oldest);
+        }
+        let (code, grant) = (format!("{:032x}", rand::random::<u128>()), grant.lasting(CODE_LIFETIME));
+        let expires = grant.expires;
+        self.codes.insert(Digest::of(code.as_bytes()), grant);
+        (code, expires)
+    }
+
+    pub(crate) fn redeem(&self, code: &str) -> Result<SessionGrant, ApiError> {
+        let found = self.codes.remove(&Digest::of(code.as_bytes())).map(|(_, grant)| grant);
+        found.filter(|grant| grant.expires > wall()).ok_or_else(|| {
+            unauthorized(
+                "this link was used before, or is older than five minutes; `tidegate ui` makes a new one",
+            )
+        })
+    }
+
+    fn sealing_key(&self) -> SealingKey {
+        self.ca.borrow().token_secret(b"sessions of the portal")
+    }
+
+    fn seal(&self, purpose: &[u8], value: &impl Serialize) -> Result<String, ApiError> {
+        let plain = serde_json::to_vec(value).map_err(internal)?;
+        Ok(BASE64URL_NOPAD.encode(&self.sealing_key().seal(purpose, &plain).map_err(internal)?))
+    }
+
+    fn open<T: for<'a> Deserialize<'a>>(&self, purpose: &[u8], text: &str) -> Option<T> {
+        let sealed = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
+        serde_json::from_slice(&self.sealing_key().open(purpose, &sealed).ok()?).ok()
+    }
+}
+
+pub(super) fn ended() -> ApiError {
+    unauthorized("the session has ended; sign in again with `tidegate ui`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_and_tickets_expire_and_do_not_stand_for_each_other() {
+        let of_cluster = || Sessions::new(watch::channel(Arc::new(ClusterCa::create("c").unwrap())).1);
+        let (sessions, others) = (of_cluster(), of_cluster());
+        let over =
+            SessionGrant { user: "ann".into(), token: Digest::of(b""), expires: wall(), read_only: false };
+        let valid = over.clone().lasting(SESSION_LIFETIME);
+        let opens = |at: &Sessions, key: &str| matches!(at.of(Some(&format!("Bearer {key}"))), Ok(Some(_)));
+        let (key, ticket) = (sessions.key(&valid).unwrap(), sessions.ticket(&valid, "/a").unwrap());
+        assert!(opens(&sessions, &key) && sessions.open_ticket(&ticket).is_ok());
+        assert!(!opens(&others, &key) && !opens(&sessions, &sessions.key(&over).unwrap()));
+        assert!(!opens(&sessions, &format!("{KEY_PREFIX}{ticket}")));
+        assert!(sessions.open_ticket(&key[KEY_PREFIX.len()..]).is_err());
+        assert!(sessions.open_ticket(&sessions.ticket(&over, "/a").unwrap()).is_err());
+    }
+}

@@ -1,0 +1,8 @@
+//! Routes for what has happened: changes as they come, events, samples, and what was taken away.
+
+pub(crate) mod changes;
+pub(crate) mod events;
+pub(crate) mod interruptions;
+pub(crate) mod sampler;
+pub(crate) mod series;
+pub(crate) mod timeline;

@@ -1,0 +1,194 @@
+//! Lists what has happened to runs and nodes.
+
+use crate::app::App;
+use crate::problem::{ApiResult, bad_request};
+use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
+use crate::routes::pools::nodes;
+use crate::run_watch::run_of;
+use crate::{history_view, live_view};
+use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use tidegate_api::{EventView, Page, Timestamp};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::ReleaseReason;
+use tidegate_scheduler::event::{Event, NodeChange, What};
+use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::time::Millis;
+use tidegate_store::{EventFilter, HistoryCursor};
+use utoipa::IntoParams;
+
+/// The most events that one request looks at.
+const MAX_EXAMINED: usize = 50_000;
+const KINDS: &str = "canceled cancel_requested retried held released changed moved promoted preempted incomplete \
+    prerequisite_not_met requested ready failed evicted reclaimed gives_way stays lost leaving gone drained resumed";
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct EventQuery {
+    /// Only events of this run. Its attempts are in its timeline.
+    run: Option<String>,
+    /// Only events of this node, such as `n7`; also of one that is gone.
+    node: Option<String>,
+    /// Only events in this pool.
+    pool: Option<String>,
+    /// Only events of this kind, or of several: `evicted,lost`.
+    kind: Option<String>,
+    /// Largest number of events per page: 1 to 1000, 100 if absent.
+    limit: Option<usize>,
+    /// `next_cursor` of the previous page. A page can have fewer than `limit` events although more follow.
+    cursor: Option<String>,
+}
+
+/// Lists events of runs and nodes, newest first.
+#[utoipa::path(operation_id = "list_events", tag = "cluster", params(EventQuery, WorkspacesQuery), responses(
+    (status = 200, description = "One page of events", body = Page<EventView>),
+))]
+#[get("/api/v1/events")]
+pub(crate) async fn list(
+    app: web::Data<App>,
+    query: web::Query<EventQuery>,
+    scope: web::Query<WorkspacesQuery>,
+) -> ApiResult {
+    let (EventQuery { run, node, pool, kind, limit, cursor }, only) = (query.into_inner(), scope.0.workspace);
+    if kind.iter().flat_map(|kinds| kinds.split(',')).any(|kind| !KINDS.split(' ').any(|known| known == kind))
+    {
+        return Err(bad_request(format!("`kind` must be one of: {KINDS}")).at("kind"));
+    }
+    let cursor = cursor.as_deref().map(str::parse::<HistoryCursor>).transpose();
+    let cursor = cursor.map_err(|error| bad_request(error.to_string()))?;
+    let filter = match (run, node) {
+        (Some(_), Some(_)) => return Err(bad_request("use either `run` or `node`, not both")),
+        (Some(run), None) => {
+            let workspace = WorkspaceQuery { workspace: only.clone() }.name();
+            EventFilter::Run(live_view::run(&app, workspace, run).await?.id)
+        }
+        (None, Some(node)) => EventFilter::Node(nodes::id(&node)?),
+        (None, None) => EventFilter::All,
+    };
+    let (state, limit) = (app.read(|core| core.state().fork()).await?, limit.unwrap_or(100).clamp(1, 1000));
+    let page = history_view::query(&app, move |history| {
+        let (mut items, mut examined) = (Vec::new(), 0);
+        let next = history.scan_events(filter, cursor, |event| {
+            let wanted = view(&state, &event, only.as_deref()).filter(|view| {
+                kind.as_ref().is_none_or(|kinds| kinds.split(',').any(|kind| kind == view.kind))
+                    && pool
+                        .as_ref()
+                        .is_none_or(|pool| view.pool.as_ref().is_some_and(|of| of.eq_ignore_ascii_case(pool)))
+            });
+            items.extend(wanted);
+            examined += 1;
+            items.len() < limit && examined < MAX_EXAMINED
+        })?;
+        Ok(Page { items, next_cursor: next.map(|next| next.to_string()) })
+    });
+    Ok(HttpResponse::Ok().json(page.await?))
+}
+
+/// Events of nodes have only the name of the pool. For a node that is gone, that tells if no other workspace has such a pool.
+pub(super) fn workspace_of_node<'a>(state: &'a State, node: NodeId, pool: &str) -> Option<&'a str> {
+    state.workspace_of_node(node).or_else(|| {
+        let mut named = state.pools().filter(|(_, known)| known.settings.name == pool);
+        let (_, first) = named.next()?;
+        named.next().is_none().then_some(first.settings.workspace.as_str())
+    })
+}
+
+pub(super) fn name_of(state: &State, run: RunId) -> String {
+    state.run(run).map_or_else(|| "(removed)".to_owned(), |run| run.name.to_string())
+}
+
+fn view(state: &State, event: &Event, only: Option<&str>) -> Option<EventView> {
+    let (workspace, run, node, pool, (kind, text)) = if let What::Node { node, pool, change } = &event.what {
+        (workspace_of_node(state, *node, pool), None, Some(*node), Some(pool.clone()), of_node(change))
+    } else {
+        let run = state.run(run_of(&event.what)?)?;
+        let node = if let What::Incomplete { node, .. } = event.what { Some(node) } else { None };
+        let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
+        let words = of_run(state, &event.what, run.elements.count())?;
+        (Some(state.workspace_name(run.workspace)), Some(run.name.to_string()), node, pool, words)
+    };
+    let (at, node) = (Timestamp::of(event.wall), node.map(|node| node.to_string()));
+    (only.is_none() || only == workspace).then(|| EventView {
+        at,
+        kind: kind.to_owned(),
+        text,
+        run,
+        node,
+        pool,
+    })
+}
+
+fn of_run(state: &State, what: &What, count: u32) -> Option<(&'static str, String)> {
+    let of = |element: Option<u32>| {
+        element.filter(|_| count > 1).map_or(String::new(), |it| format!(" (element {it})"))
+    };
+    Some(match what {
+        What::Canceled { from, to, .. } if to - from == 1 => {
+            ("canceled", format!("cancelled{}", of(Some(*from))))
+        }
+        What::Canceled { from, to, .. } => {
+            ("canceled", format!("elements {from} to {} cancelled in the queue", to - 1))
+        }
+        What::CancelRequested { element, .. } => {
+            ("cancel_requested", format!("asked to cancel{}", of(*element)))
+        }
+        What::Retried { element, .. } => ("retried", format!("queued again{}", of(*element))),
+        What::Held { held: true, .. } => ("held", "held".to_owned()),
+        What::Held { held: false, .. } => ("released", "released".to_owned()),
+        What::RunSet { .. } => ("changed", "its settings were changed".to_owned()),
+        What::Moved { pool, .. } => ("moved", format!("moved to pool {pool}")),
+        What::Promoted { .. } => ("promoted", "raised by a priority band after a long wait".to_owned()),
+        What::Preempted { slot, by, .. } => {
+            ("preempted", format!("stopped for run {}{}", name_of(state, *by), of(Some(slot.element))))
+        }
+        What::Incomplete { node, idle_ms, .. } => (
+            "incomplete",
+            format!("{node} was kept idle for {}, and the other nodes did not come", Millis(*idle_ms)),
+        ),
+        What::PrerequisiteNotMet { after, .. } => (
+            "prerequisite_not_met",
+            format!("cancelled, because run {} did not end as required", name_of(state, *after)),
+        ),
+        _ => return None,
+    })
+}
+
+fn of_node(change: &NodeChange) -> (&'static str, String) {
+    let plain = |kind, text: &str| (kind, text.to_owned());
+    match change {
+        NodeChange::Requested => plain("requested", "requested from the provider"),
+        NodeChange::Ready => plain("ready", "ready for runs"),
+        NodeChange::Failed { reason } => {
+            ("failed", format!("failed: {}", tidegate_spec::hide_passwords(reason)))
+        }
+        NodeChange::Evicted { notice_ms: 0 } => plain("evicted", "evicted without notice"),
+        NodeChange::Evicted { notice_ms } => {
+            ("evicted", format!("evicted, with {} of notice", Millis(*notice_ms)))
+        }
+        NodeChange::Reclaimed { for_pool } => {
+            ("reclaimed", format!("its quota was reclaimed for pool {for_pool}"))
+        }
+        NodeChange::GivesWay { for_pool } => {
+            ("gives_way", format!("takes no new run, and gives way to pool {for_pool}"))
+        }
+        NodeChange::Stays => plain("stays", "takes runs again, and need not give way"),
+        NodeChange::Lost => plain("lost", "given up, because it was silent for too long"),
+        NodeChange::Released { reason } => {
+            let why = match reason {
+                ReleaseReason::Idle => "it was idle",
+                ReleaseReason::Unusable => "it was unusable",
+                ReleaseReason::PoolShrunk => "its pool or quota has shrunk",
+                ReleaseReason::Evicted => "it was evicted",
+                ReleaseReason::Reclaimed => "its quota went to another pool",
+                ReleaseReason::Incomplete { .. } => "a distributed run did not get its other nodes",
+                ReleaseReason::Drained => "the cluster is drained",
+                ReleaseReason::Stopped => "the cluster was stopped",
+            };
+            ("leaving", format!("released: {why}"))
+        }
+        NodeChange::Gone => plain("gone", "gone"),
+        NodeChange::Cordoned { reason } if reason.is_empty() => plain("drained", "drained"),
+        NodeChange::Cordoned { reason } => ("drained", format!("drained: {reason}")),
+        NodeChange::Resumed => plain("resumed", "resumed"),
+    }
+}

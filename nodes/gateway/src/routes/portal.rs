@@ -1,0 +1,75 @@
+//! What browsers need: the portal's files, sessions, downloads, and headers that keep users' content from running as a page.
+
+pub(crate) mod files;
+pub(crate) mod plan;
+pub(crate) mod sessions;
+
+use crate::app::{App, blocking};
+use crate::problem::{ApiError, internal};
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::Method;
+use actix_web::http::header::{self, HeaderMap, HeaderValue};
+use actix_web::middleware::Next;
+use actix_web::{Error, HttpResponse, ResponseError, web};
+use flate2::Compression;
+
+/// Shorter answers fit into one packet anyway.
+const COMPRESSED_FROM: u64 = 1400;
+
+/// Answers requests for pages, lets tickets in, and marks all other answers as data.
+pub(crate) async fn for_browsers<B: MessageBody + 'static>(
+    mut request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<BoxBody>, Error> {
+    let app = request.app_data::<web::Data<App>>().cloned();
+    let app = app.ok_or_else(|| internal("the gateway was started without its state"))?;
+    if let Some(page) = files::answer(&app, request.request()).await {
+        return Ok(request.into_response(page.unwrap_or_else(|problem| problem.error_response())));
+    }
+    let is_download = match sessions::let_ticket_in(&app, &mut request) {
+        Ok(is_download) => is_download,
+        Err(problem) => return Ok(request.into_response(problem.error_response())),
+    };
+    let may_compress = request.method() == Method::GET && files::takes_gzip(request.headers());
+    let (request, mut response) = next.call(request).await?.map_into_boxed_body().into_parts();
+    let is_download = is_download && response.status().is_success();
+    mark_as_data(response.headers_mut(), is_download);
+    let response = if may_compress { compressed(response).await? } else { response };
+    Ok(ServiceResponse::new(request, response))
+}
+
+/// Outputs, logs and names come from users. Whatever they hold, no browser may run it, least of all under the portal's origin.
+fn mark_as_data(headers: &mut HeaderMap, is_download: bool) {
+    let policy = "sandbox; default-src 'none'; frame-ancestors 'none'";
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let is_file = has_type(headers, "application/octet-stream");
+    if is_download || (is_file && !headers.contains_key(header::CONTENT_DISPOSITION)) {
+        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    }
+    if is_download {
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+}
+
+fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
+    headers.get(header::CONTENT_TYPE).is_some_and(|value| value == wanted)
+}
+
+/// Compresses JSON that is complete. Streams stay as they are, so that each event arrives at once.
+async fn compressed(response: HttpResponse) -> Result<HttpResponse, ApiError> {
+    let is_long = matches!(response.body().size(), BodySize::Sized(COMPRESSED_FROM..));
+    if !is_long || !has_type(response.headers(), "application/json") {
+        return Ok(response);
+    }
+    let (mut head, body) = response.into_parts();
+    let plain = match body.try_into_bytes() {
+        Ok(plain) => plain,
+        Err(stream) => return Ok(head.set_body(stream)),
+    };
+    let packed = blocking(move || files::gzip(&plain, Compression::fast())).await?;
+    head.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    head.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding"));
+    Ok(head.set_body(packed.boxed()))
+}

@@ -1,0 +1,113 @@
+//! Serves the portal's files. They hold no data, so they need no token; each controller answers itself.
+
+use crate::app::{App, blocking};
+use crate::problem::{ApiError, ApiResult, internal, not_found};
+use crate::routes::table;
+use actix_web::http::header::{self, HeaderMap, HeaderName};
+use actix_web::http::{Method, StatusCode};
+use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
+use dashmap::DashMap;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use std::borrow::Cow;
+use std::io::Write;
+use std::sync::{LazyLock, OnceLock};
+use tidegate_store::Digest;
+
+const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
+    img-src 'self' blob:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'";
+/// No page has an address that begins like this.
+const NO_PAGES: [&str; 3] = ["/api/", "/ajax-api/", "/downloads/"];
+
+/// Gives the content of the portal's file with this name.
+pub type PortalFiles = fn(&str) -> Option<Cow<'static, [u8]>>;
+
+static FILES: OnceLock<PortalFiles> = OnceLock::new();
+static COMPRESSED: LazyLock<DashMap<Digest, Bytes>> = LazyLock::new(DashMap::new);
+
+/// Lets the gateways of this process serve the portal. Only the program `tidegate` calls it: the portal's planner starts this
+/// program again.
+pub fn set_portal(files: PortalFiles) {
+    FILES.get_or_init(|| files);
+}
+
+pub(super) fn has_portal() -> bool {
+    FILES.get().is_some()
+}
+
+/// Whether a browser asks for a page of the portal. The portal itself knows which pages there are.
+pub(crate) fn is_page(request: &HttpRequest) -> bool {
+    let path = request.match_info().as_str();
+    let has_route = || [Method::GET, Method::POST].iter().any(|method| table::find(method, path).is_some());
+    has_portal()
+        && (path == "/" || lists(request.headers(), header::ACCEPT, "text/html"))
+        && !NO_PAGES.iter().any(|start| path.starts_with(start))
+        && !has_route()
+}
+
+/// `None` if the request is for no page and no file of the portal.
+pub(super) async fn answer(app: &App, request: &HttpRequest) -> Option<ApiResult> {
+    let files = FILES.get().filter(|_| [Method::GET, Method::HEAD].contains(request.method()))?;
+    let name =
+        request.path().strip_prefix("/assets/").or_else(|| is_page(request).then_some("index.html"))?;
+    Some(file(app, request.headers(), name, *files).await)
+}
+
+async fn file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) -> ApiResult {
+    app.guard.check_host(headers)?;
+    let content = files(name).ok_or_else(|| not_found("the portal has no such file; reload the page"))?;
+    let digest = Digest::of(&content);
+    let tag = format!("W/\"{digest}\"");
+    let mut response = HttpResponse::Ok();
+    response
+        .insert_header((header::CONTENT_SECURITY_POLICY, PAGE_POLICY))
+        .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+        .insert_header((header::REFERRER_POLICY, "no-referrer"))
+        .insert_header((header::CROSS_ORIGIN_OPENER_POLICY, "same-origin"))
+        .insert_header((header::CACHE_CONTROL, "no-cache"))
+        .insert_header((header::VARY, "accept, accept-encoding"))
+        .insert_header((header::ETAG, tag.as_str()));
+    if lists(headers, header::IF_NONE_MATCH, &tag) {
+        return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+    }
+    response.content_type(match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("txt") => "text/plain; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some("woff2") => "font/woff2",
+        _ => "application/octet-stream",
+    });
+    // A font is compressed already.
+    if !takes_gzip(headers) || name.ends_with(".woff2") {
+        return Ok(response.body(content.into_owned()));
+    }
+    let packed = blocking(move || {
+        COMPRESSED
+            .entry(digest)
+            .or_try_insert_with(|| gzip(&content, Compression::best()))
+            .map(|it| it.clone())
+    });
+    Ok(response.insert_header((header::CONTENT_ENCODING, "gzip")).body(packed.await?))
+}
+
+/// Whether a header with a list has this item, and does not give it the weight 0.
+fn lists(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+    let values = headers.get_all(name).filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|item| {
+        let (item, weight) = item.split_once(';').unwrap_or((item, ""));
+        item.trim() == wanted && weight.trim().strip_prefix("q=").and_then(|q| q.parse().ok()) != Some(0.0)
+    })
+}
+
+pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
+    lists(headers, header::ACCEPT_ENCODING, "gzip")
+}
+
+pub(super) fn gzip(plain: &[u8], level: Compression) -> Result<Bytes, ApiError> {
+    let mut encoder = GzEncoder::new(Vec::new(), level);
+    encoder.write_all(plain).and_then(|()| encoder.finish()).map(Bytes::from).map_err(internal)
+}

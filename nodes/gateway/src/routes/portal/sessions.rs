@@ -1,0 +1,144 @@
+//! Signs browsers in, and gives them addresses for downloads.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::guard::{RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::routes::table::{self, Route};
+use actix_web::dev::ServiceRequest;
+use actix_web::http::header::{self, HeaderMap, HeaderValue};
+use actix_web::http::{Method, Uri};
+use actix_web::{HttpResponse, post, web};
+use serde::Serialize;
+use tidegate_api::{
+    SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp, format_wall,
+};
+use tidegate_scheduler::access::AccessRole;
+
+const DOWNLOADS: &str = "/downloads/";
+const MAX_TARGET_BYTES: usize = 8192;
+/// These give a secret that would outlast the session, below `/api/v1`.
+const NEED_A_TOKEN: [&str; 7] =
+    ["/sessions", "/sessions:code", "/users", "/users/{name}/token", "/tokens", "/controllers", "/backup"];
+
+/// Makes a session: a key with the user's roles for 12 hours.
+///
+/// It ends earlier if the user's token is replaced or expires. A key makes no session, no token and no backup.
+#[utoipa::path(operation_id = "create_session", tag = "sessions", request_body = SessionCreate, responses(
+    (status = 201, description = "The session", body = SessionView),
+))]
+#[post("/api/v1/sessions")]
+pub(crate) async fn create(
+    app: web::Data<App>,
+    caller: Caller,
+    wanted: JsonBody<SessionCreate>,
+) -> ApiResult {
+    session(&app, grant(&app, &caller, wanted.read_only)?)
+}
+
+/// Makes a code that a browser exchanges for a session, so that the token never reaches the browser.
+#[utoipa::path(operation_id = "create_sign_in_code", tag = "sessions", request_body = SessionCreate, responses(
+    (status = 201, description = "A code that is valid once, for five minutes", body = SignInCode),
+))]
+#[post("/api/v1/sessions:code")]
+pub(crate) async fn make_code(
+    app: web::Data<App>,
+    caller: Caller,
+    wanted: JsonBody<SessionCreate>,
+) -> ApiResult {
+    let (code, expires) = app.guard.sessions.code(grant(&app, &caller, wanted.read_only)?);
+    Ok(created(&SignInCode { code, expires_at: Timestamp(format_wall(expires)) }))
+}
+
+/// Exchanges a code for a session, at the controller that made the code.
+#[utoipa::path(operation_id = "redeem_sign_in_code", tag = "sessions", security(()), request_body = SignInRequest, responses(
+    (status = 201, description = "The session", body = SessionView),
+))]
+#[post("/api/v1/sessions:redeem")]
+pub(crate) async fn redeem(app: web::Data<App>, given: JsonBody<SignInRequest>) -> ApiResult {
+    session(&app, app.guard.sessions.redeem(&given.code)?)
+}
+
+/// Makes an address at which a browser downloads one answer without a header, within a minute.
+///
+/// The download needs the same role as the route itself, and no route that needs more than `reader` can be downloaded.
+#[utoipa::path(operation_id = "create_ticket", tag = "sessions", request_body = TicketCreate, responses(
+    (status = 201, description = "The address", body = TicketView),
+))]
+#[post("/api/v1/tickets")]
+pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, wanted: JsonBody<TicketCreate>) -> ApiResult {
+    let uri = wanted.path.parse::<Uri>().ok().filter(|_| wanted.path.starts_with('/'));
+    let uri = uri.filter(|uri| {
+        wanted.path.len() <= MAX_TARGET_BYTES && table::find(&Method::GET, uri.path()).is_some()
+    });
+    let uri = uri.ok_or_else(|| {
+        bad_request("`path` must be the escaped path of a GET route, such as /api/v1/runs/NAME/logs")
+            .at("path")
+    })?;
+    let escape = |byte: u8| match byte {
+        b'.' | b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let name = match &wanted.name {
+        Some(name) => name.chars().take(200).collect::<String>().bytes().map(escape).collect(),
+        None => uri.path().rsplit('/').next().unwrap_or_default().to_owned(),
+    };
+    let grant = grant(&app, &caller, true)?.lasting(TICKET_LIFETIME);
+    let url = format!("{DOWNLOADS}{}/{name}", app.guard.sessions.ticket(&grant, &wanted.path)?);
+    Ok(created(&TicketView { url, expires_at: Timestamp(format_wall(grant.expires)) }))
+}
+
+pub(super) fn grant(app: &App, caller: &Caller, read_only: bool) -> ApiResult<SessionGrant> {
+    app.guard.grant(caller.user(), read_only, &app.controller.users())
+}
+
+fn session(app: &App, grant: SessionGrant) -> ApiResult {
+    let mut grant = grant.lasting(SESSION_LIFETIME);
+    let of_token = app.controller.users().get(&grant.user).and_then(|user| user.expires);
+    grant.expires = of_token.map_or(grant.expires, |expires| expires.min(grant.expires));
+    let (key, expires_at) = (app.guard.sessions.key(&grant)?, Timestamp(format_wall(grant.expires)));
+    Ok(created(&SessionView { key, user: grant.user, expires_at, read_only: grant.read_only }))
+}
+
+fn created(secret: &impl Serialize) -> HttpResponse {
+    HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(secret)
+}
+
+/// Turns a request with a ticket into the one that the ticket stands for. Returns whether it had one.
+pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResult<bool> {
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let Some(rest) = request.path().strip_prefix(DOWNLOADS).filter(|_| is_read) else { return Ok(false) };
+    let (grant, target) = app.guard.sessions.open_ticket(rest.split('/').next().unwrap_or_default())?;
+    // The download may take longer than the ticket is valid. The browser never sees this key.
+    let key = app.guard.sessions.key(&grant.lasting(SESSION_LIFETIME))?;
+    let bearer = HeaderValue::try_from(format!("Bearer {key}")).map_err(internal)?;
+    let uri: Uri = target.parse().map_err(internal)?;
+    request.headers_mut().insert(header::AUTHORIZATION, bearer);
+    request.match_info_mut().get_mut().update(&uri);
+    request.head_mut().uri = uri;
+    Ok(true)
+}
+
+/// Refuses what a session may not do, although its user may.
+pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiResult<()> {
+    let role = match route.need {
+        RouteNeed::Open => return Ok(()),
+        RouteNeed::User => AccessRole::Reader,
+        RouteNeed::Anywhere(role)
+        | RouteNeed::InWorkspace(role)
+        | RouteNeed::InWorkspaces(role)
+        | RouteNeed::InCluster(role) => role,
+    };
+    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let Some(session) = app.guard.sessions.of(authorization)? else { return Ok(()) };
+    let path = route.template.strip_prefix("/api/v1").unwrap_or_default();
+    let detail = if route.method == Method::POST && NEED_A_TOKEN.contains(&path) {
+        "a session makes nothing that would outlast it; use the command line, or a token"
+    } else if session.read_only && role > AccessRole::Reader {
+        "this session is read-only; `tidegate ui` without `--read-only` opens one with all your roles"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(403, "not-allowed", "The session may not do this", detail))
+}

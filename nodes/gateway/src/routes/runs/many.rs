@@ -1,0 +1,170 @@
+//! Counts, cancels and retries many runs in one request.
+
+use super::list::selection::{RunFilterQuery, SelectedRuns};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::live_view;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, get, post, web};
+use futures_util::{StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{ChosenElements, ChosenRuns, RefusedRun, RunCounts, TouchedRuns};
+use tidegate_scheduler::Outcome;
+use tidegate_scheduler::command::{ClientCommand, RunSelector};
+use tidegate_scheduler::ids::RunId;
+
+const MAX_CHOSEN: usize = 10_000;
+/// Commands that are under way together share entries of the log.
+const AT_ONCE: usize = 256;
+
+/// Counts the runs that fit a filter, by state.
+#[utoipa::path(operation_id = "count_runs", tag = "runs", params(RunFilterQuery), responses(
+    (status = 200, description = "The numbers", body = RunCounts),
+))]
+#[get("/api/v1/runs:counts")]
+pub(crate) async fn counts(
+    app: web::Data<App>,
+    caller: Caller,
+    query: web::Query<RunFilterQuery>,
+) -> ApiResult {
+    let (wanted, mut states) = (query.states()?, BTreeMap::new());
+    for (_, state) in SelectedRuns::find(&app, &caller, &query).await?.runs {
+        *states.entry(state).or_insert(0u64) += 1;
+    }
+    let total =
+        states.iter().filter(|(state, _)| wanted.is_empty() || wanted.contains(state)).map(|(_, n)| n).sum();
+    let states = states.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
+    Ok(HttpResponse::Ok().json(RunCounts { total, states }))
+}
+
+/// Cancels runs of one workspace: those with the given names, or all that fit the filter.
+#[utoipa::path(operation_id = "cancel_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
+    (status = 200, description = "What was cancelled, and what was not", body = TouchedRuns),
+))]
+#[post("/api/v1/runs:cancel")]
+pub(crate) async fn cancel(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    query: web::Query<RunFilterQuery>,
+    chosen: JsonBody<ChosenRuns>,
+) -> ApiResult {
+    let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    change_each(&app, (&caller, key), runs, ClientCommand::Cancel).await
+}
+
+/// Queues the failed and cancelled elements of runs again: of those with the given names, or of all that fit the filter.
+#[utoipa::path(operation_id = "retry_runs", tag = "runs", params(RunFilterQuery), request_body = ChosenRuns, responses(
+    (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
+))]
+#[post("/api/v1/runs:retry")]
+pub(crate) async fn retry(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    query: web::Query<RunFilterQuery>,
+    chosen: JsonBody<ChosenRuns>,
+) -> ApiResult {
+    let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    change_each(&app, (&caller, key), runs, ClientCommand::Retry).await
+}
+
+/// Queues these failed or cancelled elements of a run again.
+#[utoipa::path(operation_id = "retry_elements", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), request_body = ChosenElements, responses(
+    (status = 200, description = "What was queued again, and what was not", body = TouchedRuns),
+))]
+#[post("/api/v1/runs/{name}/elements:retry")]
+pub(crate) async fn retry_elements(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    chosen: JsonBody<ChosenElements>,
+) -> ApiResult {
+    check_number(chosen.elements.len(), "elements")?;
+    let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
+    let selector = |element: &u32| {
+        live_view::element(&run, Some(*element))?;
+        let which = RunSelector { workspace: scope.name(), run: run.name.clone(), element: Some(*element) };
+        Ok((*element as usize, which))
+    };
+    let elements =
+        BTreeSet::from_iter(&chosen.elements).into_iter().map(selector).collect::<ApiResult<_>>()?;
+    change_each(&app, (&caller, key), elements, ClientCommand::Retry).await
+}
+
+fn check_number(count: usize, key: &str) -> ApiResult<()> {
+    let refusal =
+        || bad_request(format!("`{key}` takes at most {MAX_CHOSEN}; send several requests")).at(key);
+    if count > MAX_CHOSEN { Err(refusal()) } else { Ok(()) }
+}
+
+/// The runs, each with a number for its part of the idempotency key. Of a filter the oldest comes first, since later ones may
+/// depend on it.
+async fn selectors(
+    app: &App,
+    caller: &Caller,
+    mut query: RunFilterQuery,
+    chosen: &ChosenRuns,
+) -> ApiResult<Vec<(usize, RunSelector)>> {
+    let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
+    let selector =
+        |run: &str| RunSelector { workspace: workspace.clone(), run: run.to_owned(), element: None };
+    match (&chosen.names, chosen.expected) {
+        (Some(names), None) if query.is_empty() => {
+            check_number(names.len(), "names")?;
+            Ok(names.iter().map(|name| selector(name)).enumerate().collect())
+        }
+        (None, Some(expected)) => {
+            query.workspace = Some(workspace.clone());
+            let SelectedRuns { runs, state } =
+                SelectedRuns::find(app, caller, &query).await?.in_states(&query.states()?);
+            if runs.len() as u64 != expected {
+                let detail =
+                    format!("{} runs fit the filter now, not {expected}; nothing was changed", runs.len());
+                return Err(
+                    ApiError::new(409, "other-count", "The filter finds other runs", detail).at("expected")
+                );
+            }
+            let named = |id: RunId| Some((id.0 as usize, selector(&state.run(id)?.name)));
+            Ok(runs.into_iter().rev().filter_map(|(id, _)| named(id)).collect())
+        }
+        _ => Err(bad_request("give either `names` and no filter, or a filter in the query and `expected`")),
+    }
+}
+
+async fn change_each(
+    app: &App,
+    (caller, key): (&Caller, IdempotencyKey),
+    chosen: Vec<(usize, RunSelector)>,
+    command: fn(RunSelector) -> ClientCommand,
+) -> ApiResult {
+    let ask = |(part, which): (usize, RunSelector)| async move {
+        (app.ask(caller, key.part(part), command(which.clone())).await, which)
+    };
+    let mut answers = stream::iter(chosen).map(ask).buffered(AT_ONCE);
+    let (mut touched, mut runs) = (TouchedRuns::default(), BTreeSet::new());
+    while let Some((answer, RunSelector { run, element, .. })) = answers.next().await {
+        match answer {
+            Ok(outcome) => {
+                touched.elements += if let Outcome::Touched { elements } = outcome { elements } else { 0 };
+                runs.insert(run);
+            }
+            Err(problem) if problem.status >= 500 => {
+                return Err(crate::problem::uncertain(format_args!(
+                    "{} runs were changed, and then: {problem}. Send the request again with the same `Idempotency-Key`",
+                    runs.len()
+                )));
+            }
+            Err(problem) => {
+                let name = element.map_or_else(|| run.clone(), |element| format!("{run}[{element}]"));
+                touched.refused.push(RefusedRun { name, detail: problem.0.detail });
+            }
+        }
+    }
+    Ok(HttpResponse::Ok().json(TouchedRuns { runs: runs.len() as u64, ..touched }))
+}

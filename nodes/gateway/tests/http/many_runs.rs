@@ -1,0 +1,94 @@
+//! Counting, sorting, changing and following many runs.
+
+use crate::harness::{TOKEN, TestGateway, job};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+
+/// The runs `c`, `a`, `d` and `b`, in this order. `a` and `b` are of the team `nlp`, and `d` is cancelled.
+fn with_runs() -> TestGateway {
+    let server = TestGateway::with_pool();
+    for name in ["c", "a", "d", "b"] {
+        let mut job = job();
+        if name < "c" {
+            job["tidegate"] = json!({"team": "nlp"});
+        }
+        assert_eq!(server.post("/runs", &json!({"name": name, "job": job, "count": 3})).status, 201);
+    }
+    assert_eq!(server.post("/runs/d/cancel", &json!({})).status, 200);
+    server
+}
+
+/// The names on all pages of two.
+fn names(server: &TestGateway, query: &str) -> String {
+    let (mut names, mut cursor) = (String::new(), String::new());
+    loop {
+        let page = server.get(&format!("/runs?limit=2&{query}{cursor}")).json();
+        names.extend(page["items"].as_array().unwrap().iter().map(|run| run["name"].as_str().unwrap()));
+        let Some(next) = page["next_cursor"].as_str() else { return names };
+        cursor = format!("&cursor={next}");
+    }
+}
+
+#[test]
+fn a_list_and_its_count_agree() {
+    let server = with_runs();
+    for (filter, order, expected) in [
+        ("", "", "bdac"),
+        ("", "&sort=submitted", "cadb"),
+        ("", "&sort=name", "abcd"),
+        ("state=Queued", "&sort=-name", "cba"),
+        ("", "&sort=-took", "bdac"),
+        ("team=nlp", "", "ba"),
+        ("names=c,d,none&state=Canceled", "", "d"),
+        ("before=1h", "", ""),
+        ("before=2999-01-01&owner=nobody", "&sort=cost", ""),
+    ] {
+        assert_eq!(names(&server, &format!("{filter}{order}")), expected, "{filter}{order}");
+        assert_eq!(server.get(&format!("/runs:counts?{filter}")).json()["total"], expected.len(), "{filter}");
+    }
+    assert_eq!(server.get("/runs:counts?state=Failed").json()["states"], json!({"Queued": 3, "Canceled": 1}));
+    assert_eq!(server.get("/runs?sort=colour").status, 400);
+    let newest = server.get("/runs?details=true&limit=1").json();
+    assert_eq!(newest["items"][0]["wait_reason"], server.get("/runs/b/explain").json()["reasons"][0]["text"]);
+}
+
+#[test]
+fn many_runs_are_changed_by_name_or_by_a_filter_with_the_expected_number() {
+    let server = with_runs();
+    assert_eq!(server.post("/runs:cancel?team=nlp", &json!({"expected": 3})).status, 409);
+    for (path, body) in [("/runs:cancel", json!({})), ("/runs:cancel?team=nlp", json!({"names": ["c"]}))] {
+        assert_eq!(server.post(path, &body).status, 400, "{path}");
+    }
+    assert_eq!(names(&server, "state=Queued"), "bac");
+    let done = server.post("/runs:cancel?team=nlp", &json!({"expected": 2})).json();
+    assert_eq!(done, json!({"runs": 2, "elements": 6, "refused": []}));
+    let retry = || server.post_as("key", "/runs:retry", &json!({"names": ["a", "none"]})).json();
+    let done = retry();
+    assert_eq!((&done["elements"], &done["refused"][0]["name"]), (&json!(3), &json!("none")), "{done}");
+    assert_eq!(retry(), done);
+    assert_eq!(server.post("/runs/d/elements:retry", &json!({"elements": [0, 3]})).status / 100, 4);
+    assert_eq!(server.post("/runs/d/elements:retry", &json!({"elements": [1, 2, 2]})).json()["elements"], 2);
+    let ranges = json!([{"from": 0, "to": 1, "state": "Canceled"}, {"from": 1, "to": 3, "state": "Queued"}]);
+    assert_eq!(server.get("/runs/d/elements:summary").json()["ranges"], ranges);
+    let events = server.get("/events?run=d&kind=retried,canceled").json();
+    assert_eq!(events["items"].as_array().map(Vec::len), Some(3), "{events}");
+    assert_eq!(server.get("/events?kind=evictd").status, 400);
+}
+
+#[test]
+fn changes_and_events_tell_of_one_workspace() {
+    let server = with_runs();
+    let head = format!("Host: {}\nAuthorization: Bearer {TOKEN}\nAccept: text/event-stream", server.address);
+    assert_eq!(server.put("/pools/default?workspace=lab", &json!({"max_instances": 0})).status, 200);
+    let lines =
+        BufReader::new(server.begin(&format!("GET /api/v1/changes?workspace=lab HTTP/1.1\n{head}"))).lines();
+    let mut digests =
+        lines.filter_map(|line| serde_json::from_str::<Value>(line.unwrap().strip_prefix("data: ")?).ok());
+    assert_eq!(digests.next().unwrap()["runs"], json!([]));
+    assert_eq!(server.post("/runs/a/hold", &json!({})).status, 200);
+    assert_eq!(server.post("/runs?workspace=lab", &json!({"name": "own", "job": job()})).status, 201);
+    let digest = digests.find(|digest| digest["runs"] != json!([])).unwrap();
+    assert_eq!((&digest["runs"], &digest["submitted"]), (&json!(["own"]), &json!(1)));
+    assert_eq!(server.get("/events?workspace=lab").json()["items"], json!([]));
+    assert_eq!(server.get("/events?kind=held").json()["items"][0]["run"], "a");
+}

@@ -1,0 +1,226 @@
+// What did we spend, and how much of it on nothing?
+import {
+  Card,
+  Chart,
+  Chips,
+  count,
+  Empty,
+  figure,
+  get,
+  tellFailure,
+  Icon,
+  link,
+  Meter,
+  money,
+  Notice,
+  Page,
+  type Paged,
+  param,
+  plural,
+  RunLink,
+  type Schema,
+  Show,
+  Stat,
+  save,
+  Table,
+  type Tone,
+  useGet,
+  visible,
+  workspace,
+} from "../../parts";
+import { capital, PoolLink } from "./shared";
+
+type Report = Schema<"CostReport">;
+
+const DAY = 86400_000;
+const PARTS: ["work" | "lost" | "boot" | "idle", string, Tone][] = [
+  ["work", "At work", "busy"],
+  ["lost", "Lost", "bad"],
+  ["boot", "Booting", "wait"],
+  ["idle", "Idle", "idle"],
+];
+const PERIODS = { "": "This month", "last-month": "Last month", week: "This week", "last-week": "Last week", "30d": "30 days" };
+const GROUPS = ["team", "user", "provider", "experiment", "run"];
+
+const dayOf = (time: number) => new Date(time).toISOString().slice(0, 10);
+
+/** The first and the last day. The ledger's days are in UTC, and its weeks begin on Monday. */
+function days(period = ""): [number, number] {
+  const now = new Date();
+  const today = Math.floor(now.getTime() / DAY) * DAY;
+  const monday = today - ((now.getUTCDay() + 6) % 7) * DAY;
+  const month = (shift: number) => Date.UTC(now.getUTCFullYear(), now.getUTCMonth() + shift);
+  const known: Record<string, [number, number]> = {
+    "last-month": [month(-1), month(0) - DAY],
+    week: [monday, today],
+    "last-week": [monday - 7 * DAY, monday - DAY],
+    "30d": [today - 29 * DAY, today],
+  };
+  return Object.hasOwn(known, period) ? (known[period] ?? [today, today]) : [month(0), today];
+}
+
+export function Cost() {
+  const [first, last] = days(param("period"));
+  const query = { workspace: workspace.value, period: `${dayOf(first)}..${dayOf(last)}` };
+  const daily = useGet<Report>("/costs", { ...query, by: "day" }, { live: false });
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: false });
+  return (
+    <Page
+      title="Cost"
+      about={`What rented VMs have cost from ${dayOf(first)} to ${dayOf(last)}, in UTC; without traffic, tax and discounts.`}
+      actions={<Chips name="period" label="Period" options={Object.entries(PERIODS)} />}
+    >
+      <Show of={daily}>
+        {({ items, total }) =>
+          items.length === 0 ? (
+            <Card>
+              <Empty title="Nothing was spent in this time">
+                {pools.data?.items.every((pool) => !pool.rental) &&
+                  "No pool rents VMs, and local nodes and your own machines have no price."}
+              </Empty>
+            </Card>
+          ) : (
+            <>
+              {pools.data?.items.some(({ rental }) => rental && rental.hourly_price == null) && (
+                <Notice tone="warn">
+                  Some VMs have no known price, and count as free. Set <code>price</code> for their size in the provider's
+                  configuration.
+                </Notice>
+              )}
+              <div class="stats">
+                <Stat label="Total" value={money(total.total)} note={`${count(total.vm_seconds / 3600)} hours of VMs`} />
+                {PARTS.map(([key, title]) => (
+                  <Stat
+                    key={key}
+                    label={title}
+                    value={money(total[key])}
+                    note={`${Math.round((100 * total[key]) / (total.total || 1))} %`}
+                    href={key === "lost" ? link("/interruptions") : undefined}
+                  />
+                ))}
+              </div>
+              <Card title="By day">
+                <Daily rows={items} first={first} last={last} />
+              </Card>
+              <Breakdown {...query} />
+            </>
+          )
+        }
+      </Show>
+      <Usage months={[...new Set([first, last].map((day) => dayOf(day).slice(0, 7)))]} />
+    </Page>
+  );
+}
+
+function Daily({ rows, first, last }: { rows: Report["items"]; first: number; last: number }) {
+  const all = Array.from({ length: (last - first) / DAY + 1 }, (_, at) => first + at * DAY);
+  const series = PARTS.map(([key, name, paint]) => ({
+    name,
+    paint,
+    points: all.map((day): [number, number] => [day, rows.find((row) => row.name === dayOf(day))?.cost[key] ?? 0]),
+  }));
+  return <Chart label="Cost by day" kind="bars" x="day" series={series} format={money} />;
+}
+
+function saveCsv(by: string, { items, period }: Report) {
+  // A spreadsheet would execute a name that begins like a formula.
+  const text = (name: string) => `"${name.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
+  const keys = ["total", ...PARTS.map(([key]) => key), "vm_seconds"] as const;
+  const rows = items.map((row) => [text(row.workspace ?? ""), text(row.name), ...keys.map((key) => row.cost[key])]);
+  const lines = [["workspace", by, ...keys], ...rows].map((row) => `${row.join(",")}\r\n`);
+  const url = URL.createObjectURL(new Blob(lines, { type: "text/csv" }));
+  save(url, `cost-by-${by}-${period}.csv`);
+  setTimeout(() => URL.revokeObjectURL(url), 10_000);
+}
+
+function Breakdown({ workspace, period }: { workspace?: string; period: string }) {
+  const by = param("by") ?? "pool";
+  const isWhole = by === "run" || by === "experiment";
+  const query = { workspace, by, period: !isWhole && period };
+  const report = useGet<Report>("/costs", query, { live: false });
+  const name = ({ name, workspace }: Report["items"][number]) => {
+    if (!name) return <span class="muted">{by === "user" ? "Nobody: boots and idle time" : `No ${by}`}</span>;
+    if (by === "run") return <RunLink name={name} workspace={workspace} />;
+    if (by === "pool") return <PoolLink name={name} workspace={workspace} />;
+    return by === "provider" ? name : <a href={link("/runs", { [by === "user" ? "owner" : by]: name, workspace })}>{visible(name)}</a>;
+  };
+  const download = () => get<Report>("/costs", { ...query, limit: 10_000 }).then((all) => saveCsv(by, all), tellFailure);
+  return (
+    <Card
+      title={`By ${by}`}
+      actions={
+        <>
+          <Chips name="by" label="Rows" options={[["", "Pool"], ...GROUPS.map((it): [string, string] => [it, capital(it)])]} />
+          <button type="button" onClick={download}>
+            <Icon name="download" /> CSV
+          </button>
+        </>
+      }
+    >
+      {isWhole && <p class="muted">The whole cost of all runs that are still kept, whatever the period.</p>}
+      <Show of={report}>
+        {({ items, omitted }) => (
+          <>
+            <Table
+              label={`Cost by ${by}`}
+              rows={items}
+              rowKey={(row) => `${row.workspace}/${row.name}`}
+              columns={[
+                { title: capital(by), kind: "name", cell: name },
+                items.some((row) => row.workspace !== items[0]?.workspace) && { title: "Workspace", cell: (row) => row.workspace },
+                {
+                  title: "Share",
+                  kind: "text",
+                  minor: true,
+                  cell: ({ cost }) => (
+                    <Meter
+                      label={PARTS.map(([key, title]) => `${title} ${money(cost[key])}`).join(", ")}
+                      parts={PARTS.map(([key, , paint]) => ({ value: cost[key], paint }))}
+                      max={items[0]?.cost.total}
+                    />
+                  ),
+                },
+                ...PARTS.map(([key, title]) => ({
+                  title,
+                  kind: "number" as const,
+                  minor: true,
+                  cell: (row: Report["items"][number]) => money(row.cost[key]),
+                })),
+                { title: "Total", kind: "number", cell: (row) => <b>{money(row.cost.total)}</b> },
+              ]}
+            />
+            {omitted > 0 && <p class="muted">The CSV file also has {plural(Math.min(omitted, 9900), "cheaper row")}.</p>}
+          </>
+        )}
+      </Show>
+    </Card>
+  );
+}
+
+/** What has no price is still used by somebody. The server counts this by month. */
+function Usage({ months }: { months: string[] }) {
+  const usage = useGet<Paged<Schema<"UsageView">>>("/usage", { workspace: workspace.value }, { live: false });
+  const rows = usage.data?.items.filter((row) => months.includes(row.month)).sort((a, b) => b.vcpu_hours - a.vcpu_hours);
+  if (rows?.length === 0) return null;
+  return (
+    <Card title={`Use of all nodes in ${months.join(" and ")}`}>
+      <Show of={usage}>
+        {() => (
+          <Table
+            label="Use of all nodes"
+            rows={rows ?? []}
+            rowKey={(row) => [row.month, row.workspace, row.team, row.user].join("/")}
+            columns={[
+              { title: "User", kind: "name", cell: (row) => row.user },
+              { title: "Workspace and team", kind: "text", cell: (row) => [row.workspace, row.team].filter(Boolean).join(" / ") },
+              months.length > 1 && { title: "Month", cell: (row) => row.month },
+              { title: "Attempts", kind: "number", minor: true, cell: (row) => count(row.attempts) },
+              { title: "vCPU-hours", kind: "number", cell: (row) => figure(row.vcpu_hours) },
+              { title: "GPU-hours", kind: "number", cell: (row) => figure(row.gpu_hours) },
+            ]}
+          />
+        )}
+      </Show>
+    </Card>
+  );
+}

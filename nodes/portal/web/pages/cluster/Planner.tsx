@@ -1,0 +1,153 @@
+// What should we buy? The planner simulates the cluster's own runs.
+import { useEffect, useState } from "preact/hooks";
+import {
+  Badge,
+  Card,
+  Chart,
+  Choice,
+  Command,
+  changed,
+  command,
+  duration,
+  Failure,
+  inWorkspace,
+  money,
+  Notice,
+  Page,
+  param,
+  type Schema,
+  Sentence,
+  setParams,
+  Table,
+  useGet,
+  visible,
+  workspace,
+} from "../../parts";
+
+const EXAMPLES: [string, string][] = [
+  ["what should we buy", "The cheapest sizes, pools and ways to pay"],
+  ["p90 wait < 10min", "The fewest nodes with which nine of ten runs start in that time"],
+  ["cost < 500/week", "The most nodes for this money, and how long runs then wait"],
+  ["+2 nodes", "What more nodes buy; also “-2 nodes” and “+2 nodes for pool gpu”"],
+  ["nodes", "The fewest nodes with which no run waits for one"],
+  ["how much low-priority", "How many nodes can be evictable before runs end noticeably later"],
+];
+
+export function Planner() {
+  const [question, span] = [param("question"), param("span") ?? "30d"];
+  const [text, setText] = useState(question ?? "");
+  useEffect(() => setText(question ?? ""), [question]);
+  const answer = useGet<Schema<"PlanAnswer">>(question && "/plan", { workspace: workspace.value, question, span }, { live: false });
+  const ask = (event: Event) => {
+    event.preventDefault();
+    if (text.trim() === question) answer.reload();
+    else setParams({ question: text.trim() });
+  };
+  return (
+    <Page title="Planner" about="It plays this workspace's own runs on other nodes and quotas, and changes nothing.">
+      <Card>
+        <form class="row ask" onSubmit={ask}>
+          <input
+            aria-label="Question"
+            placeholder="A question, such as: p90 wait < 1h, cost < 500/week"
+            value={text}
+            onInput={(event) => setText(event.currentTarget.value)}
+          />
+          <Choice
+            name="span"
+            label="History"
+            options={[
+              ["", "Runs of 30 days"],
+              ["7d", "Runs of 7 days"],
+              ["24h", "Runs of 24 hours"],
+              ["1h", "Runs of the last hour"],
+            ]}
+          />
+          <button type="submit" class="primary">
+            Ask
+          </button>
+        </form>
+      </Card>
+      {answer.error && <Failure error={answer.error} retry={answer.reload} />}
+      {question && !answer.data && !answer.error && (
+        <Card>
+          <p class="muted">Simulating. With many runs this takes minutes; leaving the page stops it.</p>
+          <div class="loading" role="status" aria-label="Simulating" />
+        </Card>
+      )}
+      {answer.data ? (
+        <Answer answer={answer.data} same={command("plan", "--from-cluster", span, question, ...inWorkspace(workspace.value))} />
+      ) : (
+        <Card title="Questions to begin with">
+          <Table
+            label="Questions"
+            rows={EXAMPLES}
+            rowKey={([example]) => example}
+            columns={[
+              { title: "Question", cell: ([example]) => <a href={changed({ question: example })}>{example}</a> },
+              { title: "Answer", kind: "text", cell: ([, what]) => what },
+            ]}
+          />
+        </Card>
+      )}
+    </Page>
+  );
+}
+
+function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }) {
+  const { curve, curve_shows: wait } = answer;
+  const points = curve.flatMap(({ cost_per_month: cost, wait_seconds }): [number, number][] => (cost == null ? [] : [[cost, wait_seconds]]));
+  return (
+    <>
+      <Card title="Answer">
+        <p class="answer" role="status">
+          <Sentence text={answer.sentence} />
+        </p>
+        {answer.caveats.map((text) => (
+          <Notice key={text} tone="warn">
+            <Sentence text={text} />
+          </Notice>
+        ))}
+        {answer.commands.map((text) => (
+          <Command key={text} text={text} />
+        ))}
+      </Card>
+      {curve.length > 1 && (
+        <div class="columns">
+          {points.length > 1 && (
+            <Card title={`The ${wait} by the cost of a month`}>
+              <Chart label={`Cost against ${wait}`} x="dollars" format={duration} series={[{ name: wait, points: points.sort(([a], [b]) => a - b) }]} />
+            </Card>
+          )}
+          <Card title="Around the answer">
+            <Table
+              label="Around the answer"
+              rows={curve}
+              rowKey={(point) => curve.indexOf(point)}
+              columns={[
+                {
+                  title: "Nodes",
+                  kind: "text",
+                  cell: (point) => (
+                    <>
+                      {visible(point.what)} {point.is_answer && <Badge tone="good">The answer</Badge>}
+                    </>
+                  ),
+                },
+                { title: wait, kind: "number", cell: (point) => duration(point.wait_seconds) },
+                { title: "A month", kind: "number", cell: ({ cost_per_month: cost }) => (cost == null ? "unknown" : money(cost)) },
+              ]}
+            />
+          </Card>
+        </div>
+      )}
+      <Card title="Figures and assumptions">
+        {/* biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, so the keyboard must reach it */}
+        <pre class="report" tabIndex={0}>
+          {visible(answer.report)}
+        </pre>
+        <Command text={same} />
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,232 @@
+// Why does a pool not grow, or not shrink?
+import {
+  Badge,
+  bytes,
+  Card,
+  Chart,
+  count,
+  duration,
+  Empty,
+  Facts,
+  link,
+  Meter,
+  money,
+  Notice,
+  Page,
+  type Paged,
+  plural,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  Stat,
+  Table,
+  type Tone,
+  useGet,
+  workspace,
+} from "../../parts";
+import { NodeList } from "./Nodes";
+import { capital, Drain, Events, PoolLink, sum, tierName } from "./shared";
+
+type Pool = Schema<"PoolView">;
+
+const nodesOf = (pool: Pool) => sum(Object.values(pool.nodes), (amount) => amount);
+const hasMachines = (pool: Pool) => pool.provider === "static";
+const offers = (pool: Pool) =>
+  [`${pool.vcpu} vCPU`, bytes(pool.memory_mib * 2 ** 20), pool.gpus > 0 && plural(pool.gpus, "GPU")].filter(Boolean).join(", ");
+
+/** Only what the server says. Why a run waits is on the run's page. */
+function condition(pool: Pool): [Tone, string] {
+  if (pool.deleting) return ["idle", "Being deleted"];
+  if (pool.drained != null) return ["warn", "Drained"];
+  if (pool.boot_failures > 0 || pool.rental?.image_failure) return ["bad", "Gets no nodes"];
+  if (pool.nodes.unusable > 0) return ["warn", `${count(pool.nodes.unusable)} unusable`];
+  if (pool.nodes.coming > 0) return ["busy", "Growing"];
+  if (pool.queued_elements > 0) return ["wait", "Runs wait"];
+  return pool.nodes.running > 0 ? ["busy", "At work"] : ["idle", "Idle"];
+}
+
+function Condition({ pool }: { pool: Pool }) {
+  const [tone, text] = condition(pool);
+  return <Badge tone={tone}>{text}</Badge>;
+}
+
+function Size({ pool }: { pool: Pool }) {
+  const { running, idle, coming, unusable, leaving, drained = 0 } = pool.nodes;
+  const text = hasMachines(pool) ? count(nodesOf(pool)) : `${count(nodesOf(pool))} of ${count(pool.max_instances)}`;
+  const paints: Tone[] = ["busy", "good", "wait", "bad", "idle"];
+  return (
+    <span class="amount">
+      <span>
+        {text} {pool.min_instances > 0 && <span class="muted">at least {count(pool.min_instances)}</span>}
+      </span>
+      <Meter
+        label={`${running} running, ${idle} idle, ${coming} coming, ${unusable} unusable, ${leaving + drained} draining`}
+        parts={[running, idle, coming, unusable, leaving + drained].map((value, at) => ({ value, paint: paints[at] ?? "idle" }))}
+        max={hasMachines(pool) ? undefined : pool.max_instances}
+      />
+    </span>
+  );
+}
+
+export function Pools() {
+  const pools = useGet<Paged<Pool>>("/pools", { workspace: workspace.value });
+  const queue = (pool: Pool) => link("/runs", { state: "Queued", pool: pool.name, workspace: pool.workspace });
+  return (
+    <Page title="Pools" about="Nodes of one size that grow and shrink with their runs.">
+      <Show of={pools}>
+        {({ items }) => (
+          <Card>
+            {items.length === 0 ? (
+              <Empty title="No pool yet" commands={["tidegate pool apply pool.yml"]} />
+            ) : (
+              <Table
+                label="Pools"
+                rows={items}
+                rowKey={(pool) => `${pool.workspace}/${pool.name}`}
+                columns={[
+                  { title: "Pool", kind: "name", cell: (pool) => <PoolLink {...pool} /> },
+                  items.some((pool) => pool.workspace !== items[0]?.workspace) && { title: "Workspace", cell: (it) => it.workspace },
+                  { title: "State", cell: (pool) => <Condition pool={pool} /> },
+                  { title: "Nodes", cell: (pool) => <Size pool={pool} /> },
+                  {
+                    title: "Queued",
+                    kind: "number",
+                    cell: (pool) => (pool.queued_elements ? <a href={queue(pool)}>{count(pool.queued_elements)}</a> : "0"),
+                  },
+                  { title: "Each node", kind: "text", minor: true, cell: (pool) => (pool.vcpu ? offers(pool) : "") },
+                  { title: "Tier", minor: true, cell: (pool) => capital(tierName(pool.tier)) },
+                  { title: "Boot", kind: "number", minor: true, cell: (it) => (it.boot_seconds ? duration(it.boot_seconds) : "") },
+                  { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions) },
+                ]}
+              />
+            )}
+          </Card>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+export function PoolPage({ name }: { name: string }) {
+  const of = { pool: name, workspace: workspace.value ?? "default" };
+  const loaded = useGet<Pool>(route`/pools/${name}`, { workspace: of.workspace });
+  const pool = loaded.data;
+  return (
+    <Page
+      title={name}
+      above={[["Pools", "/pools"]]}
+      badge={pool && <Condition pool={pool} />}
+      about={pool && pool.vcpu > 0 && `${pool.size || "Machines"}: ${offers(pool)}, ${tierName(pool.tier)}`}
+      actions={pool && <Drain kind="pool" name={name} workspace={pool.workspace} isDrained={pool.drained != null} />}
+    >
+      <Show of={loaded}>
+        {(pool) => (
+          <>
+            <Hindrances pool={pool} />
+            <Figures pool={pool} />
+            <div class="columns">
+              <History of={of} />
+              <Settings pool={pool} />
+            </div>
+            <NodeList of={of} boot={pool.boot_seconds} />
+            <Events of={of} />
+          </>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+function Hindrances({ pool }: { pool: Pool }) {
+  const query = { workspace: pool.workspace, pool: pool.name, state: "Queued", details: true, limit: 1 };
+  const [waiting] = useGet<Paged<Schema<"RunSummary">>>(pool.queued_elements ? "/runs" : undefined, query, { live: 10 }).data?.items ?? [];
+  const failure = pool.rental?.image_failure ?? (pool.boot_failures > 0 ? pool.last_failure : undefined);
+  return (
+    <>
+      {pool.drained != null && (
+        <Notice tone="warn">
+          <Sentence text={`It is drained${pool.drained && `: ${pool.drained}`}. No run starts here until it is resumed.`} />
+        </Notice>
+      )}
+      {failure && (
+        <Notice tone="bad">
+          <Sentence text={`The provider made no node${pool.boot_failures > 1 ? `, ${pool.boot_failures} times in a row` : ""}: ${failure}`} />
+        </Notice>
+      )}
+      {waiting?.wait_reason && (
+        <Notice tone="wait">
+          The newest run in its queue, <a href={link(route`/runs/${waiting.name}`, { workspace: pool.workspace })}>{waiting.name}</a>,
+          waits: <Sentence text={waiting.wait_reason} />
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function Figures({ pool }: { pool: Pool }) {
+  const of = { pool: pool.name, workspace: pool.workspace };
+  const spending = pool.rental?.spending;
+  const bounds = hasMachines(pool) ? "machines that joined" : `${count(pool.min_instances)} to ${count(pool.max_instances)}`;
+  return (
+    <div class="stats">
+      <Stat label="Nodes" value={count(nodesOf(pool))} note={bounds} />
+      <Stat
+        label="Queued"
+        value={count(pool.queued_elements)}
+        note={`of ${plural(pool.open_runs, "open run")}`}
+        href={link("/runs", { ...of, state: "Queued" })}
+      />
+      <Stat label="Boot" value={pool.boot_seconds == null ? "–" : duration(pool.boot_seconds)} note="recent average" />
+      <Stat label="Evictions" value={count(pool.evictions)} note="since it was made" href={link("/interruptions", of)} />
+      {spending && (
+        <Stat label="This month" value={money(spending.monthly_cost)} note={`${money(spending.hourly_cost)} an hour now`} href={link("/cost")} />
+      )}
+    </div>
+  );
+}
+
+function History({ of }: { of: { pool: string; workspace: string } }) {
+  const series = useGet<Schema<"SeriesView">>("/series", of, { live: false, every: 10 });
+  return (
+    <Card title="Last 24 hours">
+      <Show of={series}>
+        {({ times, values }) => {
+          const line = (key: string, paint: Tone) => ({
+            name: capital(key),
+            paint,
+            points: times.map((time, at): [number, number] => [time * 1000, values[key]?.[at] ?? Number.NaN]),
+          });
+          return times.length === 0 ? (
+            <Empty title="No samples yet" />
+          ) : (
+            <Chart label="Elements and nodes" series={[line("queued", "wait"), line("running", "busy"), line("nodes", "good")]} />
+          );
+        }}
+      </Show>
+    </Card>
+  );
+}
+
+function Settings({ pool }: { pool: Pool }) {
+  const { rental } = pool;
+  const limit = (dollars: number | null | undefined, per: string) => dollars != null && `${money(dollars)} ${per}`;
+  return (
+    <Card title="How it grows and shrinks">
+      <Facts
+        items={[
+          ["Provider", `${pool.provider}${pool.location === pool.provider ? "" : `, in ${pool.location}`}`],
+          ["Quota", pool.family && <a href={link("/quota")}>{pool.team ? `${pool.family}, team ${pool.team}` : pool.family}</a>],
+          ["Idle nodes go", hasMachines(pool) ? "never" : `after ${duration(pool.idle_time_before_scale_down)}`],
+          ["Spare nodes", pool.headroom > 0 && count(pool.headroom)],
+          ["Falls back to", pool.fallbacks.join(", ")],
+          ["Order", `${pool.order}, backfill ${pool.backfill}`],
+          ["Preemption", pool.preemption],
+          ["Price of a node", limit(rental?.hourly_price, "an hour")],
+          ["Hourly limit", limit(rental?.spending.max_hourly_cost, "an hour")],
+          ["Monthly limit", limit(rental?.spending.max_monthly_cost, "a month")],
+        ]}
+      />
+    </Card>
+  );
+}

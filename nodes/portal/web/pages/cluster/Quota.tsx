@@ -1,0 +1,204 @@
+// What may my team have, who has it now, and who waits for it?
+import {
+  Card,
+  changed,
+  count,
+  duration,
+  Empty,
+  link,
+  Meter,
+  Notice,
+  Page,
+  type Paged,
+  param,
+  plural,
+  type Schema,
+  Show,
+  Switch,
+  Table,
+  useGet,
+  visible,
+  workspace,
+} from "../../parts";
+import { PoolLink, RunLinks, sum, tierName } from "./shared";
+
+type Account = Schema<"QuotaView">;
+type Pool = Schema<"PoolHolders">;
+
+const ledgerOf = (account: Account) => `${account.family ?? "All families"}, ${tierName(account.tier)}, in ${account.region}`;
+const nameOf = ({ workspace, team }: Account) => (team ? `Team ${team}` : workspace ? `Workspace ${workspace}` : "Whole region");
+const keyOf = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
+
+const counts = (account: Account, pool: Pool) =>
+  account.region === pool.region &&
+  account.tier === pool.tier &&
+  (["family", "workspace", "team"] as const).every((key) => account[key] == null || account[key] === pool[key]);
+
+export function Quota() {
+  const quotas = useGet<Paged<Account>>("/quotas", { workspace: workspace.value });
+  const holders = useGet<Paged<Pool>>("/quotas:holders", { workspace: workspace.value }, { live: 2 });
+  return (
+    <Page
+      title="Quota"
+      about="The vCPU that regions, workspaces and teams may have, and who has them now."
+      actions={<Switch name="unused" label="Also what is neither used nor limited" />}
+    >
+      <Show of={quotas}>
+        {({ items }) => (
+          <Show of={holders}>
+            {({ items: pools }) => {
+              const matters = (account: Account) => param("unused") || account.used > 0 || account.allowance;
+              // Without a limit of their own, all families together would only repeat each family.
+              const isShown = (account: Account) => matters(account) && (account.family || account.allowance || param("unused"));
+              const ledgers = [...new Set(items.filter(isShown).map(ledgerOf))];
+              return (
+                <>
+                  {!items.some((account) => account.allowance) && (
+                    <Card>
+                      <Empty title="No limits" commands={["tidegate quota set all 64"]}>
+                        Each pool grows to its <code>max_instances</code>.
+                      </Empty>
+                    </Card>
+                  )}
+                  {ledgers.map((title) => (
+                    <Ledger key={title} title={title} accounts={items.filter((it) => ledgerOf(it) === title)} pools={pools} />
+                  ))}
+                </>
+              );
+            }}
+          </Show>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]; pools: Pool[] }) {
+  const rows = [...accounts].sort((a, b) => (`${keyOf(a)}/` < `${keyOf(b)}/` || !keyOf(a) ? -1 : 1));
+  const chosen = rows.find((account) => param("of") === keyOf(account));
+  const counted = pools.filter((pool) => (chosen ? [chosen] : rows).some((account) => counts(account, pool)));
+  const queued = (account: Account) => sum(pools.filter((pool) => counts(account, pool)), (pool) => pool.queued_elements);
+  const shares = rows.some(({ workspace, allowance }) => workspace && allowance?.nominal);
+  const lends = ({ allowance, workspace, used }: Account) =>
+    allowance && workspace ? count(Math.min(Math.max(allowance.nominal - used, 0), allowance.lending_limit ?? Infinity)) : "";
+  return (
+    <Card title={title}>
+      {rows.map((account) => (
+        <Overdrawn key={keyOf(account)} account={account} />
+      ))}
+      <Table
+        label={`Quota of ${title}`}
+        rows={rows}
+        rowKey={keyOf}
+        columns={[
+          {
+            title: "Account",
+            kind: "name",
+            cell: (account) => (
+              <a class={`level-${keyOf(account) ? keyOf(account).split("/").length : 0}`} href={changed({ of: keyOf(account) })}>
+                {visible(nameOf(account))}
+              </a>
+            ),
+          },
+          { title: "Used", kind: "text", cell: (account) => <Use account={account} /> },
+          shares && { title: "Owns", kind: "number", cell: ({ allowance }) => (allowance ? count(allowance.nominal) : "") },
+          shares && { title: "Borrows", kind: "number", cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
+          shares && { title: "Lends up to", kind: "number", minor: true, cell: lends },
+          rows.some((account) => account.allowance?.budget) && { title: "Budget", cell: budget },
+          { title: "Queued", kind: "number", cell: (account) => count(queued(account)) },
+        ]}
+      />
+      {counted.length > 0 && <Holders of={chosen ? `${title}: ${nameOf(chosen)}` : title} pools={counted} />}
+    </Card>
+  );
+}
+
+function budget({ allowance, spent_vcpu_hours: spent, budget_resets_in: reset }: Account) {
+  const hours = allowance?.budget?.vcpu_hours;
+  return hours == null ? "" : `${count(spent ?? 0)} of ${count(hours)} vCPU-hours, new in ${duration(reset ?? 0)}`;
+}
+
+function Overdrawn({ account }: { account: Account }) {
+  const { used, limit, allowance, spent_vcpu_hours: spent, budget_resets_in: reset } = account;
+  const isSpent = allowance?.budget && (spent ?? 0) >= allowance.budget.vcpu_hours;
+  const until = isSpent
+    ? `has spent its budget. It gets no new node for ${duration(reset ?? 0)}.`
+    : limit != null && used > limit && `is above its limit. It gets nothing new until its use falls below ${count(limit)} vCPU.`;
+  return until ? <Notice tone="warn">{visible(`${nameOf(account)} ${until}`)}</Notice> : null;
+}
+
+function Use({ account: { used, borrowed, limit, allowance } }: { account: Account }) {
+  const text = limit == null ? `${count(used)} vCPU, no limit` : `${count(used)} of ${count(limit)} vCPU`;
+  const own = allowance?.nominal ?? 0;
+  return (
+    <span class="amount">
+      <span aria-hidden="true">{text}</span>
+      <Meter
+        label={own && borrowed ? `${text}, ${count(borrowed)} of them borrowed` : text}
+        parts={[
+          { value: own ? used - borrowed : used, paint: "busy" },
+          { value: own ? borrowed : 0, paint: "warn" },
+        ]}
+        max={Math.max(limit ?? 0, used, own)}
+        marks={[...new Set([own, limit ?? 0])].filter((mark) => mark > 0 && mark < Math.max(limit ?? 0, used))}
+      />
+    </span>
+  );
+}
+
+function Holders({ of, pools }: { of: string; pools: Pool[] }) {
+  const rows = pools.flatMap((pool) => {
+    const free = pool.vcpu - sum(pool.holders, (holder) => holder.vcpu);
+    const nobody: Schema<"QuotaHolder"> = { user: "", vcpu: free, gpus: 0, run_count: 0, runs: [] };
+    return [...pool.holders, ...(free > 0 ? [nobody] : [])].map((holder) => ({ ...holder, pool }));
+  });
+  const runs = (pool: Pool, more: object) => link("/runs", { pool: pool.pool, workspace: pool.workspace, ...more });
+  return (
+    <>
+      {rows.length > 0 && (
+        <Table
+          label={`Who uses ${of}`}
+          rows={rows.sort((a, b) => b.vcpu - a.vcpu).slice(0, 100)}
+          rowKey={({ pool, user, team }) => [pool.workspace, pool.pool, user, team].join("/")}
+          columns={[
+            {
+              title: "Who has it now",
+              kind: "name",
+              cell: ({ user, pool }) =>
+                user ? (
+                  <a href={runs(pool, { owner: user, state: "Running" })}>{visible(user)}</a>
+                ) : (
+                  <span class="muted">Idle or booting</span>
+                ),
+            },
+            { title: "vCPU", kind: "number", cell: (row) => count(row.vcpu) },
+            rows.some((row) => row.gpus) && { title: "GPUs", kind: "number", cell: (row) => count(row.gpus) },
+            rows.some((row) => row.team ?? row.pool.team) && { title: "Team", cell: (row) => row.team ?? row.pool.team },
+            { title: "Pool", minor: true, cell: ({ pool }) => <PoolLink name={pool.pool} workspace={pool.workspace} /> },
+            { title: "Runs", kind: "text", cell: (row) => <RunLinks names={row.runs} total={row.run_count} workspace={row.pool.workspace} /> },
+          ]}
+        />
+      )}
+      {rows.length > 100 && <p class="muted">And {plural(rows.length - 100, "smaller part")}.</p>}
+      {pools
+        .filter((pool) => pool.queued_elements > 0)
+        .slice(0, 5)
+        .map((pool) => (
+          <Waiting key={`${pool.workspace}/${pool.pool}`} pool={pool} all={runs(pool, { state: "Queued" })} />
+        ))}
+    </>
+  );
+}
+
+function Waiting({ pool, all }: { pool: Pool; all: string }) {
+  const query = { workspace: pool.workspace, pool: pool.pool, state: "Queued,Running", details: true, limit: 20 };
+  const runs = useGet<Paged<Schema<"RunSummary">>>("/runs", query, { live: 10 }).data?.items ?? [];
+  const names = runs.filter((run) => run.waits_for?.some((kind) => /quota|budget/.test(kind))).map((run) => run.name);
+  return names.length === 0 ? null : (
+    <p class="row">
+      <span class="muted">Waiting for quota in {visible(pool.pool)}:</span>
+      <RunLinks names={names} total={0} workspace={pool.workspace} />
+      <a href={all}>All {count(pool.queued_elements)} queued</a>
+    </p>
+  );
+}

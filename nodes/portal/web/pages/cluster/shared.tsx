@@ -1,0 +1,117 @@
+// What the pages of the cluster have in common.
+import {
+  Action,
+  Badge,
+  Card,
+  command,
+  Empty,
+  inWorkspace,
+  link,
+  type Paged,
+  type Query,
+  RunLink,
+  route,
+  type Schema,
+  Show,
+  send,
+  Table,
+  Time,
+  type Tone,
+  useGet,
+  visible,
+} from "../../parts";
+import "./cluster.css";
+
+export const NODE_TONES: Record<Schema<"NodeState">, Tone> = {
+  running: "busy",
+  idle: "good",
+  requested: "wait",
+  booting: "wait",
+  silent: "warn",
+  unusable: "bad",
+  draining: "idle",
+  drained: "idle",
+  leaving: "idle",
+};
+
+export const capital = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
+export const tierName = (tier: string) => tier.replace("_", "-");
+export const sum = <Item,>(items: Item[], value: (item: Item) => number) => items.reduce((all, item) => all + value(item), 0);
+
+export function NodeBadge({ state }: { state: Schema<"NodeState"> }) {
+  return <Badge tone={NODE_TONES[state]}>{capital(state)}</Badge>;
+}
+
+type Named = { name: string; workspace?: string | null };
+
+export function PoolLink({ name, workspace }: Named) {
+  return <a href={link(route`/pools/${name}`, { workspace })}>{visible(name)}</a>;
+}
+
+export function NodeLink({ name }: Named) {
+  return <a href={link(route`/nodes/${name}`)}>{visible(name)}</a>;
+}
+
+/** Links to the first runs of a list. A name may end with `[ELEMENT]`. */
+export function RunLinks({ names, total = names.length, workspace }: { names: string[]; total?: number } & Omit<Named, "name">) {
+  const shown = names.slice(0, 3);
+  return (
+    <span class="row tight">
+      {shown.map((text) => {
+        const [, name = text, element] = /^(.*)\[(\d+)\]$/.exec(text) ?? [];
+        return (
+          <RunLink key={text} name={name} element={element} workspace={workspace}>
+            {text}
+          </RunLink>
+        );
+      })}
+      {total > shown.length && <span class="muted">and {total - shown.length} more</span>}
+    </span>
+  );
+}
+
+export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "pool" | "node"; isDrained: boolean }) {
+  const [verb, where] = [isDrained ? "resume" : "drain", workspace ?? undefined];
+  return (
+    <Action
+      label={capital(verb)}
+      title={`${capital(verb)} ${kind} ${name}`}
+      needs="operator"
+      workspace={where}
+      commands={[command(kind, verb, name, ...inWorkspace(where))]}
+      run={() => send("POST", route`/${`${kind}s`}/${name}/${verb}`, isDrained ? undefined : {}, { workspace })}
+    >
+      <p>{isDrained ? "Runs may start there again." : "No new run starts there. Those that run go on, and no node is released."}</p>
+    </Action>
+  );
+}
+
+export function Events({ of }: { of: Query }) {
+  const events = useGet<Paged<Schema<"EventView">>>("/events", { ...of, limit: 20 }, { live: 3 });
+  return (
+    <Card title="Latest events">
+      <Show of={events}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <Empty title="Nothing has happened yet" />
+          ) : (
+            <Table
+              label="Latest events"
+              rows={items}
+              rowKey={(event) => items.indexOf(event)}
+              columns={[
+                { title: "When", cell: (event) => <Time at={event.at} /> },
+                !of.node && {
+                  title: "Of",
+                  kind: "name",
+                  cell: ({ run, node }) => (run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />),
+                },
+                { title: "What", kind: "text", cell: (event) => capital(event.text) },
+              ]}
+            />
+          )
+        }
+      </Show>
+    </Card>
+  );
+}

@@ -1,0 +1,86 @@
+//! Queries that read many rows, for summaries.
+
+use rusqlite::params_from_iter;
+use tidegate_scheduler::event::Event;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::time::WallMicros;
+
+use super::query::{EventFilter, HistoryCursor, QueryConditions, integer};
+use super::rows::{self, AttemptRow};
+use super::{HistoryError, RunHistory};
+
+impl RunHistory {
+    /// Shows events to `visit`, the newest first, until it returns `false`. Then returns the position after that event.
+    /// [`EventFilter::All`] stands for those of all runs and nodes.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn scan_events(
+        &self,
+        filter: EventFilter,
+        cursor: Option<HistoryCursor>,
+        mut visit: impl FnMut(Event) -> bool,
+    ) -> Result<Option<HistoryCursor>, HistoryError> {
+        let mut conditions = QueryConditions::default();
+        match filter {
+            // With `+` SQLite uses no index for these, and so keeps the order of the table.
+            EventFilter::All => conditions.add("(+run IS NOT NULL OR +node IS NOT NULL)"),
+            EventFilter::Cluster => conditions.add("run IS NULL AND node IS NULL"),
+            EventFilter::Run(run) => conditions.compare("run =", integer(run.0)),
+            EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
+        }
+        if let Some(HistoryCursor(index, position)) = cursor {
+            let (index, position) = (conditions.value(integer(index)), conditions.value(integer(position)));
+            conditions.add(&format!("(log_index, position) < ({index}, {position})"));
+        }
+        let (columns, text) = (rows::EVENT_COLUMNS, &conditions.text);
+        let query = format!("SELECT {columns} FROM events {text} ORDER BY log_index DESC, position DESC");
+        Ok(self.inner.readers.read(|db| {
+            let mut query = db.prepare_cached(&query)?;
+            for row in query.query_map(params_from_iter(&conditions.values), rows::event)? {
+                let (position, event) = row?;
+                let after = HistoryCursor(event.index, position);
+                if !visit(event) {
+                    return Ok(Some(after));
+                }
+            }
+            Ok(None)
+        })?)
+    }
+
+    /// The last attempt of each failed element of a run: up to `limit`, sorted by element.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn failed_attempts(&self, run: RunId, limit: u32) -> Result<Vec<AttemptRow>, HistoryError> {
+        let query = format!(
+            "SELECT {} FROM attempts WHERE fence IN (
+                 SELECT (SELECT max(a.fence) FROM attempts a WHERE a.run = e.run AND a.element = e.element)
+                 FROM elements e WHERE e.run = ?1 AND e.ending = 'Failed' ORDER BY e.element LIMIT ?2
+             ) ORDER BY element",
+            rows::ATTEMPT_COLUMNS
+        );
+        Ok(self
+            .inner
+            .readers
+            .read(|db| db.prepare_cached(&query)?.query_map((run.0, limit), rows::attempt)?.collect())?)
+    }
+
+    /// Attempts that ended without a result in this log entry or later, without their reports. Each has the time of its
+    /// element's latest checkpoint.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn attempts_without_result(
+        &self,
+        from_entry: u64,
+    ) -> Result<Vec<(AttemptRow, Option<WallMicros>)>, HistoryError> {
+        let query = "SELECT fence, log_index, run, element, attempt, node, placed, ended, reason, NULL,
+                (SELECT wall FROM checkpoints c WHERE c.run = a.run AND c.element = a.element)
+            FROM attempts a WHERE changed >= ?1 AND reason IS NOT NULL";
+        let row = |row: &rusqlite::Row<'_>| {
+            Ok((rows::attempt(row)?, row.get::<_, Option<u64>>(10)?.map(WallMicros)))
+        };
+        Ok(self.inner.readers.read(|db| db.prepare_cached(query)?.query_map([from_entry], row)?.collect())?)
+    }
+}

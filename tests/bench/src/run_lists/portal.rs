@@ -1,0 +1,72 @@
+//! The budgets of the portal in Chromium, with 100,000 queued runs and 10,000 nodes. `nodes/portal/tests/budgets.ts` measures.
+
+use std::{path::Path, process::Command, time::Duration};
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{
+    light_agents::{JoinedMachines, LightAgents},
+    wait,
+};
+
+use crate::{
+    report::{BenchFigure, BenchReport, FigureBound},
+    server::MeasuredServer,
+};
+
+const RUNS: u64 = 100_000;
+const NODES: usize = 10_000;
+const PORTAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/portal");
+const SCRIPT: &str = "node_modules/.tests/budgets.mjs";
+const CONNECTED: Duration = Duration::from_secs(600);
+
+/// Name, unit and limit.
+const BUDGETS: [(&str, &str, f64); 10] = [
+    ("first_page", "kB", 60.0),
+    ("all_files", "kB", 150.0),
+    ("first_row_p95", "ms", 500.0),
+    ("first_row_slow_cpu_p95", "ms", 1000.0),
+    ("map_p95", "ms", 16.0),
+    ("log_frame_p95", "ms", 33.0),
+    ("log_longest_task", "ms", 100.0),
+    ("log_memory", "MB", 150.0),
+    ("hidden_connections", "connections", 1.0),
+    ("hidden_timers", "timers", 1.0),
+];
+
+pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
+    report.title("The portal in Chromium, with 100,000 queued runs and 10,000 nodes");
+    if !Path::new(PORTAL).join(SCRIPT).exists() {
+        report.skipped("portal", "its script is not built; use `make bench`");
+        return Ok(());
+    }
+    let server = MeasuredServer::start()?;
+    server.make_pool_without_quota()?;
+    let connection = server.connect();
+    for first in (0..RUNS).step_by(super::BATCH as usize) {
+        let runs: Vec<Value> = (first..first + super::BATCH).map(super::run).collect();
+        connection.post("/runs:batch", &json!({ "runs": runs }))?;
+    }
+    let _agents = LightAgents::start(JoinedMachines::join(&server.cluster, "lab", NODES)?)?;
+    wait::until_within(CONNECTED, "all nodes to be ready", || {
+        Ok((connection.get("/pools/lab")?["nodes"]["idle"] == NODES).then_some(()))
+    })?;
+    let job = json!({"command": "train", "compute": "azureml:lab", "resources": {"cpus": 1}});
+    connection.post("/runs", &json!({ "name": "wide", "job": job, "count": NODES / 2 }))?;
+
+    let mut node = Command::new("node");
+    node.current_dir(PORTAL)
+        .arg(SCRIPT)
+        .arg(server.cluster.url())
+        .env("TIDEGATE_TOKEN", server.cluster.token()?);
+    let output = node.output().context("cannot run node")?;
+    anyhow::ensure!(output.status.success(), "{SCRIPT}: {}", String::from_utf8_lossy(&output.stderr));
+    let measured: Value = serde_json::from_slice(&output.stdout)?;
+    let figure = |(name, unit, limit): (&str, &'static str, f64)| {
+        let value = measured[name].as_f64().with_context(|| format!("{name} was not measured"))?;
+        let figure =
+            BenchFigure::new(format!("portal_{name}"), value, unit).target(FigureBound::Below(limit));
+        Ok(figure.with("runs", RUNS).with("nodes", NODES))
+    };
+    report.add("portal", BUDGETS.into_iter().map(figure).collect::<Result<_>>()?, None)
+}

@@ -1,0 +1,147 @@
+//! What the portal gets of a real server: its files, a session by `tidegate ui`, outputs as data, and the past of runs.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{TestCluster, wait};
+
+const HTML: (&str, &str) = ("Accept", "text/html");
+
+fn get(cluster: &TestCluster, path: &str) -> Result<Value> {
+    cluster.caller()?.send(&format!("GET /api/v1{path}"), b"")?.json()
+}
+
+fn tidegate(cluster: &TestCluster, words: &str, command: &[&str]) -> Result<String> {
+    Ok(cluster.tidegate(words.split(' ').chain(command.iter().copied()))?.succeeded()?.stderr)
+}
+
+fn column(list: &Value, key: &str) -> Value {
+    list.as_array().into_iter().flatten().map(|item| item[key].clone()).collect()
+}
+
+#[test]
+fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script = "mkdir -p outputs; echo '<script>alert(1)</script>' | tee outputs/a.html";
+    let said = tidegate(&cluster, "submit --name page --wait --", &[script])?;
+    assert!(said.contains(&format!("{}/runs/page\n", cluster.url())), "{said}");
+    assert!(cluster.log().contains(&format!("the portal is at {}/", cluster.url())), "{}", cluster.log());
+
+    let page = cluster.request("GET /runs/page", &[HTML], b"")?;
+    assert!(page.body.contains("/assets/portal.js") && page.head.contains("script-src 'self'"), "{page:?}");
+    let tag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).context("it has a tag")?;
+    assert_eq!(cluster.request("GET /", &[("If-None-Match", tag)], b"")?.status, 304);
+    for (line, status) in
+        [("GET /assets/portal.js", 200), ("GET /assets/../Cargo.toml", 404), ("GET /api/v1/runs", 401)]
+    {
+        assert_eq!(cluster.request(line, &[HTML], b"")?.status, status, "{line}");
+    }
+    assert_eq!(cluster.request("GET /", &[("Origin", "http://other.example")], b"")?.status, 403);
+
+    let caller = cluster.caller()?;
+    for path in ["/api/v1/runs/page/outputs/default/outputs/a.html", "/api/v1/runs/page/logs"] {
+        let ticket: Value = caller.post("/tickets", &json!({"path": path}))?.json()?;
+        let download =
+            cluster.request(&format!("GET {}", ticket["url"].as_str().context("a URL")?), &[HTML], b"")?;
+        assert!(download.head.contains("content-disposition: attachment"), "{download:?}");
+        for answer in [download, caller.send_with(&format!("GET {path}"), &[HTML], b"")?] {
+            let is_data =
+                answer.head.contains("content-security-policy: sandbox") && answer.head.contains("nosniff");
+            assert!(
+                is_data && !answer.head.contains("text/html") && answer.body.contains("<script>"),
+                "{answer:?}"
+            );
+        }
+    }
+
+    // The browser gets a private file, so the code is in no list of processes.
+    let browser = cluster.home().write("browser", "#!/bin/sh\nln -s \"$1\" \"$0.opened\"\n")?;
+    fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
+    let link =
+        tidegate_tests::CommandResult::run(cluster.command().args(["ui", "last"]).env("BROWSER", &browser))?;
+    let (link, file) = (link.succeeded()?.stdout, browser.with_extension("opened"));
+    let opened = wait::until("the browser to be opened", || Ok(fs::read_to_string(&file).ok()))?;
+    assert!(
+        opened.contains(link.trim()) && fs::metadata(&file)?.permissions().mode() & 0o077 == 0,
+        "{opened}"
+    );
+    let code =
+        link.trim().strip_prefix(&format!("{}/runs/page#code=", cluster.url())).context("the run's page")?;
+    let session =
+        cluster.request("POST /api/v1/sessions:redeem", &[], json!({"code": code}).to_string().as_bytes())?;
+    assert_eq!(session.status, 201, "{session:?}");
+    Ok(())
+}
+
+#[test]
+fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.caller()?.apply_pool("one", &json!({"size": "Standard_D4s_v5", "max_instances": 1}))?;
+    tidegate(
+        &cluster,
+        "submit --pool one --cpus 1 --name long --hold --",
+        &["test $TIDEGATE_ATTEMPT = 2 || sleep 600"],
+    )?;
+    tidegate(&cluster, "run release long", &[])?;
+    wait::until_value(
+        "a sample",
+        || get(&cluster, "/runs/long/series"),
+        |it| it["values"]["memory_mib"][0].is_number(),
+    )?;
+    let holders = &get(&cluster, "/quotas:holders")?["items"][0];
+    assert_eq!(
+        [&holders["vcpu"], &holders["holders"][0]["vcpu"], &holders["holders"][0]["runs"]],
+        [&json!(4), &json!(1), &json!(["long"])]
+    );
+    let map = &get(&cluster, "/nodes:map?run=long&state=running")?["items"][0];
+    assert_eq!(map["loads"], json!([25]), "{map}");
+    assert_eq!(get(&cluster, "/nodes?state=idle&pool=one")?["items"], json!([]));
+    assert!(get(&cluster, "/series?pool=one")?["values"]["nodes"][0].is_number());
+
+    let node = format!("n{}", map["nodes"][0]);
+    assert_eq!(cluster.caller()?.post(&format!("/nodes/{node}/evict"), &json!({"notice_s": 1}))?.status, 202);
+    cluster.wait_for_state("long", "Completed")?;
+    let spans = get(&cluster, "/runs/long/timeline")?["items"].take();
+    let kinds = column(&spans, "kind");
+    let main: Vec<_> = kinds
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|it| ["held", "boot", "lost"].iter().any(|kind| it == &kind))
+        .collect();
+    assert_eq!(main, ["held", "boot", "lost", "boot"], "{spans:#}");
+    let run = get(&cluster, "/runs/long")?;
+    assert_eq!(spans[0]["from"], run["submitted_at"]);
+    assert_eq!(
+        spans.as_array().and_then(|spans| spans.last()).map(|last| &last["to"]),
+        Some(&run["ended_at"])
+    );
+    let taken = get(&cluster, "/interruptions")?["items"].take();
+    assert_eq!([column(&taken, "kind"), column(&taken, "runs")], [json!(["evicted"]), json!([["long"]])]);
+    assert!(taken[0]["lost_seconds"].as_f64() > Some(1.0), "{taken}");
+    assert_eq!(get(&cluster, "/interruptions?workspace=other")?["items"], json!([]));
+    let events = get(&cluster, &format!("/events?node={node}&kind=requested,ready,evicted"))?;
+    assert_eq!(column(&events["items"], "kind"), json!(["evicted", "ready", "requested"]));
+
+    tidegate(
+        &cluster,
+        "submit --pool one --cpus 1 --name some --count 5 --",
+        &["exit $((TIDEGATE_ARRAY_INDEX % 3))"],
+    )?;
+    cluster.wait_for_state("some", "Failed")?;
+    let failures = get(&cluster, "/runs/some/elements:summary")?["failures"].take();
+    assert_eq!(
+        [column(&failures, "exit_code"), column(&failures, "elements")],
+        [json!([1, 2]), json!([[1, 4], [2]])]
+    );
+    assert_eq!(column(&get(&cluster, "/runs/some/elements")?["items"], "exit_code"), json!([0, 1, 2, 0, 1]));
+
+    let answer = get(&cluster, "/plan?question=p90+wait+%3C+1h")?;
+    assert!(answer["sentence"].as_str().is_some_and(|text| text.contains("node")), "{answer}");
+    // A question is never taken for a file of the server.
+    let file = cluster.home().write("scenario.yml", "private: 1")?;
+    let refused = get(&cluster, &format!("/plan?question={}", file.display()))?;
+    assert!(refused["status"] == 400 && !refused.to_string().contains("private"), "{refused}");
+    Ok(())
+}
