@@ -76,6 +76,9 @@ pub const WEBHOOKS: u32 = 3;
 /// From this version on workspaces have models.
 pub const MODELS: u32 = 3;
 
+/// From this version on workspaces have datastores and data assets.
+pub const DATA: u32 = 3;
+
 /// From this version on workspaces have components.
 pub const COMPONENTS: u32 = 3;
 
@@ -102,6 +105,9 @@ pub const TRACKING: u32 = 3;
 
 /// From this version on runs have children.
 pub const TREES: u32 = 3;
+
+/// From this version on runs prefer nodes that have their data and environment.
+pub const LOCALITY: u32 = 3;
 
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;

@@ -55,7 +55,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-sim-base", "sim/base", &[]),
     ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
     ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
-    ("tidegate-spec", "nodes/spec", &["scheduler"]),
+    ("tidegate-sampler", "nodes/sampler", &[]),
+    ("tidegate-spec", "nodes/spec", &["sampler", "scheduler"]),
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-cloud", "nodes/cloud", &["provider", "scheduler", "transport"]),
     ("tidegate-wire", "nodes/wire", &["scheduler"]),
@@ -63,11 +64,12 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-disk", "nodes/disk", &["wire", "scheduler"]),
     ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler"]),
     ("tidegate-keeper", "nodes/keeper", &["frame"]),
+    ("tidegate-remote", "nodes/remote", &["spec", "transport", "wire"]),
     ("tidegate-launch", "nodes/launch", &["keeper", "transport", "wire"]),
     (
         "tidegate-worker",
         "nodes/worker",
-        &["keeper", "launch", "transport", "spec", "store", "wire", "scheduler"],
+        &["keeper", "launch", "remote", "transport", "spec", "store", "wire", "scheduler"],
     ),
     (
         "tidegate-controller",
@@ -83,7 +85,18 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-gateway",
         "nodes/gateway",
-        &["admission", "api", "cloud", "controller", "spec", "store", "transport", "wire", "scheduler"],
+        &[
+            "admission",
+            "api",
+            "cloud",
+            "controller",
+            "sampler",
+            "spec",
+            "store",
+            "transport",
+            "wire",
+            "scheduler",
+        ],
     ),
     ("tidegate-client", "nodes/client", &["api", "os", "scheduler", "spec", "store", "transport"]),
     (

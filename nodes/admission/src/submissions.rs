@@ -11,7 +11,7 @@ use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::this_machine::choose_this_machine;
-use crate::{local_inputs, model_inputs, serverless};
+use crate::{local_inputs, model_inputs, programs, serverless};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
@@ -101,6 +101,9 @@ impl<'a> Submissions<'a> {
         if model_inputs::may_have_models(&request.job) {
             Box::pin(model_inputs::pin(admission, &mut request, &default_name)).await?;
         }
+        if programs::are_wanted(&request.job) {
+            Box::pin(programs::fill(admission, self.user, &mut request.job)).await?;
+        }
         let password = password_warning(&request.job);
         let image =
             complete_environment(admission, &mut request, &self.images, self.purpose, &default_name).await?;
@@ -124,6 +127,11 @@ impl<'a> Submissions<'a> {
         }
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
+        }
+        if !settings.locality.is_empty()
+            && controller.read(|core| core.state().version()).await? < version::LOCALITY
+        {
+            settings.locality.clear();
         }
         if !settings.attempts.is_empty() {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);

@@ -71,6 +71,7 @@ pub use run::many::{
     RunCounts, TouchedRuns,
 };
 pub use run::tree::{ChildView, StepPreview};
+pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, NeedView, ProgressView,
     Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,

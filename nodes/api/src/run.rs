@@ -2,6 +2,7 @@
 
 pub(crate) mod many;
 pub(crate) mod tree;
+pub(crate) mod trials;
 
 use crate::resource_use::AttemptUseView;
 use crate::spelling::UnknownWord;

@@ -64,6 +64,9 @@ pub use job::{
     OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
     UnknownContainerOption, compute_name, read_environment,
 };
+pub use job::{
+    AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
+};
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
@@ -73,7 +76,7 @@ pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};
 pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan,
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
 };
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,

@@ -38,12 +38,23 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
         check_resources(resources, job.pool().is_some(), &mut findings);
     }
     check_placement(job, &mut findings);
-    if job.services.as_ref().is_some_and(|services| !services.is_empty()) {
-        findings.add("services", "interactive services", Some("remove `services`"));
+    for (name, service) in job.services.iter().flatten() {
+        if service.ssh_public_keys.is_some() {
+            let advice = "remove `ssh_public_keys`: the run's owner enters it without a key";
+            findings.add(&format!("services.{name}.ssh_public_keys"), "keys that may log in", Some(advice));
+        }
+        if service.properties.as_ref().is_some_and(|properties| !properties.is_empty()) {
+            findings.add(
+                &format!("services.{name}.properties"),
+                "properties of a service",
+                Some("remove `properties`"),
+            );
+        }
     }
     if job.identity.is_some() {
         findings.add("identity", "an identity for a single run", Some("remove `identity`"));
     }
+    findings.0.retain(|(key, _)| !is_resolved(job, key));
     let mut errors: Vec<SpecError> =
         findings.0.into_iter().map(|(key, problem)| job.source_map.error(&key, problem)).collect();
     errors.extend(invalid_name(job.name.as_deref()).map(|problem| job.source_map.error("name", problem)));
@@ -56,6 +67,15 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     errors.extend(job.preparation().err());
     errors.extend(job.variable_errors());
     errors
+}
+
+/// Whether this is the path or the mode of an input or output that admission has found in a datastore.
+fn is_resolved(job: &CommandJob, key: &str) -> bool {
+    match (&job.tidegate.data, &key.split('.').collect::<Vec<_>>()[..]) {
+        (Some(data), ["inputs", name, "path" | "mode"]) => data.inputs.contains_key(*name),
+        (Some(data), ["outputs", name, "path" | "mode"]) => data.outputs.contains_key(*name),
+        _ => false,
+    }
 }
 
 /// An input whose path is an address. A server may have a local file or folder for it; otherwise `error` is right.
