@@ -81,6 +81,10 @@ names! {
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// `json` makes servers and agents write each line of their logs as an object.
     TIDEGATE_LOG_FORMAT;
+    /// A folder from which a server reads the portal's files in place of its own, for work on the portal.
+    TIDEGATE_PORTAL_FILES;
+    /// Read by `tidegate ui`: the program that opens a page, and whether there is a display for it.
+    BROWSER, DISPLAY, WAYLAND_DISPLAY;
     /// Turns colours off.
     NO_COLOR;
     /// What is logged, and whether panics print a backtrace. Passed on to local agents.

@@ -7,7 +7,7 @@ static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"))
 
 /// The file with this name. With `TIDEGATE_PORTAL_FILES` it is read from that folder, for work on the portal.
 pub fn file(name: &str) -> Option<Cow<'static, [u8]>> {
-    let Some(folder) = std::env::var_os("TIDEGATE_PORTAL_FILES") else {
+    let Some(folder) = std::env::var_os(tidegate_os::env_vars::TIDEGATE_PORTAL_FILES) else {
         return FILES.iter().find(|(known, _)| *known == name).map(|(_, content)| Cow::Borrowed(*content));
     };
     let is_plain = !name.starts_with('.') && !name.contains('/');

@@ -82,9 +82,10 @@ pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
 
 /// Without a display, `xdg-open` would start a browser for text, which cannot show the portal.
 fn browser() -> Option<PathBuf> {
-    let named = var_os("BROWSER").filter(|name| !name.is_empty()).map(PathBuf::from);
-    let has_display =
-        ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| var_os(name).is_some_and(|it| !it.is_empty()));
+    let named = var_os(env_vars::BROWSER).filter(|name| !name.is_empty()).map(PathBuf::from);
+    let has_display = [env_vars::DISPLAY, env_vars::WAYLAND_DISPLAY]
+        .into_iter()
+        .any(|name| var_os(name).is_some_and(|it| !it.is_empty()));
     named.or_else(|| find_program(&["xdg-open"]).filter(|_| has_display))
 }
 
