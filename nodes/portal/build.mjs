@@ -12,7 +12,7 @@ await build({
   format: "esm",
   target: ["chrome123", "firefox120", "safari17.5"],
   external: ["/assets/*"],
-  banner: { js: "/*! Contains Preact, its signals, and Anser (MIT). The font is Inter (OFL-1.1). See nodes/portal/NOTICE. */" },
+  banner: { js: "/*! Contains Preact and its signals (MIT). The font is Inter (OFL-1.1). See nodes/portal/NOTICE. */" },
   logLevel: "warning",
 });
 await copyFile("web/index.html", `${folder}/index.html`);

@@ -1,5 +1,11 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
+import { Compare } from "./pages/Compare";
+import { Model, Models } from "./pages/Models";
+import { Now } from "./pages/Now";
+import { Run } from "./pages/Run";
+import { Runs } from "./pages/Runs";
+import { Submit } from "./pages/Submit";
 import type { IconName } from "./parts";
 
 type Entry = {
@@ -12,6 +18,13 @@ type Entry = {
 
 export const PAGES: Entry[] = [
   // Work
+  { path: "/", view: Now, nav: { title: "Now", group: "Work", icon: "now", key: "h" } },
+  { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
+  { path: "/runs/:name", view: Run },
+  { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },
+  { path: "/submit", view: Submit },
   // Assets
+  { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
+  { path: "/models/:name", view: Model },
   // Cluster
 ];

@@ -17,10 +17,8 @@ export function may(role: Schema<"RoleName">, where = workspace.value ?? "defaul
 /** Swaps a token, or the code of `tidegate ui`, for a session key. Only the key is kept. */
 export async function signIn(proof: { token: string } | { code: string }) {
   const headers = { "Content-Type": "application/json", ...("token" in proof && { Authorization: `Bearer ${proof.token}` }) };
-  const body = JSON.stringify("code" in proof ? proof : {});
-  const session: { key: string; read_only: boolean } = await (
-    await request("/sessions", {}, { method: "POST", headers, body })
-  ).json();
+  const [path, body] = "code" in proof ? ["/sessions:redeem", JSON.stringify(proof)] : ["/sessions", "{}"];
+  const session: { key: string; read_only: boolean } = await (await request(path, {}, { method: "POST", headers, body })).json();
   readOnly.value = session.read_only ? "yes" : "";
   sessionKey.value = session.key;
 }

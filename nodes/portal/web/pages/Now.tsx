@@ -1,0 +1,257 @@
+import {
+  Card,
+  Chart,
+  Command,
+  count,
+  duration,
+  Empty,
+  link,
+  Notice,
+  Page,
+  type Paged,
+  plural,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  Stat,
+  Table,
+  Time,
+  useGet,
+  workspace,
+} from "../parts";
+import {
+  between,
+  keyOf,
+  nameColumn,
+  ON_NODES,
+  Progress,
+  type Readings,
+  type RunCounts,
+  type RunRow,
+  seriesOf,
+  took,
+} from "./run/cells";
+
+const FIRST_STEPS = [
+  "tidegate submit --name hello -- echo hello",
+  "tidegate logs -f hello",
+  "tidegate submit --array 1-8 -- 'sleep 20'",
+];
+
+export function Now() {
+  const status = useGet<Schema<"StatusView">>("/status", {}, { every: 10 });
+  return (
+    <Page title="Now" about="What runs, what waits and why, and what went wrong">
+      <Show of={status}>
+        {(cluster) => (
+          <>
+            <Troubles status={cluster} />
+            <Figures status={cluster} />
+            {cluster.open_runs + cluster.ended_runs > 0 ? (
+              <Activity />
+            ) : (
+              <Card>
+                <Empty title="No run yet" commands={FIRST_STEPS}>
+                  In the folder of your program, submit a command. It appears here at once.
+                </Empty>
+              </Card>
+            )}
+          </>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+function Troubles({ status }: { status: Schema<"StatusView"> }) {
+  const troubles = status.controllers.flatMap(({ id, heard, lag }) =>
+    heard === false
+      ? [`Controller c${id} is not heard.`]
+      : (lag ?? 0) > 1000
+        ? [`Controller c${id} is ${count(lag ?? 0)} entries behind.`]
+        : [],
+  );
+  return (
+    <>
+      {troubles.length > 0 && (
+        <Notice tone="warn">
+          {troubles.join(" ")}
+          <Command text="tidegate controller list" />
+        </Notice>
+      )}
+      {status.refusing && (
+        <Notice tone="bad">
+          New runs are refused: <Sentence text={status.refusing} />
+        </Notice>
+      )}
+      {status.draining && <Notice tone="warn">The cluster drains: no further run starts.</Notice>}
+    </>
+  );
+}
+
+function Figures({ status }: { status: Schema<"StatusView"> }) {
+  const scope = { workspace: workspace.value };
+  const all = useGet<RunCounts>("/runs:counts", { ...scope, state: `Queued,${ON_NODES}` }, { live: 2 }).data;
+  const day = useGet<RunCounts>("/runs:counts", { ...scope, since: "1d" }, { live: 5 }).data?.states;
+  const shown = (known: unknown, value = 0) => (known ? count(value) : "–");
+  const elements = (amount: number) => !workspace.value && plural(amount, "element");
+  const { running, idle, coming, unusable } = status.nodes;
+  const others = [coming && `${count(coming)} coming`, unusable && `${count(unusable)} unusable`];
+  return (
+    <div class="stats">
+      <Stat
+        label="Running"
+        value={shown(all, all && all.total - (all.states.Queued ?? 0))}
+        note={elements(status.running_elements)}
+        href={link("/runs", { state: ON_NODES })}
+      />
+      <Stat
+        label="Waiting"
+        value={shown(all, all?.states.Queued)}
+        note={elements(status.queued_elements)}
+        href={link("/runs", { state: "Queued" })}
+      />
+      <Stat
+        label="Completed"
+        value={shown(day, day?.Completed)}
+        note="of the last 24 hours"
+        href={link("/runs", { state: "Completed", since: "1d" })}
+      />
+      <Stat
+        label="Failed"
+        value={shown(day, day?.Failed)}
+        note="of the last 24 hours"
+        tone={day?.Failed ? "bad" : undefined}
+        href={link("/runs", { state: "Failed", since: "1d" })}
+      />
+      <Stat
+        label="Busy nodes"
+        value={count(running)}
+        note={[`${count(idle)} idle`, ...others].filter(Boolean).join(", ")}
+        href={link("/nodes")}
+      />
+    </div>
+  );
+}
+
+function Activity() {
+  const scope = { workspace: workspace.value, details: true };
+  const waiting = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Queued", sort: "submitted", limit: 10 }, { live: 2 });
+  const running = useGet<Paged<RunRow>>("/runs", { ...scope, state: ON_NODES, limit: 5 }, { every: 10 });
+  const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", limit: 5 }, { live: 3 });
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
+  const day = useGet<Readings>("/series", { since: "24h" }, { live: false, every: 60 });
+  const more = (text: string, path: string, state?: string) => <a href={link(path, { state })}>{text}</a>;
+  return (
+    <>
+      <Card title="Waiting longest" actions={more("All that wait", "/runs", "Queued")}>
+        <Show of={waiting}>
+          {({ items }) =>
+            items.length === 0 ? (
+              <p class="muted">No run waits.</p>
+            ) : (
+              <Table
+                label="Runs that wait longest"
+                rows={items}
+                rowKey={keyOf}
+                columns={[
+                  nameColumn,
+                  { title: "Why it waits", kind: "text", cell: (run) => <Sentence text={run.wait_reason ?? ""} /> },
+                  { title: "Pool", minor: true, cell: (run) => run.pool },
+                  { title: "Waited", kind: "number", minor: true, cell: (run) => duration(between(run.submitted_at) ?? 0) },
+                ]}
+              />
+            )
+          }
+        </Show>
+      </Card>
+      <div class="columns">
+        <div class="stack wide">
+          <Card title="Running" actions={more("All that run", "/runs", ON_NODES)}>
+            <Show of={running}>
+              {({ items }) =>
+                items.length === 0 ? (
+                  <p class="muted">Nothing runs.</p>
+                ) : (
+                  <Table
+                    label="Running"
+                    rows={items}
+                    rowKey={keyOf}
+                    columns={[
+                      nameColumn,
+                      { title: "Progress", kind: "text", cell: (run) => <Progress run={run} /> },
+                      { title: "For", kind: "number", cell: took },
+                    ]}
+                  />
+                )
+              }
+            </Show>
+          </Card>
+          <Card title="Last failures" actions={more("All that failed", "/runs", "Failed")}>
+            <Show of={failed}>
+              {({ items }) =>
+                items.length === 0 ? (
+                  <p class="muted">No run has failed.</p>
+                ) : (
+                  <Table
+                    label="Last failures"
+                    rows={items}
+                    rowKey={keyOf}
+                    columns={[
+                      nameColumn,
+                      { title: "Result", kind: "text", cell: (run) => run.result },
+                      { title: "Ended", kind: "number", minor: true, cell: (run) => <Time at={run.ended_at} /> },
+                    ]}
+                  />
+                )
+              }
+            </Show>
+          </Card>
+        </div>
+        <div class="stack wide">
+          <Card title="Elements in the last 24 hours">
+            <Show of={day}>
+              {(readings) =>
+                readings.values.queued?.some((value) => value !== null) ? (
+                  <Chart
+                    label="Elements that ran and waited"
+                    kind="area"
+                    series={[seriesOf(readings, "running", "Running", "busy"), seriesOf(readings, "queued", "Waiting", "wait")]}
+                  />
+                ) : (
+                  <p class="muted">The first reading comes within a minute.</p>
+                )
+              }
+            </Show>
+          </Card>
+          <Card title="Pools with the longest queues" actions={more("What was taken away", "/interruptions")}>
+            <Show of={pools}>
+              {({ items }) => (
+                <Table
+                  label="Pools"
+                  rows={items.toSorted((a, b) => b.queued_elements - a.queued_elements).slice(0, 5)}
+                  rowKey={keyOf}
+                  columns={[
+                    {
+                      title: "Pool",
+                      kind: "name",
+                      cell: (pool) => <a href={link(route`/pools/${pool.name}`, { workspace: pool.workspace })}>{pool.name}</a>,
+                    },
+                    { title: "Waiting", kind: "number", cell: (pool) => count(pool.queued_elements) },
+                    {
+                      title: "Busy nodes",
+                      kind: "number",
+                      cell: (pool) => `${count(pool.nodes.running)} of ${count(pool.max_instances)}`,
+                    },
+                    { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions ?? 0) },
+                  ]}
+                />
+              )}
+            </Show>
+          </Card>
+        </div>
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,292 @@
+import { useMemo, useState } from "preact/hooks";
+import {
+  Action,
+  ApiError,
+  Card,
+  Chips,
+  Choice,
+  changed,
+  command,
+  count,
+  Empty,
+  get,
+  hasEnded,
+  inWorkspace,
+  link,
+  money,
+  Page,
+  type Paged,
+  Pager,
+  param,
+  plural,
+  type Query,
+  type Schema,
+  Search,
+  Sentence,
+  Show,
+  Switch,
+  send,
+  Table,
+  Time,
+  useGet,
+  useLoad,
+  visible,
+  withQuery,
+  workspace,
+} from "../parts";
+import { keyOf, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, stateColumn, took } from "./run/cells";
+
+const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
+const GROUPS = { All: "", Waiting: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
+const MOST_COMPARED = 20;
+
+type Changed = { runs: number; elements: number; refused?: { name: string; detail: string }[] };
+
+/** Rows keep their places: one that no longer fits stays, and new ones wait until they are asked for. */
+function useSteadyRows(query: Query) {
+  const [round, setRound] = useState(0);
+  const key = withQuery("", { ...query, round });
+  const first = useMemo(() => ({ page: undefined as Paged<RunRow> | undefined }), [key]);
+  const ask = async (signal: AbortSignal) => {
+    const fresh = await get<Paged<RunRow>>("/runs", query, signal);
+    if (!first.page?.items.length) first.page = fresh;
+    const shown = new Set(first.page.items.map(keyOf));
+    const fitting = new Set(fresh.items.map(keyOf));
+    const names = first.page.items.flatMap((run) => (fitting.has(keyOf(run)) ? [] : [run.name])).join();
+    const others = names
+      ? (
+          await get<Paged<RunRow>>(
+            "/runs",
+            { workspace: query.workspace, names, details: true, children: true, limit: 1000 },
+            signal,
+          )
+        ).items
+      : [];
+    const known = new Map([...others, ...fresh.items].map((run) => [keyOf(run), run]));
+    const rows = [...shown].flatMap((name) => known.get(name) ?? []);
+    return { rows, next: first.page.next_cursor, added: fresh.items.filter((run) => !shown.has(keyOf(run))).length };
+  };
+  return [useLoad(key, ask, { every: 15 }), () => setRound(round + 1)] as const;
+}
+
+export function Runs() {
+  const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
+  const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor"), details: true });
+  const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 30 }).data?.items ?? [];
+  const [ticks, setTicks] = useState(new Set<string>());
+  const ticked = list.data?.rows.filter((run) => ticks.has(keyOf(run))) ?? [];
+  const inStates = (states: string) =>
+    counts &&
+    Object.entries(counts.states).reduce(
+      (sum, [state, amount]) => sum + (!states || states.split(",").includes(state) ? amount : 0),
+      0,
+    );
+  const added = list.data?.added ?? 0;
+  const news = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
+  return (
+    <Page
+      title="Runs"
+      actions={
+        news && (
+          <button type="button" class="primary" onClick={showNew}>
+            {news}
+          </button>
+        )
+      }
+    >
+      <Chips
+        name="state"
+        label="States"
+        options={Object.entries(GROUPS).map(([text, states]) => [states, text, inStates(states)])}
+      />
+      <div class="row filters">
+        <Search name="text" label="Search by name" />
+        <Choice
+          name="pool"
+          label="Pool"
+          options={[
+            ["", "All pools"],
+            ...[...new Set(pools.map(({ name }) => name))].map((name): [string, string] => [name, name]),
+          ]}
+        />
+        <Choice
+          name="since"
+          label="Submitted"
+          options={[
+            ["", "Any time"],
+            ["1h", "Last hour"],
+            ["1d", "Last 24 hours"],
+            ["7d", "Last 7 days"],
+          ]}
+        />
+        <Switch name="mine" label="Mine" />
+        <Switch name="children" label="Steps and trials" />
+        {["experiment", "owner", "team", "tag"].filter(param).map((name) => (
+          <a key={name} class="button" href={changed({ [name]: undefined, cursor: undefined })} title="Remove this filter">
+            {name}: {visible(param(name) ?? "")} ×
+          </a>
+        ))}
+      </div>
+      <Show of={list}>
+        {({ rows, next }) =>
+          rows.length === 0 ? (
+            <Card>
+              {FILTERS.some(param) || param("cursor") ? (
+                <Empty title="No run fits these filters">
+                  <a href={link("/runs")}>Clear filters</a>
+                </Empty>
+              ) : (
+                <Empty title="No run yet" commands={["tidegate submit -- python3 train.py"]}>
+                  In the folder of your program, submit a command or a job file.
+                </Empty>
+              )}
+            </Card>
+          ) : (
+            <>
+              <Card>
+                <RunTable rows={rows} ticks={{ keys: ticks, set: setTicks }} />
+              </Card>
+              <Pager shown={rows.length} total={counts?.total} next={next} />
+              {ticked.length > 0 && (
+                <Selection
+                  runs={ticked}
+                  filter={filter}
+                  fitting={ticked.length === rows.length ? counts?.total : undefined}
+                  keep={setTicks}
+                />
+              )}
+            </>
+          )
+        }
+      </Show>
+    </Page>
+  );
+}
+
+function RunTable({ rows, ticks }: { rows: RunRow[]; ticks: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
+  const states = param("state")?.toLowerCase().split(",");
+  const detail = (run: RunRow) => {
+    if (run.state === "Queued" && run.wait_reason) return <Sentence text={run.wait_reason} />;
+    return run.state === "Failed" && run.count === 1 && !run.children ? (
+      <Sentence text={run.result ?? ""} />
+    ) : (
+      <Progress run={run} />
+    );
+  };
+  return (
+    <Table
+      label="Runs"
+      rows={rows}
+      rowKey={keyOf}
+      sorted="-submitted"
+      ticks={{ ...ticks, name: (run) => run.name }}
+      faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
+      columns={[
+        { ...nameColumn, sort: "name" },
+        stateColumn,
+        { title: "Progress or cause", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
+        {
+          title: "Experiment",
+          kind: "name",
+          minor: true,
+          cell: (run) => (
+            <a class="quiet" href={changed({ experiment: run.experiment, cursor: undefined })}>
+              {visible(run.experiment)}
+            </a>
+          ),
+        },
+        { title: "Pool", minor: true, cell: (run) => run.pool },
+        new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
+        { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
+        { title: "Took", sort: "took", kind: "number", minor: true, cell: took },
+        rows.some((run) => run.total_cost != null) && {
+          title: "Cost",
+          sort: "cost",
+          kind: "number",
+          minor: true,
+          cell: (run) => run.total_cost != null && money(run.total_cost),
+        },
+      ]}
+    />
+  );
+}
+
+type SelectionProps = { runs: RunRow[]; filter: Query; fitting?: number; keep: (keys: Set<string>) => void };
+
+function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
+  const [chosenAll, setAll] = useState<{ filter: string; amount: number }>();
+  const all = chosenAll?.filter === withQuery("", filter) && fitting > 0 ? chosenAll.amount : undefined;
+  const where = runs[0]?.workspace;
+  const isOnePlace = runs.every((run) => run.workspace === where);
+  const change = (verb: "cancel" | "retry", these: RunRow[], title: string) => {
+    const places = [...new Set(these.map((run) => run.workspace))];
+    const names = (place: string) => these.filter((run) => run.workspace === place).map((run) => run.name);
+    const run = async () => {
+      const refusals: string[] = [];
+      const refused = new Set<string>();
+      for (const place of all ? [""] : places) {
+        const answer = await send<Changed>(
+          "POST",
+          `/runs:${verb}`,
+          all ? { expected: all } : { names: names(place) },
+          all ? filter : { workspace: place },
+        );
+        for (const { name, detail } of answer.refused ?? []) {
+          refusals.push(`${name}: ${detail}`);
+          refused.add(keyOf({ workspace: place || (where ?? ""), name }));
+        }
+      }
+      keep(refused);
+      if (refusals.length)
+        throw new ApiError(
+          409,
+          `${plural(refusals.length, "run")} refused, and still ticked:\n${refusals.slice(0, 20).join("\n")}`,
+        );
+    };
+    const commands = all ? [] : places.map((place) => command("run", verb, ...names(place), ...inWorkspace(place)));
+    return (
+      (all || these.length > 0) && (
+        <Action
+          label={verb === "cancel" ? "Cancel" : "Retry"}
+          title={title}
+          commands={commands}
+          run={run}
+          workspace={where}
+          look={verb === "cancel" ? "danger" : undefined}
+        />
+      )
+    );
+  };
+  const open = runs.filter((run) => !hasEnded(run.state));
+  const broken = runs.filter((run) => run.elements.failed + run.elements.canceled > 0);
+  const onNodes = open.reduce((sum, run) => sum + (run.children ?? run.elements).running, 0);
+  return (
+    <section class="selection row" aria-label="Ticked runs">
+      <strong>{all ? `All ${count(all)} runs that fit` : plural(runs.length, "run")}</strong>
+      {!all && fitting > runs.length && (
+        <button type="button" onClick={() => setAll({ filter: withQuery("", filter), amount: fitting })}>
+          Select all {count(fitting)} that fit
+        </button>
+      )}
+      {!all &&
+        runs.length > 1 &&
+        (runs.length <= MOST_COMPARED && isOnePlace ? (
+          <a class="button primary" href={link("/compare", { runs: runs.map((run) => run.name).join(), workspace: where })}>
+            Compare
+          </a>
+        ) : (
+          <span class="muted">Compare takes up to {MOST_COMPARED} runs of one workspace</span>
+        ))}
+      {change("retry", broken, `Retry ${plural(all ?? broken.length, "run")}`)}
+      {change(
+        "cancel",
+        open,
+        all ? `Cancel ${plural(all, "run")}` : `Cancel ${plural(open.length, "run")}, ${plural(onNodes, "element")} on nodes`,
+      )}
+      <button type="button" class="plain" onClick={() => keep(new Set())}>
+        Clear
+      </button>
+    </section>
+  );
+}

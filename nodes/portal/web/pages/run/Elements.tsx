@@ -1,0 +1,211 @@
+import {
+  Action,
+  ApiError,
+  Card,
+  Chips,
+  changed,
+  colour,
+  command,
+  count,
+  Empty,
+  inWorkspace,
+  link,
+  type Paged,
+  Pager,
+  param,
+  plural,
+  RUN_TONES,
+  RunBadge,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  send,
+  setParams,
+  Table,
+  useGet,
+} from "../../parts";
+import { took } from "./cells";
+
+type Props = { run: Schema<"RunDetails"> };
+type Failures = { result: string; count: number; nodes: { node: string; count: number }[]; elements: number[] };
+type Summary = {
+  ranges: { from: number; to: number; state: Schema<"RunState"> }[];
+  failures: Failures[];
+  failed: number;
+  examined: number;
+};
+type Element = Schema<"ElementView"> & { started_at?: string | null; ended_at?: string | null };
+
+const logOf = (element: number) => changed({ tab: "logs", element, state: undefined, cursor: undefined, attempt: undefined });
+
+export function Elements({ run }: Props) {
+  const scope = { workspace: run.workspace };
+  const summary = useGet<Summary>(route`/runs/${run.name}/elements:summary`, scope, { live: 3 });
+  const list = useGet<Paged<Element>>(
+    route`/runs/${run.name}/elements`,
+    { ...scope, state: param("state"), cursor: param("cursor") },
+    { live: 2 },
+  );
+  const { queued, running, completed, failed, canceled } = run.elements;
+  const jump = ({ currentTarget: box }: { currentTarget: HTMLInputElement }) =>
+    box.value && box.reportValidity() && setParams({ tab: "logs", element: box.value });
+  return (
+    <>
+      <Card title={plural(run.count, "element")}>
+        <Show of={summary}>{({ ranges }) => <Strip ranges={ranges} all={run.count} />}</Show>
+      </Card>
+      {!!summary.data?.failures.length && <Causes run={run} summary={summary.data} />}
+      <div class="row spread">
+        <Chips
+          name="state"
+          label="States"
+          options={[
+            ["", "All", run.count],
+            ["Queued", "Waiting", queued],
+            ["Running", "Running", running],
+            ["Completed", "Completed", completed],
+            ["Failed", "Failed", failed],
+            ["Canceled", "Canceled", canceled],
+          ]}
+        />
+        <label class="row muted">
+          Go to element <input type="number" min={0} max={run.count - 1} onChange={jump} />
+        </label>
+      </div>
+      <Show of={list}>
+        {({ items, next_cursor }) => (
+          <>
+            <Card>
+              {items.length === 0 ? (
+                <Empty
+                  title={next_cursor ? "None among these elements; the next page looks at more" : "No element is in this state"}
+                />
+              ) : (
+                <Table
+                  label="Elements"
+                  rows={items}
+                  rowKey={({ element }) => element}
+                  columns={[
+                    { title: "Element", cell: ({ element }) => <a href={logOf(element)}>Element {element}</a> },
+                    { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
+                    { title: "Result", kind: "text", cell: ({ result }) => result },
+                    { title: "Node", minor: true, cell: ({ node }) => node && <a href={link(route`/nodes/${node}`)}>{node}</a> },
+                    { title: "Took", kind: "number", minor: true, cell: took },
+                  ]}
+                />
+              )}
+            </Card>
+            <Pager shown={items.length} next={next_cursor} />
+          </>
+        )}
+      </Show>
+    </>
+  );
+}
+
+/** The tables say the same. A failure is drawn last and never thinner than a line, so that one among millions is seen. */
+function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
+  const states = [...new Set(ranges.map(({ state }) => state))].sort((a, b) => Number(a === "Failed") - Number(b === "Failed"));
+  const x = (element: number) => (1000 * element) / all;
+  return (
+    <svg class="strip" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true">
+      {states.map((state) => (
+        <path
+          key={state}
+          style={{ fill: colour(RUN_TONES[state]) }}
+          d={ranges
+            .map(({ from, to, state: its }) =>
+              its === state ? `M${Math.min(999, x(from))} 0h${Math.max(1, x(to - from))}v1H${Math.min(999, x(from))}z` : "",
+            )
+            .join("")}
+        />
+      ))}
+    </svg>
+  );
+}
+
+function Causes({ run, summary }: Props & { summary: Summary }) {
+  const retry = ({ elements }: Failures) => {
+    const again = async () => {
+      const answer = await send<{ refused?: { name: string; detail: string }[] }>(
+        "POST",
+        route`/runs/${run.name}/elements:retry`,
+        { elements },
+        { workspace: run.workspace },
+      );
+      if (answer.refused?.length)
+        throw new ApiError(
+          409,
+          answer.refused
+            .slice(0, 20)
+            .map(({ name, detail }) => `${name}: ${detail}`)
+            .join("\n"),
+        );
+    };
+    const words = ["run", "retry", run.name, ...inWorkspace(run.workspace)];
+    const line =
+      elements.length === run.elements.failed + run.elements.canceled
+        ? command(...words)
+        : `for n in ${elements.join(" ")}; do ${command(...words, "--element")} $n; done`;
+    return (
+      <Action
+        label="Retry these"
+        title={`Retry ${plural(elements.length, "element")}`}
+        workspace={run.workspace}
+        commands={line.length < 1000 ? [line] : []}
+        run={again}
+      />
+    );
+  };
+  const some = ({ elements, count: all }: Failures) => (
+    <span class="row tight">
+      {elements.slice(0, 20).map((element) => (
+        <a key={element} class="tag" href={logOf(element)}>
+          {element}
+        </a>
+      ))}
+      {all > 20 && `and ${count(all - 20)} more`}
+    </span>
+  );
+  return (
+    <Card
+      title="Failures by cause"
+      actions={
+        summary.examined < summary.failed && (
+          <small>
+            Looked at {count(summary.examined)} of {count(summary.failed)}
+          </small>
+        )
+      }
+    >
+      <Table
+        label="Failures by cause"
+        rows={summary.failures}
+        rowKey={({ result }) => result}
+        columns={[
+          {
+            title: "Cause",
+            cell: (group) => (
+              <strong>
+                {count(group.count)} × <Sentence text={group.result} />
+              </strong>
+            ),
+            kind: "text",
+          },
+          {
+            title: "Nodes",
+            minor: true,
+            cell: ({ nodes }) =>
+              nodes
+                .slice(0, 3)
+                .map((on) => `${count(on.count)} on ${on.node}`)
+                .join(", "),
+          },
+          { title: "Elements", kind: "text", cell: some },
+          { title: "Again", kind: "number", cell: retry },
+        ]}
+      />
+    </Card>
+  );
+}

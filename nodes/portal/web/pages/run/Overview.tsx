@@ -1,0 +1,266 @@
+import {
+  bytes,
+  Card,
+  changed,
+  count,
+  duration,
+  Facts,
+  hasEnded,
+  link,
+  Meter,
+  money,
+  Notice,
+  type Paged,
+  type Paint,
+  plural,
+  RunBadge,
+  RunLink,
+  request,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  Swatch,
+  Table,
+  Tags,
+  Time,
+  UserText,
+  useGet,
+  useLoad,
+  visible,
+} from "../../parts";
+import { between, flatten, Progress, took } from "./cells";
+import { LogText } from "./log-text";
+import { Steps } from "./Steps";
+import { Sweep } from "./Sweep";
+import { Why } from "./Why";
+
+type Props = { run: Schema<"RunDetails"> };
+
+export function Overview({ run }: Props) {
+  const kind = flatten(run.job).type;
+  const waits = !hasEnded(run.state) && (run.elements.queued > 0 || run.state === "Queued" || !!run.children?.queued);
+  return (
+    <>
+      {run.state === "Failed" && (
+        <Notice tone="bad">
+          <strong>It failed: </strong>
+          <Sentence text={run.result ?? `${count(run.elements.failed)} of ${plural(run.count, "element")}`} />{" "}
+          {run.count > 1 && <a href={changed({ tab: "elements" })}>See which elements</a>}
+        </Notice>
+      )}
+      {run.notes.map((note) => (
+        <Notice key={note}>
+          <Sentence text={note} />
+        </Notice>
+      ))}
+      {waits && <Why run={run} />}
+      {kind === "sweep" ? <Sweep run={run} /> : (kind === "pipeline" || run.children) && <Steps run={run} />}
+      <div class="with-aside">
+        <div class="stack wide">
+          {kind !== "sweep" && kind !== "pipeline" && <Timeline run={run} />}
+          {run.attempts.length > 0 && <LastLines run={run} />}
+          {run.attempts.length > 0 && <Attempts run={run} />}
+          <Events run={run} />
+        </div>
+        <About run={run} />
+      </div>
+    </>
+  );
+}
+
+const PHASES: Record<string, [title: string, paint: Paint]> = {
+  held: ["Held", "idle"],
+  queued: ["In the queue", "wait"],
+  boot: ["Node booting", 2],
+  preparing: ["Preparing", 0],
+  running: ["Running", "busy"],
+  lost: ["Lost to interruptions", "bad"],
+  storing: ["Storing results", "good"],
+};
+
+function Timeline({ run }: Props) {
+  const line = useGet<Paged<{ kind: string; from: string; to?: string | null }>>(
+    route`/runs/${run.name}/timeline`,
+    { workspace: run.workspace, element: run.element },
+    { live: 2 },
+  );
+  return (
+    <Card title="Where its time went">
+      <Show of={line}>
+        {({ items }) => {
+          const parts = items.map(({ kind, from, to }) => {
+            const [title, paint] = PHASES[kind] ?? [kind, "idle"];
+            return { title, paint, value: between(from, to) ?? 0 };
+          });
+          const sums = [...new Map(parts.map(({ title, paint }) => [title, paint]))].map(([title, paint]) => ({
+            title,
+            paint,
+            text: duration(parts.reduce((sum, part) => sum + (part.title === title ? part.value : 0), 0)),
+          }));
+          return (
+            <>
+              <Meter parts={parts} label={sums.map(({ title, text }) => `${title} ${text}`).join(", ")} />
+              <div class="legend">
+                {sums.map(({ title, paint, text }) => (
+                  <span key={title}>
+                    <Swatch paint={paint} />
+                    {title} <b>{text}</b>
+                  </span>
+                ))}
+              </div>
+            </>
+          );
+        }}
+      </Show>
+    </Card>
+  );
+}
+
+function LastLines({ run }: Props) {
+  const read = async (stream: "stdout" | "stderr", signal: AbortSignal) => {
+    const response = await request(
+      route`/runs/${run.name}/logs`,
+      { workspace: run.workspace, element: run.element, stream, tail: 20 },
+      { signal },
+    );
+    const log = new LogText();
+    log.add(stream, await response.text(), 0);
+    return {
+      stream,
+      text: log.lines
+        .slice(-20)
+        .map((line) => line.text.slice(0, 400))
+        .join("\n"),
+    };
+  };
+  const ask = async (signal: AbortSignal) => {
+    const streams = run.attempts.at(-1)?.state === "Failed" ? (["stderr", "stdout"] as const) : (["stdout", "stderr"] as const);
+    const first = await read(streams[0], signal);
+    return first.text ? first : read(streams[1], signal);
+  };
+  const last = useLoad(`${run.state} ${run.attempts.length}`, ask, { live: false, every: hasEnded(run.state) ? undefined : 3 });
+  return (
+    <Card
+      title={last.data?.text ? `Last lines of ${last.data.stream}` : "Last lines"}
+      actions={<a href={changed({ tab: "logs" })}>Whole log</a>}
+    >
+      <Show of={last}>
+        {({ text }) => (text ? <pre class="terminal">{visible(text)}</pre> : <p class="muted">It has printed nothing.</p>)}
+      </Show>
+    </Card>
+  );
+}
+
+function Attempts({ run }: Props) {
+  return (
+    <Card title="Attempts">
+      <Table
+        label="Attempts"
+        rows={run.attempts}
+        rowKey={({ attempt }) => attempt}
+        columns={[
+          { title: "Attempt", cell: ({ attempt }) => <a href={changed({ tab: "logs", attempt })}>Log of {attempt}</a> },
+          { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
+          { title: "Node", cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
+          { title: "Result", kind: "text", cell: ({ result }) => result },
+          { title: "Took", kind: "number", cell: took },
+          {
+            title: "Peak memory",
+            kind: "number",
+            minor: true,
+            cell: ({ max_rss_mib }) => max_rss_mib != null && bytes(max_rss_mib * 2 ** 20),
+          },
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Events({ run }: Props) {
+  const events = useGet<Paged<{ at: string; text: string }>>(
+    "/events",
+    { workspace: run.workspace, run: run.name, limit: 10 },
+    { live: 3 },
+  );
+  return (
+    <Card title="What happened last">
+      <Show of={events}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <p class="muted">Nothing since it was submitted.</p>
+          ) : (
+            <ol class="events">
+              {items.map(({ at, text }) => (
+                <li key={at + text}>
+                  <Sentence text={text} />
+                  <Time at={at} />
+                </li>
+              ))}
+            </ol>
+          )
+        }
+      </Show>
+    </Card>
+  );
+}
+
+function About({ run }: Props) {
+  const { need, cost } = run;
+  const job = flatten(run.job);
+  const sizes = [
+    need.vcpu && `${need.vcpu} vCPU`,
+    need.memory_mib && bytes(need.memory_mib * 2 ** 20),
+    need.gpus && plural(need.gpus, "GPU"),
+  ];
+  const listed = (key: string, value?: string | null) => value && <a href={link("/runs", { [key]: value })}>{visible(value)}</a>;
+  const runs = (names: string[]) =>
+    names.length > 0 && (
+      <span class="row tight">
+        {names.map((name) => (
+          <RunLink key={name} name={name} />
+        ))}
+      </span>
+    );
+  return (
+    <Card title="About">
+      <Facts
+        items={[
+          ["Progress", (run.count > 1 || run.children || (run.progress && !hasEnded(run.state))) && <Progress run={run} />],
+          ["Result", run.result],
+          ["Command", job.command && <pre>{visible(job.command)}</pre>],
+          ["Experiment", listed("experiment", run.experiment)],
+          ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
+          ["Team", listed("team", run.team)],
+          [
+            "Needs",
+            run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
+          ],
+          ["Priority", `${run.priority} (${run.band})`],
+          ["Waited", run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
+          ["Took", took(run)],
+          [
+            "Cost",
+            cost &&
+              `${money(cost.total)}${run.count > 1 ? " for all elements" : ""}${cost.lost ? `, of which ${money(cost.lost)} lost` : ""}`,
+          ],
+          [
+            "Interrupted",
+            run.evictions || run.preemptions
+              ? `${plural(run.evictions ?? 0, "eviction")}, ${plural(run.preemptions ?? 0, "preemption")}`
+              : "",
+          ],
+          ["Time limit", run.timeout && duration(run.timeout)],
+          ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],
+          ["After", runs((run.after ?? []).map((after) => after.run))],
+          ["Removed", run.removed_after && <Time at={run.removed_after} />],
+          ["Tags", Object.keys(run.tags).length > 0 && <Tags tags={run.tags} />],
+          ...Object.entries(run.properties).map(([key, value]): [string, preact.ComponentChildren] => [
+            key,
+            value && <UserText text={value} />,
+          ]),
+        ]}
+      />
+    </Card>
+  );
+}

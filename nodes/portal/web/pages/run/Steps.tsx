@@ -1,0 +1,152 @@
+// The steps of a pipeline as a graph, from left to right, and as a table.
+import {
+  Badge,
+  Card,
+  link,
+  money,
+  type Paged,
+  Pager,
+  param,
+  RunBadge,
+  RunLink,
+  route,
+  type Schema,
+  Show,
+  Table,
+  useGet,
+  visible,
+} from "../../parts";
+import { took } from "./cells";
+
+type Step = Schema<"ChildView">;
+
+const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [184, 66, 52, 18];
+
+const titleOf = (step: Step) => step.step ?? step.name ?? "";
+const stateOf = (step: Step) =>
+  step.state ? <RunBadge state={step.state} held={step.held} /> : <Badge tone="idle">Not begun</Badge>;
+
+export function Steps({ run }: { run: Schema<"RunDetails"> }) {
+  const tree = useGet<Paged<Step>>(route`/runs/${run.name}/tree`, { workspace: run.workspace, cursor: param("cursor") });
+  return (
+    <Show of={tree}>
+      {({ items, next_cursor }) => (
+        <>
+          <Card title={items.some((step) => step.step) ? "Steps" : "Children"}>
+            <Graph steps={items.filter((step) => step.depth === 1 && step.step)} />
+            <Table
+              label="Steps"
+              rows={items}
+              rowKey={(step) => `${step.parent}/${titleOf(step)}`}
+              columns={[
+                {
+                  title: "Step",
+                  kind: "name",
+                  cell: (step) => (
+                    <span style={{ paddingLeft: `${(step.depth - 1) * 16}px` }}>
+                      {step.name ? <RunLink name={step.name}>{titleOf(step)}</RunLink> : titleOf(step)}
+                    </span>
+                  ),
+                },
+                { title: "State", cell: stateOf },
+                { title: "Needs", kind: "text", minor: true, cell: (step) => step.needs?.join(", ") },
+                {
+                  title: "Result",
+                  kind: "text",
+                  cell: (step) =>
+                    step.reused_from ? (
+                      <>
+                        reused from <RunLink name={step.reused_from} />
+                      </>
+                    ) : (
+                      step.result
+                    ),
+                },
+                { title: "Pool", minor: true, cell: (step) => step.pool },
+                { title: "Took", kind: "number", cell: took },
+                items.some((step) => step.cost) && {
+                  title: "Cost",
+                  kind: "number",
+                  cell: (step) => step.cost && money(step.cost.total),
+                },
+              ]}
+            />
+          </Card>
+          <Pager shown={items.length} next={next_cursor} />
+        </>
+      )}
+    </Show>
+  );
+}
+
+/** A step stands one column after the last that it needs. An edge gets a free place in each column that it crosses. */
+function layOut(steps: Step[]) {
+  type Place = { column: number; y: number; from: Place[]; step?: Step };
+  const columns: Place[][] = [];
+  const known = new Map<string, Place>();
+  const put = (column: number, from: Place[], step?: Step) => {
+    const place = { column, y: 0, from, step };
+    columns[column] = [...(columns[column] ?? []), place];
+    return place;
+  };
+  for (const step of steps) {
+    const needs = (step.needs ?? []).flatMap((name) => known.get(name) ?? []);
+    const column = Math.max(-1, ...needs.map((need) => need.column)) + 1;
+    const reach = (from: Place): Place =>
+      from.column === column - 1
+        ? from
+        : reach(columns[from.column + 1]?.find((it) => !it.step && it.from[0] === from) ?? put(from.column + 1, [from]));
+    known.set(titleOf(step), put(column, needs.map(reach), step));
+  }
+  const room = (place: Place) => (place.step ? HEIGHT : 0) + GAP_Y;
+  const heightOf = (places: Place[]) => places.reduce((sum, place) => sum + room(place), 0);
+  const height = Math.max(...columns.map(heightOf));
+  for (const places of columns) {
+    const pull = (place: Place) => place.from.reduce((sum, from) => sum + from.y, 0) / (place.from.length || 1);
+    let y = (height - heightOf(places)) / 2;
+    for (const place of places.sort((a, b) => pull(a) - pull(b))) {
+      place.y = y + room(place) / 2;
+      y += room(place);
+    }
+  }
+  return { places: columns.flat(), height, width: columns.length * (WIDTH + GAP_X) - GAP_X };
+}
+
+function Graph({ steps }: { steps: Step[] }) {
+  if (steps.length === 0) return null;
+  const { places, width, height } = layOut(steps);
+  const left = (column: number) => column * (WIDTH + GAP_X);
+  const edges = places.flatMap(({ column, y, from, step }) =>
+    from.map(
+      (start) =>
+        `M${left(column) - GAP_X} ${start.y}c${GAP_X / 2} 0 ${GAP_X / 2 - 6} ${y - start.y} ${GAP_X - 6} ${y - start.y}h${step ? "5m-5-4l5 4-5 4" : WIDTH + 6}`,
+    ),
+  );
+  return (
+    <section class="graph" tabIndex={0} aria-label="Graph of the steps">
+      <div style={{ width: `${width}px`, height: `${height}px` }}>
+        <svg width={width} height={height} aria-hidden="true">
+          <path d={edges.join("")} />
+        </svg>
+        {places.map(({ column, y, step }) => {
+          const Tag = step?.name ? "a" : "div";
+          return (
+            step && (
+              <Tag
+                key={titleOf(step)}
+                class="step"
+                href={step.name ? link(route`/runs/${step.name}`) : undefined}
+                style={{ left: `${left(column)}px`, top: `${y - HEIGHT / 2}px`, width: `${WIDTH}px`, height: `${HEIGHT}px` }}
+              >
+                <strong class="clip">{visible(titleOf(step))}</strong>
+                <span class="row spread">
+                  {stateOf(step)} <small>{step.reused_from ? "reused" : took(step)}</small>
+                </span>
+              </Tag>
+            )
+          );
+        })}
+      </div>
+    </section>
+  );
+}

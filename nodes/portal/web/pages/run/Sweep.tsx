@@ -1,0 +1,272 @@
+// The trials of a sweep: the best one, parallel coordinates, and a table.
+import { useState } from "preact/hooks";
+import {
+  Badge,
+  Card,
+  Chart,
+  Choice,
+  count,
+  Empty,
+  extent,
+  figure,
+  link,
+  money,
+  Notice,
+  Pager,
+  param,
+  RunBadge,
+  RunLink,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  Stat,
+  Table,
+  useGet,
+  useWidth,
+  visible,
+} from "../../parts";
+import { took } from "./cells";
+
+type Trial = {
+  number: number;
+  name: string;
+  state: Schema<"RunState"> | "Stopped";
+  values: Record<string, unknown>;
+  value?: number | null;
+  result?: string | null;
+  reused_from?: string | null;
+  started_at?: string | null;
+  ended_at?: string | null;
+};
+type Trials = {
+  metric?: string | null;
+  goal?: string | null;
+  sampling: string;
+  parameters: string[];
+  planned: number;
+  counts: Record<string, number>;
+  best?: Trial | null;
+  notes?: string[];
+  cost?: Schema<"CostView"> | null;
+  items: Trial[];
+  next_cursor?: string | null;
+};
+
+const shown = (value: unknown) =>
+  typeof value === "number" ? figure(value) : typeof value === "string" ? visible(value) : (JSON.stringify(value) ?? "");
+
+export function Sweep({ run }: { run: Schema<"RunDetails"> }) {
+  const query = { workspace: run.workspace, order: param("order") ?? "best", cursor: param("cursor"), limit: 300 };
+  const sweep = useGet<Trials>(route`/runs/${run.name}/trials`, query, { live: 2, every: 10 });
+  return <Show of={sweep}>{(trials) => <Found sweep={trials} />}</Show>;
+}
+
+function Found({ sweep }: { sweep: Trials }) {
+  const { metric, best, counts, items } = sweep;
+  const [ticks, setTicks] = useState(new Set<string>());
+  const valued = items.filter((trial) => trial.value != null);
+  const compared = ticks.size > 1 ? [...ticks] : items.slice(0, 5).map((trial) => trial.name);
+  let record = Number.NaN;
+  const records = valued
+    .toSorted((a, b) => a.number - b.number)
+    .map(({ number, value }): [number, number] => {
+      record = Number.isNaN(record) ? (value ?? 0) : Math[sweep.goal === "minimize" ? "min" : "max"](record, value ?? 0);
+      return [number, record];
+    });
+  const actions = (
+    <>
+      <Choice
+        name="order"
+        label="Order"
+        options={[
+          ["", "Best first"],
+          ["number", "By number"],
+          ["newest", "Newest first"],
+        ]}
+      />
+      {compared.length > 1 && (
+        <a class="button" href={link("/compare", { runs: compared.join() })}>
+          Compare {ticks.size > 1 ? `${ticks.size} ticked` : `the first ${compared.length}`}
+        </a>
+      )}
+    </>
+  );
+  return (
+    <>
+      {sweep.notes?.map((note) => (
+        <Notice key={note} tone="warn">
+          <Sentence text={note} />
+        </Notice>
+      ))}
+      <div class="stats">
+        {metric && (
+          <Stat
+            label={`Best ${visible(metric)}`}
+            value={best?.value == null ? "–" : figure(best.value)}
+            note={best ? `trial ${best.number}` : "no value yet"}
+            href={best ? link(route`/runs/${best.name}`) : undefined}
+          />
+        )}
+        <Stat
+          label="Completed"
+          value={count(counts.completed ?? 0)}
+          note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`}
+        />
+        <Stat label="Running" value={count(counts.running ?? 0)} note={`${count(counts.queued ?? 0)} waiting`} />
+        <Stat label="Stopped early" value={count(counts.stopped ?? 0)} />
+        <Stat label="Failed" value={count(counts.failed ?? 0)} tone={counts.failed ? "bad" : undefined} />
+        {sweep.cost && <Stat label="Cost" value={money(sweep.cost.total)} />}
+      </div>
+      {metric && valued.length > 0 && (
+        <div class="with-aside">
+          <Card
+            title="Parameters and result"
+            actions={
+              <small>{(sweep.next_cursor || param("cursor")) && "The trials of this page. "}Stronger lines are better.</small>
+            }
+          >
+            <Parallel sweep={sweep} trials={valued} ticks={ticks} />
+          </Card>
+          <Card title={`Best ${metric} so far`}>
+            <Chart
+              label={`Best ${metric} after each trial`}
+              x="trial"
+              height={250}
+              series={[{ name: metric, points: records }]}
+            />
+          </Card>
+        </div>
+      )}
+      <Card title="Trials" actions={actions}>
+        {items.length === 0 ? (
+          <Empty title="No trial has begun" />
+        ) : (
+          <Table
+            label="Trials"
+            rows={items}
+            rowKey={(trial) => trial.name}
+            ticks={{ keys: ticks, set: setTicks }}
+            columns={[
+              {
+                title: "Trial",
+                cell: (trial) => (
+                  <>
+                    <RunLink name={trial.name}>{`Trial ${trial.number}`}</RunLink>{" "}
+                    {trial.name === best?.name && <span class="tag">best</span>}
+                  </>
+                ),
+              },
+              {
+                title: "State",
+                cell: ({ state }) => (state === "Stopped" ? <Badge tone="idle">Stopped</Badge> : <RunBadge state={state} />),
+              },
+              !!metric && { title: metric, kind: "number", cell: ({ value }) => value != null && <b>{figure(value)}</b> },
+              ...sweep.parameters.map((name) => ({
+                title: name,
+                kind: "number" as const,
+                cell: (trial: Trial) => shown(trial.values[name]),
+              })),
+              { title: "Took", kind: "number", minor: true, cell: took },
+              {
+                title: "Note",
+                kind: "text",
+                minor: true,
+                cell: (trial) =>
+                  trial.reused_from ? `reused from ${trial.reused_from}` : trial.state !== "Completed" && trial.result,
+              },
+            ]}
+          />
+        )}
+      </Card>
+      <Pager shown={items.length} next={sweep.next_cursor} />
+    </>
+  );
+}
+
+/** Places values between 0 and 1. Numbers that span more than two powers of ten get a logarithmic axis. */
+function axisOf(values: unknown[]) {
+  const distinct = [...new Set(values.map(shown))];
+  if (!values.every((value) => typeof value === "number") || distinct.length === 1) {
+    distinct.sort();
+    const at = (text: string) => (distinct.length > 1 ? distinct.indexOf(text) / (distinct.length - 1) : 0.5);
+    return {
+      place: (value: unknown) => at(shown(value)),
+      labels: distinct.filter((_, n) => n % Math.ceil(distinct.length / 10) === 0).map((text) => ({ text, at: at(text) })),
+    };
+  }
+  const [low, high] = extent(values);
+  const isLog = low > 0 && high / low > 100;
+  const place = (value: unknown) =>
+    isLog ? Math.log(Number(value) / low) / Math.log(high / low) : (Number(value) - low) / (high - low);
+  const marks = distinct.length <= 4 ? [...new Set(values)] : [low, isLog ? Math.sqrt(low * high) : (low + high) / 2, high];
+  return { place, labels: marks.map((value) => ({ text: figure(value), at: place(value) })) };
+}
+
+function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ticks: Set<string> }) {
+  const [box, room] = useWidth();
+  const [pointed, point] = useState<Trial>();
+  const columns = [
+    ...sweep.parameters.map((name) => ({ name, of: (trial: Trial) => trial.values[name] })),
+    { name: sweep.metric ?? "", of: (trial: Trial): unknown => trial.value },
+  ];
+  const axes = columns.map((column) => ({ ...column, ...axisOf(trials.map(column.of)) }));
+  const width = Math.max(room, axes.length * 90);
+  const x = (index: number) => 64 + (index * (width - 128)) / (axes.length - 1);
+  const y = (at: number) => 245 - at * 210;
+  const half = (x(1) - x(0)) / 2;
+  const worstFirst = trials.toSorted((a, b) => ((a.value ?? 0) - (b.value ?? 0)) * (sweep.goal === "minimize" ? -1 : 1));
+  const told = pointed ?? sweep.best;
+  return (
+    <>
+      <section class="parallel" ref={box} tabIndex={0} aria-label="Parallel coordinates">
+        <svg
+          width={width}
+          height={256}
+          role="img"
+          aria-label="A line for each trial through its values; the table of trials has the same"
+          onPointerLeave={() => point(undefined)}
+        >
+          {worstFirst.map((trial, rank) => {
+            const ys = axes.map((axis) => y(axis.place(axis.of(trial))));
+            const isMarked = trial.name === told?.name || ticks.has(trial.name);
+            return (
+              <path
+                key={trial.name}
+                class={isMarked ? "trial marked" : "trial"}
+                style={{ opacity: isMarked ? 1 : 0.15 + 0.75 * ((rank + 1) / trials.length) ** 3 }}
+                d={ys
+                  .map((at, n) => (n ? `C${x(n) - half} ${ys[n - 1]} ${x(n) - half} ${at} ${x(n)} ${at}` : `M${x(0)} ${at}`))
+                  .join("")}
+                onPointerEnter={() => point(trial)}
+              />
+            );
+          })}
+          {axes.map(({ name, labels }, index) => (
+            <g key={name} transform={`translate(${x(index)})`}>
+              <path class="axis" d={`M0 ${y(1)}V${y(0)}`} />
+              <text class="name" y={14} text-anchor="middle">
+                {visible(name).slice(0, 18)}
+              </text>
+              {labels.map(({ text, at }) => (
+                <text key={text} x={index ? 6 : -6} y={y(at) + 4} text-anchor={index ? "start" : "end"}>
+                  {text.slice(0, 14)}
+                </text>
+              ))}
+            </g>
+          ))}
+        </svg>
+      </section>
+      {told && (
+        <p class="legend">
+          <RunLink name={told.name}>{`${told === sweep.best ? "Best: trial" : "Trial"} ${told.number}`}</RunLink>
+          {axes.map(({ name, of }) => (
+            <span key={name}>
+              {visible(name)} <b class="clip">{shown(of(told))}</b>
+            </span>
+          ))}
+        </p>
+      )}
+    </>
+  );
+}

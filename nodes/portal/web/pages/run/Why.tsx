@@ -1,0 +1,145 @@
+// Why a run waits, until when, and what would start it. All of it is what the scheduler says.
+import {
+  Action,
+  Card,
+  Command,
+  count,
+  duration,
+  get,
+  link,
+  plural,
+  RunLink,
+  route,
+  type Schema,
+  Sentence,
+  Show,
+  Time,
+  useLoad,
+} from "../../parts";
+import { remedyOf, remedyOfAll } from "./remedies";
+
+type Run = { name: string; workspace: string };
+
+export function Why({ run }: { run: Schema<"RunDetails"> }) {
+  // An explanation plays the cluster forward several times, so it is not asked for at every change.
+  const ask = (signal: AbortSignal) =>
+    get<Schema<"Explanation">>(route`/runs/${run.name}/explain`, { workspace: run.workspace }, signal);
+  const why = useLoad(`${run.state} ${run.held} ${run.priority}`, ask, { live: false, every: 30 });
+  const again = (
+    <>
+      {why.at && (
+        <small>
+          Asked <Time at={why.at} />
+        </small>
+      )}
+      <button type="button" onClick={why.reload}>
+        Ask again
+      </button>
+    </>
+  );
+  return (
+    <Card title="Why it waits" actions={again}>
+      <Show of={why}>
+        {(advice) => (
+          <>
+            {advice.held_up_by && (
+              <p>
+                It is held up by <RunLink name={advice.held_up_by} />.
+              </p>
+            )}
+            {advice.reasons.length === 0 && <Sentence text={advice.summary} />}
+            <Advice advice={advice} run={{ name: advice.held_up_by ?? run.name, workspace: run.workspace }} done={why.reload} />
+          </>
+        )}
+      </Show>
+    </Card>
+  );
+}
+
+const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export function Runs({ before, names }: { before: string; names?: string[] }) {
+  if (!names?.length) return null;
+  return (
+    <p class="row tight muted">
+      {before}
+      {names.slice(0, 12).map((name) => (
+        <RunLink key={name} name={name.replace(/\[\d+\]$/, "")}>
+          {name}
+        </RunLink>
+      ))}
+      {names.length > 12 && `and ${count(names.length - 12)} more`}
+    </p>
+  );
+}
+
+/** Without `run`, it is the preview of one that has not been submitted, and nothing can be done from here. */
+export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; run?: Run; done?: () => void }) {
+  const { estimate, position, reasons, suggestions = [] } = advice;
+  const doIt = (remedy: ReturnType<typeof remedyOf>, commands?: string[]) =>
+    remedy && (
+      <Action
+        {...remedy}
+        label="Do it"
+        look="primary"
+        commands={commands ?? remedy.commands}
+        run={() => remedy.run().then(done)}
+      />
+    );
+  return (
+    <>
+      {estimate && (
+        <div class="verdict">
+          <strong>{capital(estimate.text)}</strong>
+          {position && (
+            <p class="muted">
+              {position.ahead ? `${plural(position.ahead, "element")} ahead of it` : "It is first"} in the queue of{" "}
+              <a href={link(route`/pools/${position.pool}`)}>{position.pool}</a>, where {count(position.waiting)}{" "}
+              {position.waiting === 1 ? "waits" : "wait"}.
+            </p>
+          )}
+          <Runs before="It starts sooner if one of these ends:" names={estimate.depends_on} />
+        </div>
+      )}
+      {reasons.length > 0 && (
+        <ul class="reasons">
+          {reasons.map((reason) => {
+            const details = reason.details as { reason?: string; pool?: string; runs?: string[]; run?: string; others?: number };
+            return (
+              <li key={reason.text}>
+                <div class="row spread">
+                  <span>
+                    <Sentence text={capital(reason.text)} />{" "}
+                    {details.reason === "quota" && <a href={link("/quota")}>See who uses it</a>}
+                    {!!details.others && <a href={link("/runs", { pool: details.pool })}>See all runs of the pool</a>}
+                  </span>
+                  {run && reason.action && doIt(remedyOf(reason.action, run))}
+                </div>
+                <Runs before="Runs:" names={details.runs ?? (details.run ? [details.run] : [])} />
+              </li>
+            );
+          })}
+        </ul>
+      )}
+      {suggestions.length > 0 && <h3>What would start it</h3>}
+      {suggestions.map(({ text, commands, starts_in_ms, stops, delays, changes }) => (
+        <div key={text} class="suggestion stack">
+          <div class="row spread">
+            <span>
+              <Sentence text={capital(text)} />
+              <span class="muted">
+                . It then starts {starts_in_ms < 1000 ? "at once" : `in about ${duration(starts_in_ms / 1000)}`}.
+              </span>
+            </span>
+            {run && !stops?.length && doIt(remedyOfAll(changes, run, capital(text)), commands)}
+          </div>
+          <Runs before="It would stop" names={stops} />
+          <Runs before="It would delay" names={delays} />
+          {commands.map((line) => (
+            <Command key={line} text={line} />
+          ))}
+        </div>
+      ))}
+    </>
+  );
+}

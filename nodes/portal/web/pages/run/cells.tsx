@@ -1,0 +1,110 @@
+// How a run is shown in a row, on every page that lists runs.
+import {
+  type Column,
+  clock,
+  count,
+  duration,
+  hasEnded,
+  Meter,
+  plural,
+  RunBadge,
+  RunLink,
+  type Schema,
+  type Series,
+  visible,
+  workspace,
+} from "../../parts";
+
+export type RunRow = Schema<"RunSummary"> & { wait_reason?: string | null; total_cost?: number | null };
+export type RunCounts = { total: number; states: Partial<Record<Schema<"RunState">, number>> };
+export type Readings = { times: number[]; values: Record<string, (number | null)[]> };
+
+export const ON_NODES = "Preparing,Starting,Running,Finalizing,NotResponding,CancelRequested";
+
+export const keyOf = (run: { workspace: string; name: string }) => `${run.workspace}/${run.name}`;
+
+/** Seconds between two times; up to now without the second. */
+export function between(from?: string | null, to?: string | null): number | undefined {
+  return from ? ((to ? Date.parse(to) : Math.max(clock.value, Date.now())) - Date.parse(from)) / 1000 : undefined;
+}
+
+export function took(run: { started_at?: string | null; ended_at?: string | null }): string {
+  return run.started_at ? duration(between(run.started_at, run.ended_at) ?? 0) : "";
+}
+
+export function seriesOf({ times, values }: Readings, key: string, name: string, paint?: Series["paint"]): Series {
+  const points = times.map((at, index): [number, number] => [at * 1000, values[key]?.[index] ?? Number.NaN]);
+  return {
+    name,
+    paint,
+    points: points.slice(
+      Math.max(
+        0,
+        points.findIndex(([, y]) => !Number.isNaN(y)),
+      ),
+    ),
+  };
+}
+
+export const nameColumn: Column<RunRow> = {
+  title: "Run",
+  kind: "name",
+  cell: (run) => {
+    const notes = [run.display_name && run.name, !workspace.value && run.workspace !== "default" && `in ${run.workspace}`].filter(
+      Boolean,
+    );
+    return (
+      <>
+        <RunLink name={run.name} workspace={run.workspace}>
+          {run.display_name}
+        </RunLink>
+        {notes.length > 0 && <small>{visible(notes.join(" "))}</small>}
+      </>
+    );
+  },
+};
+
+export const stateColumn: Column<RunRow> = { title: "State", cell: (run) => <RunBadge state={run.state} held={run.held} /> };
+
+/** How far an array, a pipeline or a run that tells its progress has got. */
+export function Progress({ run }: { run: RunRow }) {
+  const counts = run.children ?? run.elements;
+  const all = Math.max(
+    run.children ? (run.steps ?? 0) : run.count,
+    Object.values(counts).reduce((sum, part) => sum + part, 0),
+  );
+  if (all > 1 || run.children) {
+    const label = Object.entries(counts).flatMap(([state, amount]) => (amount ? [`${count(amount)} ${state}`] : []));
+    const paints = { completed: "good", failed: "bad", canceled: "idle", running: "busy" } as const;
+    const parts = Object.entries(paints).map(([state, paint]) => ({ value: counts[state as keyof typeof paints], paint }));
+    return (
+      <span class="progress">
+        <Meter label={label.join(", ") || plural(all, "step")} parts={parts} max={all} />
+        <span>
+          {count(counts.completed)} / {count(all)}
+          {counts.failed > 0 && `, ${count(counts.failed)} failed`}
+        </span>
+      </span>
+    );
+  }
+  if (!run.progress || hasEnded(run.state)) return null;
+  const percent = `${Math.round(run.progress.done * 100)} %`;
+  return (
+    <span class="progress">
+      <Meter label={percent} parts={[{ value: run.progress.done, paint: "busy" }]} max={1} />
+      <span>
+        {percent} {visible(run.progress.message ?? "")}
+      </span>
+    </span>
+  );
+}
+
+/** Nested maps as one map with keys such as `resources.gpus`. */
+export function flatten(value: unknown, prefix = ""): Record<string, string> {
+  if (value === null || value === undefined) return {};
+  if (typeof value !== "object" || Array.isArray(value))
+    return { [prefix]: typeof value === "string" ? value : JSON.stringify(value) };
+  return Object.assign({}, ...Object.entries(value).map(([key, inner]) => flatten(inner, prefix ? `${prefix}.${key}` : key)));
+}
+
+export const isVariable = (key: string) => key.includes("environment_variables.");

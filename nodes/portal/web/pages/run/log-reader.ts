@@ -1,0 +1,100 @@
+// Reads the end of a log, and then follows it, also over a change of the leader: each request goes on after the last event.
+import { isVisible } from "../../frame/live";
+import { type ApiError, asError, type Query, readEvents, request, type ServerEvent, sleep } from "../../parts";
+import { LogText, type Stream } from "./log-text";
+
+/** So many tabs may hold a connection for a log; others ask once a second. A browser has six connections for a server. */
+const SLOTS = [0, 1, 2];
+
+export class LogReader {
+  readonly text = new LogText();
+  state: "loading" | "live" | "broken" | "ended" = "loading";
+  error?: ApiError;
+  /** While the reader looks at older lines, none is dropped: reading waits when there is no more room. */
+  mayDrop = true;
+  private id = "";
+  private attempts: string[] = [];
+
+  constructor(
+    private path: string,
+    private query: Query,
+    private changed: () => void,
+  ) {}
+
+  async run(signal: AbortSignal) {
+    while (!signal.aborted && this.state !== "ended") {
+      try {
+        if (this.state === "loading") await this.begin(signal);
+        if (!this.text.isFull || this.mayDrop) await this.inSlot((follow) => this.goOn(follow, signal));
+      } catch (thrown) {
+        const error = asError(thrown);
+        if (signal.aborted) return;
+        if (!error.isPassing || this.state === "loading") this.error = error;
+        this.state = !error.isPassing ? "ended" : this.state === "loading" ? "loading" : "broken";
+      }
+      this.changed();
+      await sleep(1000, signal);
+      if (!isVisible.peek())
+        await new Promise((wake) => document.addEventListener("visibilitychange", wake, { once: true, signal }));
+    }
+  }
+
+  private async begin(signal: AbortSignal) {
+    await readEvents(await this.ask(false, signal), (event) => this.take(event));
+    if (!this.query.stream && this.text.lines.length > 0) {
+      this.text.interleave(await (await request(this.path, { ...this.query, stream: "order" }, { signal })).text());
+    }
+    [this.state, this.error] = ["live", undefined];
+    this.changed();
+  }
+
+  private async goOn(follow: boolean, outer: AbortSignal) {
+    const pause = new AbortController();
+    const signal = AbortSignal.any([outer, pause.signal]);
+    const unwatch = isVisible.subscribe((visible) => visible || pause.abort());
+    try {
+      const response = await this.ask(follow, signal);
+      this.state = "live";
+      this.changed();
+      await readEvents(response, (event) => {
+        this.take(event);
+        if (event.kind === "end" && follow && event.id?.endsWith("end")) this.state = "ended";
+        if (this.text.isFull) this.mayDrop ? this.text.dropOldest() : pause.abort();
+        this.changed();
+      });
+    } catch (thrown) {
+      if (!pause.signal.aborted) throw thrown;
+    } finally {
+      unwatch();
+    }
+  }
+
+  private async inSlot(read: (follow: boolean) => Promise<void>) {
+    for (const slot of SLOTS) {
+      if (await navigator.locks.request(`log ${slot}`, { ifAvailable: true }, (lock) => lock && read(true).then(() => true)))
+        return;
+    }
+    await read(false);
+  }
+
+  private ask(follow: boolean, signal: AbortSignal) {
+    return request(
+      this.path,
+      { ...this.query, follow },
+      { signal, headers: { Accept: "text/event-stream", "Last-Event-ID": this.id } },
+    );
+  }
+
+  private take({ kind, id, data }: ServerEvent) {
+    const body: { text: string; offset: number; stream: Stream; fence: string; detail: string } = JSON.parse(data);
+    if (id && kind !== "end") this.id = id;
+    if (kind === "stdout" || kind === "stderr") this.text.add(kind, body.text, body.offset);
+    if (kind === "problem" && this.text.lines.at(-1)?.text !== body.detail) this.text.mark(body.detail);
+    if (kind === "attempt" && !this.attempts.includes(`${body.fence} ${body.stream}`)) {
+      if (this.attempts.length > 0 && !this.attempts.some((known) => known.startsWith(`${body.fence} `)))
+        this.text.mark("The next attempt begins");
+      this.attempts.push(`${body.fence} ${body.stream}`);
+      this.text.restart(body.stream);
+    }
+  }
+}
