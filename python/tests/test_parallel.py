@@ -175,7 +175,8 @@ def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tideg
     Path("new.csv").write_text("a,b\n1,0\n0,0\n")
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
     deployment = {"endpoint_name": "e", "name": "d", "model": {"path": "model"}, "environment_variables": variables}
-    Path("d.yml").write_text(json.dumps(deployment))
+    # The packages of this machine, in place of those of the model's conda.yaml.
+    Path("d.yml").write_text(json.dumps({**deployment, "environment": "azureml:any"}))
     assert "created" in typed("batch-endpoint", "apply", "--name", "e") and "created" in typed("batch-deployment", "apply", "d.yml")
     run = client.invoke_batch("e", "new.csv", name="no-code")
     run.wait()

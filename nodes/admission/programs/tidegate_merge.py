@@ -54,7 +54,7 @@ def gather_files(shards: list[Path]) -> list[str]:
                 target = Path("outputs", f"shard-{shard.name}", below)
             target.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(source, target)
-    return [f"several shards wrote {clashes[0]}, so {len(clashes)} files are in outputs/shard-N"] if clashes else []
+    return [f"several shards wrote {clashes[0]}, so later files of one name are in outputs/shard-N"] if clashes else []
 
 
 def join_rows(records: list[Record], target: Path) -> None:

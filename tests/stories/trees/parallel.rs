@@ -163,6 +163,7 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
             .apply(&format!("{{name: {pool}, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}}"))?;
     }
     home.write("model/MLmodel", "flavors: {}")?;
+    home.write("model/conda.yaml", "dependencies: [python]")?;
     for model in ["bart-text-summarization", "imagenet-classifier", "text-embedding-ada-002"] {
         typed(&cluster, &format!("model register {model} model"))?.succeeded()?;
     }
@@ -194,5 +195,7 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
         }
     }
     assert_eq!(files("\tdeployment.batch").count(), 16);
+    let job = &cluster.json(["batch-deployment", "show", "e.d"])?["definition"]["job"];
+    assert_eq!(job["task"]["environment"]["conda_file"]["dependencies"], json!(["python"]), "{job}");
     Ok(())
 }

@@ -16,10 +16,13 @@ use tidegate_api::{AssetPut, BatchInvocation, SubmitAnswer, SubmitRequest};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;
-use tidegate_spec::{PipelineDocument, SHARDS};
+use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SHARDS};
+use tidegate_store::Digest;
 
 const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
 const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
+/// A longer `conda.yaml` would not fit into a job.
+const CONDA_BYTES: u64 = 32 << 10;
 
 /// One endpoint as it is now. It need not exist.
 struct BatchEndpoint {
@@ -193,6 +196,37 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
     }
     if !shards["properties"].is_null() {
         job["properties"] = shards["properties"].clone();
+    }
+    complete_from_model(app, caller, job).await.map_err(|problem| problem.at("job.inputs.model.path"))
+}
+
+/// Only an MLflow model can do without a script, and it brings its environment.
+async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> ApiResult<()> {
+    let may_read =
+        async |digest| ApiResult::Ok(app.admission.foreign(caller.user(), &[digest]).await?.is_empty());
+    let address = job["inputs"]["model"]["path"].as_str().and_then(|path| path.strip_prefix("tree:"));
+    let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else { return Ok(()) };
+    // Admission refuses content that is missing, unless this is a dry run before the upload.
+    if !may_read(digest).await? {
+        return Ok(());
+    }
+    let Some((model, _memory)) = app.admission.read_tree(digest).await? else { return Ok(()) };
+    let folder =
+        model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len());
+    if folder.is_none() && job["task"]["entry_script"].is_null() {
+        return Err(bad_request(
+            "this model has no file `MLmodel`, so it needs a scoring script; add `code_configuration`",
+        ));
+    }
+    let name =
+        folder.map(|folder| format!("{folder}conda.yaml")).filter(|_| job["task"]["environment"].is_null());
+    let conda = model.files().find(|(path, _, size)| name.as_deref() == Some(*path) && *size <= CONDA_BYTES);
+    if let Some((_, digest, _)) = conda
+        && may_read(digest).await?
+    {
+        let text = app.controller.blobs().get(digest).await?.unwrap_or_default();
+        let environment = BatchDeploymentFile::environment_of(&String::from_utf8_lossy(&text));
+        job["task"]["environment"] = environment.map_err(|error| bad_request(error.to_string()))?;
     }
     Ok(())
 }
