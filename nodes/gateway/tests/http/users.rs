@@ -50,6 +50,9 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             Some("operator"),
         ),
         ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
+        ("PUT", "/batch-endpoints/e", json!({"definition": {}}), Some("contributor")),
+        ("PUT", "/batch-deployments/e.d", json!({"definition": {"job": 1}}), Some("contributor")),
+        ("POST", "/batch-endpoints/e/invoke", nothing(), Some("contributor")),
         ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         (

@@ -94,6 +94,7 @@ fn operation(kind: AssetKind, id: String, in_path: &[(&str, &str)]) -> Operation
             .build()
     });
     let parameters = in_path.chain(WorkspaceQuery::into_params(|| None));
+    let id = id.replace('-', "_");
     OperationBuilder::new().operation_id(Some(id)).tag(kind.plural).parameters(Some(parameters))
 }
 
@@ -113,8 +114,8 @@ fn json(schema: &str) -> Content {
 
 /// Such as `EnvironmentView`.
 fn name(kind: AssetKind, suffix: &str) -> String {
-    let (first, rest) = kind.name.split_at(1);
-    format!("{}{rest}{suffix}", first.to_uppercase())
+    let words = kind.name.split('-').map(|word| word[..1].to_uppercase() + &word[1..]);
+    words.collect::<String>() + suffix
 }
 
 fn page_name(kind: AssetKind) -> String {
