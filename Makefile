@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python python-types clients
+	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -59,7 +59,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 
 test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
-	.ci/phases test-build test-clients-run test-python lint-embedded
+	.ci/phases test-build test-clients-run test-python test-portal lint-embedded
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -97,6 +97,24 @@ test-python:
 		$(MAKE) --no-print-directory lint-python python-package $(INFERENCE_SERVER); $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
 	else \
 		echo "python/tests: the tools of tests/requirements.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+PORTAL := cd nodes/portal && TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate
+PORTAL_TOOLS := nodes/portal/node_modules/.package-lock.json
+
+$(PORTAL_TOOLS): nodes/portal/package-lock.json
+	.ci/needs node
+	cd nodes/portal && npm ci --silent --ignore-scripts
+
+portal: $(PORTAL_TOOLS) ## Build the files of the portal again, after a change in nodes/portal/web
+	$(PORTAL) npm run --silent build
+
+test-portal: test-build ## Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
+	.ci/needs node browser
+	if command -v chromium >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		$(MAKE) --no-print-directory $(PORTAL_TOOLS); $(PORTAL) npm test --silent; \
+	else \
+		echo "nodes/portal/tests: Chromium or Node 20 is missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
 python-types: python-package ## Write the types of the Python client again, after a change of the REST API
@@ -189,7 +207,9 @@ mutants: ## Switch on known bugs one by one; the simulator must find each; print
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
 soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
-	.ci/needs test clients soak
+	.ci/needs test clients soak node browser
+	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
+	$(PORTAL) TIDEGATE_BIN=$(abspath $(TARGET))/release/tidegate npm run --silent soak
 	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY) optuna==5.1.0
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \

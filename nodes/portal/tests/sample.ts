@@ -93,7 +93,7 @@ export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
     tidegate submit --name embed-corpus --experiment chat --count 12 --max-concurrent 2 $on -- 'test $TIDEGATE_ARRAY_INDEX -lt 7 || sleep 3600'
     tidegate submit --name pretrain-small --experiment speech $on -- 'echo loading shards; sleep 3600'
     tidegate submit --name publish --experiment chat --hold $on -- echo published
-    for run in resnet-fast resnet-deep find-rate nightly-clean nightly-label; do tidegate run wait $run; done
+    for run in resnet-fast resnet-deep find-rate; do tidegate run wait $run; done
     for run in export-onnx tokenize; do ! tidegate run wait $run; done
     tidegate model register pets outputs/model --run resnet-fast
     tidegate model register pets outputs/model --run resnet-deep

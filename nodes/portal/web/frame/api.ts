@@ -59,7 +59,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 
 /** Sends a change. While the server is unavailable it is sent again with the same key, so it is made once. */
 export async function send<Answer>(method: string, path: string, body?: unknown, query?: Query): Promise<Answer> {
-  const headers = { "Idempotency-Key": crypto.randomUUID(), "Content-Type": "application/json" };
+  const headers = { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), "Content-Type": "application/json" };
   for (let tries = 1; ; tries++) {
     try {
       const text = await (await request(path, query, { method, headers, body: JSON.stringify(body) })).text();

@@ -51,9 +51,10 @@ effect(() => {
   };
   const timer = setInterval(tick, 5000);
   tick();
-  navigator.locks
-    .request("changes", { signal: stop.signal }, () => listen(stop.signal))
-    .catch((thrown) => stop.signal.aborted || reportError(thrown));
+  // Plain HTTP beyond loopback has no locks: each visible tab then has a stream.
+  const listening =
+    navigator.locks?.request("changes", { signal: stop.signal }, () => listen(stop.signal)) ?? listen(stop.signal);
+  listening.catch((thrown) => stop.signal.aborted || reportError(thrown));
   return () => {
     stop.abort();
     clearInterval(timer);

@@ -156,7 +156,7 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
   return (
     <>
       {format(value)}{" "}
-      {Number.isFinite(change) && (
+      {Number.isFinite(change) && format(value) !== format(Number(baseline)) && (
         <span class="tag">
           {sign}
           {format(Math.abs(change))}

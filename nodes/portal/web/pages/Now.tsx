@@ -200,7 +200,7 @@ function Activity() {
                     rowKey={keyOf}
                     columns={[
                       nameColumn,
-                      { title: "Result", kind: "text", cell: (run) => run.result },
+                      { title: "Result", kind: "text", cell: (run) => run.result ?? <Progress run={run} /> },
                       { title: "Ended", kind: "number", minor: true, cell: (run) => <Time at={run.ended_at} /> },
                     ]}
                   />

@@ -6,6 +6,7 @@ import {
   Chips,
   Choice,
   changed,
+  clock,
   command,
   count,
   Empty,
@@ -83,6 +84,8 @@ export function Runs() {
       0,
     );
   const added = list.data?.added ?? 0;
+  // A screen reader hears the number at most every ten seconds.
+  const said = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
   const news = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
   return (
     <Page
@@ -95,6 +98,9 @@ export function Runs() {
         )
       }
     >
+      <p class="unseen" role="status">
+        {said}
+      </p>
       <Chips
         name="state"
         label="States"

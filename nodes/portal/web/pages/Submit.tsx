@@ -171,7 +171,7 @@ function Form({ old }: { old: Schema<"RunDetails"> }) {
     const finding = findings.find((found) => found.key?.replace(/^job\./, "") === key);
     const Tag = key === "command" ? "textarea" : "input";
     return (
-      <label key={key} for={key} class={key === "command" ? "field whole" : "field"}>
+      <label key={key} for={key} class={key === "command" || key === "name" ? "field whole" : "field"}>
         {visible(title)}
         <Tag
           id={key}

@@ -74,7 +74,7 @@ export function Chart({ label, series, x = "time", format = figure, kind = "line
     kind === "bars" ? xs.map((at) => below(series.length, at)) : series.flatMap(({ points }) => points.map(([, y]) => scaled(y)));
   const [least, most] = extent(kind === "line" ? ys : [0, ...ys]);
   const margin = most - least > Math.abs(most) * 1e-9 ? 0 : Math.abs(most) / 10 || 1;
-  const yTicks = ticks(least - (kind === "line" ? margin : 0), most + margin, 4, !log && ys.every(Number.isInteger) ? 1 : 0);
+  const yTicks = ticks(least - (kind === "line" ? margin : 0), most + margin, 5, !log && ys.every(Number.isInteger) ? 1 : 0);
   const yText = (y: number) => format(log ? 10 ** y : y);
   const [y0, y1] = extent(yTicks);
   const gap = xs.length > 1 ? extent(xs.slice(1).map((at, index) => at - (xs[index] ?? 0)))[0] : x === "day" ? 86400_000 : 2;

@@ -13,6 +13,7 @@ export function figure(value: number): string {
 }
 
 export function duration(seconds: number): string {
+  if (seconds > 0 && seconds < 0.1) return `${Math.ceil(seconds * 1000)} ms`;
   if (seconds < 9.95) return `${count(Math.max(seconds, 0))} s`;
   const whole = Math.round(seconds);
   const two = (large: number, unit: string, small: number, next: string) => {

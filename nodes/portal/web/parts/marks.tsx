@@ -91,7 +91,7 @@ export function Tags({ tags }: { tags?: Record<string, string | null> }) {
 export function Command({ text }: { text: string }) {
   const [said, say] = useState("");
   const copy = () =>
-    navigator.clipboard.writeText(text).then(
+    (navigator.clipboard?.writeText(text) ?? Promise.reject()).then(
       () => say("Copied"),
       () => say("The browser refused"),
     );
@@ -125,7 +125,10 @@ export function Meter({ label, parts, max, marks = [] }: MeterProps) {
   const share = (value: number) => `${Math.min(100, (100 * value) / (whole || 1))}%`;
   return (
     <span class="meter" role="img" aria-label={label} title={label}>
-      {parts.map(({ value, paint }) => value > 0 && <i key={paint} style={{ width: share(value), background: colour(paint) }} />)}
+      {parts.map(
+        ({ value, paint }) =>
+          value > 0 && <i key={`${paint} ${value}`} style={{ width: share(value), background: colour(paint) }} />,
+      )}
       {marks.map((value) => (
         <b key={value} style={{ left: share(value) }} />
       ))}

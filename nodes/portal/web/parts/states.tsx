@@ -14,12 +14,14 @@ export function Show<Data>({ of, children }: { of: Loaded<Data>; children: (data
 export function Failure({ error, retry }: { error: ApiError; retry?: () => void }) {
   return (
     <Notice tone="bad">
-      <Sentence text={error.message} />{" "}
-      {retry && (
-        <button type="button" onClick={retry}>
-          Try again
-        </button>
-      )}
+      <div class="row spread">
+        <Sentence text={error.message} />
+        {retry && (
+          <button type="button" onClick={retry}>
+            Try again
+          </button>
+        )}
+      </div>
     </Notice>
   );
 }

@@ -237,7 +237,7 @@ function About({ run }: Props) {
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
           ["Priority", `${run.priority} (${run.band})`],
-          ["Waited", run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
+          ["Waited", run.pool && run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
           ["Took", took(run)],
           [
             "Cost",

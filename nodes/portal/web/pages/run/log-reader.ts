@@ -70,7 +70,7 @@ export class LogReader {
   }
 
   private async inSlot(read: (follow: boolean) => Promise<void>) {
-    for (const slot of SLOTS) {
+    for (const slot of navigator.locks ? SLOTS : []) {
       if (await navigator.locks.request(`log ${slot}`, { ifAvailable: true }, (lock) => lock && read(true).then(() => true)))
         return;
     }

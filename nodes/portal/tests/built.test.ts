@@ -1,0 +1,28 @@
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readdirSync, readFileSync } from "node:fs";
+import { test } from "node:test";
+import { gzipSync } from "node:zlib";
+
+test("the built files are those of the source", () => {
+  const fresh = "node_modules/.tests/dist";
+  execFileSync(process.execPath, ["build.mjs", fresh]);
+  assert.deepEqual(readdirSync("dist"), readdirSync(fresh));
+  for (const name of readdirSync(fresh)) {
+    assert.ok(readFileSync(`dist/${name}`).equals(readFileSync(`${fresh}/${name}`)), `dist/${name} is old: run \`make portal\``);
+  }
+});
+
+test("scripts and styles have at most 60 kB with gzip, and all files 150 kB", () => {
+  const size = (names: string[]) => names.reduce((sum, name) => sum + gzipSync(readFileSync(`dist/${name}`)).length, 0);
+  assert.ok(size(["portal.js", "portal.css"]) <= 60_000, "import a page with import(), so that it is fetched when it is opened");
+  assert.ok(size(readdirSync("dist")) <= 150_000);
+});
+
+test("no source turns a text into markup", () => {
+  const sources = readdirSync("web", { recursive: true, encoding: "utf8" }).filter((name) => /\.tsx?$/.test(name));
+  const guilty = sources.filter((name) =>
+    /(inner|outer|Adjacent)HTML|srcdoc|<iframe|document\.write/i.test(readFileSync(`web/${name}`, "utf8")),
+  );
+  assert.deepEqual(guilty, []);
+});

@@ -1,0 +1,150 @@
+// The tests share one server, and go on from where the last one ended.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { findings, newPage, person, settled, signedIn, visit } from "./browser";
+import { startCluster, until } from "./cluster";
+import { ADDRESSES, fill } from "./sample";
+import { tour } from "./tour";
+
+const cluster = await startCluster();
+after(cluster.stop);
+const show = (name: string) => cluster.ask(`/api/v1/runs/${name}`);
+
+test("sign-in asks for a token, keeps only a key, and returns to the page", async () => {
+  const page = await newPage(cluster);
+  await page.goto("/runs?state=Failed");
+  await page.getByLabel("token").fill("wrong");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").waitFor();
+  assert.deepEqual(await findings(page), []);
+  await page.getByLabel("token").fill(cluster.token);
+  await page.keyboard.press("Enter");
+  await page.getByText("No run fits these filters").waitFor();
+  assert.ok(!(await page.evaluate(() => JSON.stringify(localStorage))).includes(cluster.token));
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await page.getByLabel("token").waitFor();
+  assert.equal(await page.evaluate(() => localStorage.length), 0);
+});
+
+test("every page of an empty cluster shows no error", async () => {
+  const page = await signedIn(cluster);
+  assert.equal(new URL(page.url()).hash, "", "the code is gone from the address");
+  await page.getByText("No run yet").waitFor();
+  assert.deepEqual(await findings(page), []);
+  assert.deepEqual(await tour(page, "empty", ["/submit"], { audit: false }), []);
+});
+
+test("axe-core finds nothing on any page: light, dark, and 320 pixels wide", async () => {
+  await fill(cluster);
+  assert.deepEqual(await tour(await signedIn(cluster), "ten", ADDRESSES), []);
+});
+
+for (const hand of ["mouse", "keyboard"] as const) {
+  test(`task by ${hand}: see which of two trainings was better, and why`, async () => {
+    const page = await signedIn(cluster);
+    const use = person(page, hand);
+    await use(page.getByRole("link", { name: "Runs", exact: true }));
+    await use(page.getByLabel("Tick resnet-deep"));
+    await use(page.getByLabel("Tick resnet-fast"));
+    await use(page.getByRole("main").getByRole("link", { name: "Compare" }));
+    const cells = (name: string) =>
+      page
+        .getByRole("row", { name: new RegExp(`^${name} `) })
+        .getByRole("cell")
+        .allInnerTexts();
+    await page.getByRole("img", { name: "loss" }).waitFor();
+    const [deep, fast] = (await cells("loss")).map(Number.parseFloat);
+    assert.ok(Number(deep) < Number(fast));
+    assert.deepEqual(await cells("inputs.rate"), ["0.003", "0.1"]);
+    assert.deepEqual(await cells("command"), [], "what is the same is left out");
+  });
+}
+
+test("a pipeline is a graph from left to right, and a sweep has a line for each trial", async () => {
+  const page = await signedIn(cluster, "/runs/nightly");
+  const left = async (name: string) => (await page.locator(".step", { hasText: name }).boundingBox())?.x ?? Number.NaN;
+  assert.ok((await left("fetch")) < (await left("clean")) && (await left("clean")) < (await left("train")));
+  assert.equal(await left("clean"), await left("label"));
+  await visit(page, "/runs/find-rate");
+  const { best } = await cluster.ask("/api/v1/runs/find-rate/trials");
+  assert.equal(await page.locator("path.trial").count(), 10);
+  assert.match(await page.getByRole("row").nth(1).innerText(), new RegExp(`Trial ${best.number}\\s+best`));
+});
+
+test("reload and back keep the filters, keys lead through rows, and new runs wait to be shown", async () => {
+  const page = await signedIn(cluster, "/runs");
+  const names = () => page.locator("tbody td:nth-child(2)").allInnerTexts();
+  const shows = (...wanted: string[]) => until(`the list is ${wanted}`, async () => (await names()).join() === wanted.join());
+  await page.getByRole("link", { name: /^Failed/ }).click();
+  await shows("tokenize", "export-onnx");
+  await page.reload();
+  await shows("tokenize", "export-onnx");
+  for (const key of ["j", "j", "Enter"]) await page.keyboard.press(key);
+  await page.getByText("No module named").waitFor();
+  await page.goBack();
+  await shows("tokenize", "export-onnx");
+  await cluster.sh("tidegate submit --name late --pool cpu --cpus 1 -- false");
+  await page.getByRole("button", { name: "1 new run" }).waitFor();
+  assert.deepEqual(await names(), ["tokenize", "export-onnx"]);
+  await page.getByRole("button", { name: "1 new run" }).click();
+  await shows("late", "tokenize", "export-onnx");
+});
+
+test("a run is submitted again with a change, after a preview that names a wrong key", async () => {
+  const page = await signedIn(cluster, "/submit?like=resnet-fast");
+  await page.getByLabel("Priority").fill("900");
+  await page.locator("[aria-invalid=true][id='tidegate.priority']").waitFor();
+  await page.getByLabel("Priority").fill("");
+  await page.getByLabel("Input rate").fill("0.05");
+  await page.getByLabel("Name").fill("resnet-mid");
+  await page.getByText("Standard_D8s_v5").waitFor();
+  await page.getByText("tidegate submit --like resnet-fast --name resnet-mid --set inputs.rate=0.05").waitFor();
+  await page.keyboard.press("Control+Enter");
+  await page.locator(".page-head").getByText("Completed").waitFor();
+  assert.deepEqual((await show("resnet-mid")).job.inputs, { rate: 0.05, layers: 2 });
+});
+
+test("a read-only session cannot cancel, and another cancels what is ticked", async () => {
+  const watcher = await signedIn(cluster, "/runs/publish", "--read-only");
+  assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
+  const page = await signedIn(cluster, "/runs");
+  for (const name of ["publish", "embed-corpus"]) await page.getByLabel(`Tick ${name}`).check();
+  await page.getByRole("button", { name: "Cancel", exact: true }).click();
+  assert.deepEqual(await findings(page), []);
+  await page.getByRole("button", { name: "Cancel 2 runs, 2 elements on nodes" }).click();
+  await watcher.locator(".page-head").getByText("Canceled").waitFor();
+});
+
+test("old data stays and is marked while the server answers 503", async () => {
+  const page = await signedIn(cluster, "/runs/pretrain-small?tab=settings");
+  await page.route("**/api/v1/runs/**", (route) => route.fulfill({ status: 503, json: { detail: "no leader" } }));
+  await cluster.sh("tidegate run set pretrain-small priority=60");
+  await page.getByText("This is as of").waitFor();
+  await page.getByText("echo loading shards").waitFor();
+  await page.unrouteAll();
+  await page.getByText("This is as of").waitFor({ state: "detached" });
+});
+
+test("seven tabs that follow a log all load, and a hidden one has no connection", async () => {
+  const address = "/runs/pretrain-small?tab=logs";
+  const first = await signedIn(cluster, address);
+  const open = new Set<unknown>();
+  first.on("request", (request) => open.add(request));
+  first.on("requestfinished", (request) => open.delete(request));
+  first.on("requestfailed", (request) => open.delete(request));
+  await first.reload();
+  await settled(first);
+  for (let tab = 1; tab < 7; tab++) {
+    const page = await first.context().newPage();
+    await page.goto(address);
+    await page.getByText("loading shards").waitFor();
+  }
+  assert.ok(open.size > 0);
+  await first.evaluate(() => {
+    Object.defineProperty(document, "hidden", { value: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  });
+  await until("the hidden tab has closed its streams", async () => open.size === 0);
+  await cluster.sh("tidegate run cancel pretrain-small");
+  for (const page of first.context().pages().slice(1)) await page.locator(".page-head").getByText("Canceled").waitFor();
+});
