@@ -196,6 +196,7 @@ pages! {
     operations: "docs/operations.md",
     pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
+    portal: "docs/portal.md",
     python: "docs/python.md",
     python_pipelines: "docs/python-pipelines.md",
     rest: "docs/rest.md",

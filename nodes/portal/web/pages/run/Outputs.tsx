@@ -13,6 +13,8 @@ import {
   hasEnded,
   Icon,
   inWorkspace,
+  Notice,
+  type Paged,
   param,
   plural,
   type Query,
@@ -45,6 +47,10 @@ export function Outputs({ run }: { run: Schema<"RunDetails"> }) {
   const query = { workspace: run.workspace, element: run.element, attempt: param("attempt") };
   const base = route`/runs/${run.name}/outputs`;
   const list = useGet<Schema<"OutputList">>(base, query, { live: 2 });
+  const own = run.count > 1 ? `${run.name}[${run.element}]` : run.name;
+  const logged =
+    useGet<Paged<Schema<"OutputView">>>(route`/tracked-runs/${own}/artifacts`, { workspace: run.workspace }, { live: 10 }).data
+      ?.items ?? [];
   const words = [run.count > 1 && "--element", run.count > 1 && run.element, query.attempt && "--attempt", query.attempt];
   return (
     <Show of={list}>
@@ -59,6 +65,13 @@ export function Outputs({ run }: { run: Schema<"RunDetails"> }) {
               />
               {attempt && `These are the outputs of attempt ${attempt}.`}
             </div>
+          )}
+          {logged.length > 0 && (
+            <Notice>
+              It has logged {logged.map(({ name, files }) => `${plural(files, "file")} in ${visible(name)}`).join(", ")} with
+              MLflow. They are not shown here;{" "}
+              <code>{command("run", "download", run.name, ...words, ...inWorkspace(run.workspace))}</code> fetches them.
+            </Notice>
           )}
           {items.every((output) => output.files === 0) ? (
             <Card>

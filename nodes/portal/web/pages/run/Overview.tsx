@@ -160,7 +160,7 @@ function Attempts({ run }: Props) {
         rows={run.attempts}
         rowKey={({ attempt }) => attempt}
         columns={[
-          { title: "Attempt", cell: ({ attempt }) => <a href={changed({ tab: "logs", attempt })}>Log of {attempt}</a> },
+          { title: "Log", cell: ({ attempt }) => <a href={changed({ tab: "logs", attempt })}>Attempt {attempt}</a> },
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
           { title: "Node", cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
           { title: "Result", kind: "text", cell: ({ result }) => result },

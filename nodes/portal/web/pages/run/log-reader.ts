@@ -40,7 +40,10 @@ export class LogReader {
   }
 
   private async begin(signal: AbortSignal) {
-    await readEvents(await this.ask(false, signal), (event) => this.take(event));
+    await readEvents(await this.ask(false, signal), (event) => {
+      this.take(event);
+      if (this.text.isFull) this.text.dropOldest();
+    });
     if (!this.query.stream && this.text.lines.length > 0) {
       this.text.interleave(await (await request(this.path, { ...this.query, stream: "order" }, { signal })).text());
     }
