@@ -111,7 +111,7 @@ portal: $(PORTAL_TOOLS) ## Build the files of the portal again, after a change i
 
 test-portal: test-build ## Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
 	.ci/needs node browser
-	if command -v chromium >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+	if command -v chromium-headless-shell >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
 		$(MAKE) --no-print-directory $(PORTAL_TOOLS); $(PORTAL) npm test --silent; \
 	else \
 		echo "nodes/portal/tests: Chromium or Node 20 is missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \

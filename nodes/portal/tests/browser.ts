@@ -5,7 +5,10 @@ import axe from "axe-core";
 import { type BrowserContextOptions, chromium, type Locator, type Page } from "playwright-core";
 import type { Cluster } from "./cluster";
 
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" });
+const browser = await chromium.launch({
+  executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium-headless-shell",
+  args: ["--disable-gpu"],
+});
 const faults: string[] = [];
 
 after(() => browser.close());
@@ -19,6 +22,7 @@ export async function newPage(cluster: Cluster, options: BrowserContextOptions =
   const context = await browser.newContext({
     baseURL: cluster.url,
     viewport,
+    reducedMotion: "reduce",
     permissions: ["clipboard-read", "clipboard-write"],
     ...options,
   });

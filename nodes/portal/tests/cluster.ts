@@ -25,6 +25,7 @@ export async function startCluster(...options: string[]) {
   const cwd = join(home, "work");
   await mkdir(cwd);
   const env: Record<string, string> = { HOME: home, PATH: `${dirname(PROGRAM)}:${process.env.PATH}` };
+  if (process.env.TIDEGATE_PORTAL_FILES) env.TIDEGATE_PORTAL_FILES = resolve(process.env.TIDEGATE_PORTAL_FILES);
   const server = spawn(
     PROGRAM,
     ["up", "--data", join(home, "data"), "--http", "127.0.0.1:0", "--on-sigterm", "stop", "-o", "json", ...options],

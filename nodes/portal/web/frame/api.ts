@@ -91,7 +91,7 @@ export async function readEvents(response: Response, each: (event: ServerEvent) 
 
 /** Lets the browser save what a path returns, by a ticket: a link cannot send the key. */
 export async function download(path: string, query: Query, name: string) {
-  const { url } = await send<{ url: string }>("POST", "/tickets", { path: withQuery(`/api/v1${path}`, query), name });
+  const { url } = await send<Schema<"TicketView">>("POST", "/tickets", { path: withQuery(`/api/v1${path}`, query), name });
   save(url, name);
 }
 

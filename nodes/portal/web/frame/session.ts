@@ -18,7 +18,7 @@ export function may(role: Schema<"RoleName">, where = workspace.value ?? "defaul
 export async function signIn(proof: { token: string } | { code: string }) {
   const headers = { "Content-Type": "application/json", ...("token" in proof && { Authorization: `Bearer ${proof.token}` }) };
   const [path, body] = "code" in proof ? ["/sessions:redeem", JSON.stringify(proof)] : ["/sessions", "{}"];
-  const session: { key: string; read_only: boolean } = await (await request(path, {}, { method: "POST", headers, body })).json();
+  const session: Schema<"SessionView"> = await (await request(path, {}, { method: "POST", headers, body })).json();
   readOnly.value = session.read_only ? "yes" : "";
   sessionKey.value = session.key;
 }

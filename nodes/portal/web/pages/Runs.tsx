@@ -41,8 +41,6 @@ const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experime
 const GROUPS = { All: "", Waiting: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 const MOST_COMPARED = 20;
 
-type Changed = { runs: number; elements: number; refused?: { name: string; detail: string }[] };
-
 /** Rows keep their places: one that no longer fits stays, and new ones wait until they are asked for. */
 function useSteadyRows(query: Query) {
   const [round, setRound] = useState(0);
@@ -232,7 +230,7 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
       const refusals: string[] = [];
       const refused = new Set<string>();
       for (const place of all ? [""] : places) {
-        const answer = await send<Changed>(
+        const answer = await send<Schema<"TouchedRuns">>(
           "POST",
           `/runs:${verb}`,
           all ? { expected: all } : { names: names(place) },

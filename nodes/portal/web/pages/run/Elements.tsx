@@ -28,21 +28,15 @@ import {
 import { took } from "./cells";
 
 type Props = { run: Schema<"RunDetails"> };
-type Failures = { result: string; count: number; nodes: { node: string; count: number }[]; elements: number[] };
-type Summary = {
-  ranges: { from: number; to: number; state: Schema<"RunState"> }[];
-  failures: Failures[];
-  failed: number;
-  examined: number;
-};
-type Element = Schema<"ElementView"> & { started_at?: string | null; ended_at?: string | null };
+type Failures = Schema<"FailureGroup">;
+type Summary = Schema<"ElementSummary">;
 
 const logOf = (element: number) => changed({ tab: "logs", element, state: undefined, cursor: undefined, attempt: undefined });
 
 export function Elements({ run }: Props) {
   const scope = { workspace: run.workspace };
   const summary = useGet<Summary>(route`/runs/${run.name}/elements:summary`, scope, { live: 3 });
-  const list = useGet<Paged<Element>>(
+  const list = useGet<Paged<Schema<"ElementView">>>(
     route`/runs/${run.name}/elements`,
     { ...scope, state: param("state"), cursor: param("cursor") },
     { live: 2 },
@@ -121,6 +115,7 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
             .join("")}
         />
       ))}
+      {all <= 200 && <path class="gaps" d={Array.from({ length: all - 1 }, (_, at) => `M${x(at + 1)} 0v1`).join("")} />}
     </svg>
   );
 }
@@ -128,7 +123,7 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
 function Causes({ run, summary }: Props & { summary: Summary }) {
   const retry = ({ elements }: Failures) => {
     const again = async () => {
-      const answer = await send<{ refused?: { name: string; detail: string }[] }>(
+      const answer = await send<Schema<"TouchedRuns">>(
         "POST",
         route`/runs/${run.name}/elements:retry`,
         { elements },

@@ -10,7 +10,6 @@ import {
   Meter,
   money,
   Notice,
-  type Paged,
   type Paint,
   plural,
   RunBadge,
@@ -73,14 +72,14 @@ const PHASES: Record<string, [title: string, paint: Paint]> = {
   held: ["Held", "idle"],
   queued: ["In the queue", "wait"],
   boot: ["Node booting", 2],
-  preparing: ["Preparing", 0],
+  preparing: ["Preparing", 4],
   running: ["Running", "busy"],
   lost: ["Lost to interruptions", "bad"],
   storing: ["Storing results", "good"],
 };
 
 function Timeline({ run }: Props) {
-  const line = useGet<Paged<{ kind: string; from: string; to?: string | null }>>(
+  const line = useGet<Schema<"Page_TimelineSpan">>(
     route`/runs/${run.name}/timeline`,
     { workspace: run.workspace, element: run.element },
     { live: 2 },
@@ -178,28 +177,21 @@ function Attempts({ run }: Props) {
 }
 
 function Events({ run }: Props) {
-  const events = useGet<Paged<{ at: string; text: string }>>(
-    "/events",
-    { workspace: run.workspace, run: run.name, limit: 10 },
-    { live: 3 },
-  );
+  const events = useGet<Schema<"Page_EventView">>("/events", { workspace: run.workspace, run: run.name, limit: 10 }, { live: 3 });
+  if (!events.error && !events.data?.items.length) return null;
   return (
-    <Card title="What happened last">
+    <Card title="Last events">
       <Show of={events}>
-        {({ items }) =>
-          items.length === 0 ? (
-            <p class="muted">Nothing since it was submitted.</p>
-          ) : (
-            <ol class="events">
-              {items.map(({ at, text }) => (
-                <li key={at + text}>
-                  <Sentence text={text} />
-                  <Time at={at} />
-                </li>
-              ))}
-            </ol>
-          )
-        }
+        {({ items }) => (
+          <ol class="events">
+            {items.map(({ at, text }) => (
+              <li key={at + text}>
+                <Sentence text={text} />
+                <Time at={at} />
+              </li>
+            ))}
+          </ol>
+        )}
       </Show>
     </Card>
   );

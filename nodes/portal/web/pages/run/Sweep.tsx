@@ -28,30 +28,8 @@ import {
 } from "../../parts";
 import { took } from "./cells";
 
-type Trial = {
-  number: number;
-  name: string;
-  state: Schema<"RunState"> | "Stopped";
-  values: Record<string, unknown>;
-  value?: number | null;
-  result?: string | null;
-  reused_from?: string | null;
-  started_at?: string | null;
-  ended_at?: string | null;
-};
-type Trials = {
-  metric?: string | null;
-  goal?: string | null;
-  sampling: string;
-  parameters: string[];
-  planned: number;
-  counts: Record<string, number>;
-  best?: Trial | null;
-  notes?: string[];
-  cost?: Schema<"CostView"> | null;
-  items: Trial[];
-  next_cursor?: string | null;
-};
+type Trial = Schema<"TrialView">;
+type Trials = Schema<"SweepView">;
 
 const shown = (value: unknown) =>
   typeof value === "number" ? figure(value) : typeof value === "string" ? visible(value) : (JSON.stringify(value) ?? "");
@@ -108,14 +86,10 @@ function Found({ sweep }: { sweep: Trials }) {
             href={best ? link(route`/runs/${best.name}`) : undefined}
           />
         )}
-        <Stat
-          label="Completed"
-          value={count(counts.completed ?? 0)}
-          note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`}
-        />
-        <Stat label="Running" value={count(counts.running ?? 0)} note={`${count(counts.queued ?? 0)} waiting`} />
-        <Stat label="Stopped early" value={count(counts.stopped ?? 0)} />
-        <Stat label="Failed" value={count(counts.failed ?? 0)} tone={counts.failed ? "bad" : undefined} />
+        <Stat label="Completed" value={count(counts.completed)} note={`of ${count(sweep.planned)}, ${sweep.sampling} sampling`} />
+        <Stat label="Running" value={count(counts.running)} note={`${count(counts.queued)} waiting`} />
+        <Stat label="Stopped early" value={count(counts.stopped)} />
+        <Stat label="Failed" value={count(counts.failed)} tone={counts.failed ? "bad" : undefined} />
         {sweep.cost && <Stat label="Cost" value={money(sweep.cost.total)} />}
       </div>
       {metric && valued.length > 0 && (
@@ -132,7 +106,7 @@ function Found({ sweep }: { sweep: Trials }) {
             <Chart
               label={`Best ${metric} after each trial`}
               x="trial"
-              height={250}
+              height={262}
               series={[{ name: metric, points: records }]}
             />
           </Card>
@@ -234,7 +208,7 @@ function Parallel({ sweep, trials, ticks }: { sweep: Trials; trials: Trial[]; ti
               <path
                 key={trial.name}
                 class={isMarked ? "trial marked" : "trial"}
-                style={{ opacity: isMarked ? 1 : 0.15 + 0.75 * ((rank + 1) / trials.length) ** 3 }}
+                style={{ opacity: isMarked ? 1 : 0.25 + 0.7 * ((rank + 1) / trials.length) ** 3 }}
                 d={ys
                   .map((at, n) => (n ? `C${x(n) - half} ${ys[n - 1]} ${x(n) - half} ${at} ${x(n)} ${at}` : `M${x(0)} ${at}`))
                   .join("")}

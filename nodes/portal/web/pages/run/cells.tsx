@@ -15,9 +15,9 @@ import {
   workspace,
 } from "../../parts";
 
-export type RunRow = Schema<"RunSummary"> & { wait_reason?: string | null; total_cost?: number | null };
-export type RunCounts = { total: number; states: Partial<Record<Schema<"RunState">, number>> };
-export type Readings = { times: number[]; values: Record<string, (number | null)[]> };
+export type RunRow = Schema<"RunSummary">;
+export type RunCounts = Schema<"RunCounts">;
+export type Readings = Schema<"SeriesView">;
 
 export const ON_NODES = "Preparing,Starting,Running,Finalizing,NotResponding,CancelRequested";
 
