@@ -35,7 +35,8 @@ export async function newPage(cluster: Cluster, options: BrowserContextOptions =
 /** Opens the portal as `tidegate ui` does. */
 export async function signedIn(cluster: Cluster, path = "/", words = "", options?: BrowserContextOptions): Promise<Page> {
   const page = await newPage(cluster, options);
-  await page.goto(path + new URL(await cluster.sh(`tidegate ui --print ${words}`)).hash);
+  const printed = await cluster.sh(`tidegate ui --print ${words}`);
+  await page.goto(path + printed.slice(printed.indexOf("#")));
   await settled(page);
   return page;
 }

@@ -115,6 +115,33 @@ test("a read-only session cannot cancel, and another cancels what is ticked", as
   await watcher.locator(".page-head").getByText("Canceled").waitFor();
 });
 
+test("a reader of one workspace begins there, sees only its runs, and is refused on no page", async () => {
+  await cluster.sh(
+    "tidegate workspace set lab; tidegate pool apply cpu.yml --workspace lab; tidegate submit train.yml --name ours --workspace lab --hold",
+  );
+  const { token } = JSON.parse(await cluster.sh("tidegate user create ann --role reader --workspace lab -o json"));
+  const page = await signedIn(cluster, "/runs", `--token ${token}`);
+  assert.deepEqual(await page.locator("tbody td:nth-child(2)").allInnerTexts(), ["ours"]);
+  assert.deepEqual(await tour(page, "reader", ["/runs/ours?workspace=lab"], { audit: false }), []);
+  assert.ok(await page.getByRole("button", { name: "Do it" }).isDisabled());
+  const owner = await signedIn(cluster, "/runs");
+  await owner.getByRole("link", { name: "ours" }).click();
+  await owner.getByRole("button", { name: "Do it" }).click();
+  await owner.getByRole("button", { name: "Release run ours" }).click();
+  await owner.locator(".page-head").getByText("Completed").waitFor();
+});
+
+test("all runs that fit a filter are cancelled, also those on other pages", async () => {
+  const job = { command: "true", compute: "azureml:large", experiment_name: "mistake" };
+  await cluster.ask("/api/v1/runs:batch", { runs: Array.from({ length: 101 }, () => ({ job })) });
+  const page = await signedIn(cluster, "/runs?experiment=mistake");
+  await page.getByLabel("Tick all on this page").check();
+  for (const name of ["Select all 101 that fit", "Cancel", "Cancel 101 runs"])
+    await page.getByRole("button", { name, exact: true }).click();
+  await page.getByRole("link", { name: "Canceled 101" }).waitFor();
+  assert.equal((await show("finetune-llama")).state, "Queued");
+});
+
 test("old data stays and is marked while the server answers 503", async () => {
   const page = await signedIn(cluster, "/runs/pretrain-small?tab=settings");
   await page.route("**/api/v1/runs/**", (route) => route.fulfill({ status: 503, json: { detail: "no leader" } }));

@@ -6,9 +6,9 @@ import { type Paged, type Schema, sessionKey } from "./api";
 import { keysOff, stepRow, useKeys } from "./keys";
 import { isConnected } from "./live";
 import { staleSince, useGet } from "./load";
-import { address, go, link, match, withQuery, workspace } from "./router";
+import { address, go, link, match, setParams, withQuery, workspace } from "./router";
 import { SignIn } from "./SignIn";
-import { readOnly, user } from "./session";
+import { may, readOnly, user } from "./session";
 import { stored } from "./stored";
 
 const theme = stored("theme");
@@ -26,6 +26,9 @@ function SignedIn() {
   const path = address.value.pathname;
   user.value = me.data;
   useEffect(() => setMenuOpen(false), [path]);
+  // Without a workspace, a name means one in `default`, which this user may not read.
+  const home = me.data && !workspace.value && !may("reader", "default") ? Object.keys(me.data.workspaces)[0] : undefined;
+  useEffect(() => void (home && setParams({ workspace: home }, { replace: true })), [home]);
   return (
     <div class="app">
       <button type="button" class="skip" onClick={() => document.querySelector("h1")?.focus()}>
@@ -66,7 +69,7 @@ function SignedIn() {
             </button>
           </div>
         )}
-        <Show of={me}>{() => <Routed key={`${path} ${workspace.value}`} path={path} />}</Show>
+        <Show of={me}>{() => !home && <Routed key={`${path} ${workspace.value}`} path={path} />}</Show>
       </main>
     </div>
   );
@@ -106,7 +109,7 @@ function Navigation({ path }: { path: string }) {
           value={workspace.value ?? ""}
           onChange={(event) => go(withQuery(top, { workspace: event.currentTarget.value }))}
         >
-          <option value="">All workspaces</option>
+          {may("reader", "default") && <option value="">All workspaces</option>}
           {names.map((name) => (
             <option key={name}>{name}</option>
           ))}
