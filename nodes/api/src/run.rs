@@ -164,7 +164,7 @@ pub struct RunSummary {
     /// lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
-    /// The first of these reasons as a sentence.
+    /// The most telling of these reasons as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
     /// What it and the runs below it have cost on rented VMs, in US dollars. Only in lists with `details`.

@@ -59,10 +59,15 @@ async function map(page: Page) {
 async function log(page: Page) {
   await post("/runs", { name: "chatty", job: { command: CHATTY, compute: "azureml:default" } });
   await page.goto("/runs/chatty?tab=logs");
-  await page.getByText(/step \d+ loss/).first().waitFor();
+  await page
+    .getByText(/step \d+ loss/)
+    .first()
+    .waitFor();
   const watched = page.evaluate(async (seconds) => {
     const [frames, tasks] = [[] as number[], [0]];
-    new PerformanceObserver((list) => tasks.push(...list.getEntries().map((task) => task.duration))).observe({ type: "longtask" });
+    new PerformanceObserver((list) => tasks.push(...list.getEntries().map((task) => task.duration))).observe({
+      type: "longtask",
+    });
     for (let last = await new Promise<number>(requestAnimationFrame), end = last + seconds * 1000; last < end; ) {
       const now = await new Promise<number>(requestAnimationFrame);
       frames.push(now - last);

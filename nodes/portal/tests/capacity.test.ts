@@ -21,7 +21,10 @@ esac`;
 
 const folder = await mkdtemp(join(tmpdir(), "provider-"));
 await writeFile(join(folder, "provider.sh"), PROVIDER);
-await writeFile(join(folder, "server.toml"), `[providers.sky]\nkind = "command"\nprogram = ["/bin/sh", "${folder}/provider.sh"]\npoll = 0.25\n`);
+await writeFile(
+  join(folder, "server.toml"),
+  `[providers.sky]\nkind = "command"\nprogram = ["/bin/sh", "${folder}/provider.sh"]\npoll = 0.25\n`,
+);
 const cluster = await startCluster("--config", join(folder, "server.toml"));
 after(() => cluster.stop().finally(() => rm(folder, { recursive: true })));
 
@@ -42,7 +45,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
     const page = await signedIn(cluster);
     const click = person(page, hand);
     await click(page.getByRole("navigation").getByRole("link", { name: "Quota" }));
-    await page.getByRole("row", { name: /Team nlp 8 of 8 vCPU, 4 of them borrowed/ }).waitFor();
+    await page.getByRole("row", { name: /Team nlp 8 vCPU, 4 of them borrowed/ }).waitFor();
     await page.getByRole("row", { name: "ann 8 nlp text pretrain" }).waitFor();
     await page.locator("p", { hasText: "Waiting for quota" }).getByRole("link", { name: "evaluate" }).waitFor();
     await click(page.getByRole("link", { name: "ann", exact: true }));
@@ -62,7 +65,11 @@ test("see what last week cost", async () => {
   await click(page.getByRole("link", { name: "Last week" }));
   await page.getByText(/ to \d/).waitFor();
   const dollars = day.cost.total.toLocaleString("en-US", { style: "currency", currency: "USD" });
-  await page.getByRole("row", { name: /^rented/ }).getByText(dollars).last().waitFor();
+  await page
+    .getByRole("row", { name: /^rented/ })
+    .getByText(dollars)
+    .last()
+    .waitFor();
   assert.deepEqual(await findings(page), []);
   const saved = page.waitForEvent("download");
   await click(page.getByRole("button", { name: "CSV" }));
@@ -100,7 +107,7 @@ test("the planner answers a read-only session, and says what it cannot read", as
   await page.getByRole("alert").filter({ hasText: "<b>tea</b>" }).waitFor();
   await page.getByRole("link", { name: "p90 wait < 10min" }).click();
   const answer = await page.locator(".answer").innerText();
-  assert.match(answer, /node/);
+  assert.match(answer, /D4s_v5.*nine of ten runs start within 10 minutes/);
   await settled(page);
   assert.deepEqual(await findings(page), []);
 });

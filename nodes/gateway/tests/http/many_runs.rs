@@ -49,7 +49,11 @@ fn a_list_and_its_count_agree() {
     assert_eq!(server.get("/runs:counts?state=Failed").json()["states"], json!({"Queued": 3, "Canceled": 1}));
     assert_eq!(server.get("/runs?sort=colour").status, 400);
     let newest = server.get("/runs?details=true&limit=1").json();
-    assert_eq!(newest["items"][0]["wait_reason"], server.get("/runs/b/explain").json()["reasons"][0]["text"]);
+    let reasons = server.get("/runs/b/explain").json()["reasons"].take();
+    assert!(
+        reasons.as_array().unwrap().iter().any(|it| it["text"] == newest["items"][0]["wait_reason"]),
+        "{newest}"
+    );
 }
 
 #[test]

@@ -7,7 +7,6 @@ import {
   Empty,
   figure,
   get,
-  tellFailure,
   Icon,
   link,
   Meter,
@@ -24,6 +23,7 @@ import {
   save,
   Table,
   type Tone,
+  tellFailure,
   useGet,
   visible,
   workspace,
@@ -67,7 +67,7 @@ export function Cost() {
   return (
     <Page
       title="Cost"
-      about={`What rented VMs have cost from ${dayOf(first)} to ${dayOf(last)}, in UTC; without traffic, tax and discounts.`}
+      about={`Rented VMs from ${dayOf(first)} to ${dayOf(last)} (UTC), without traffic and tax.`}
       actions={<Chips name="period" label="Period" options={Object.entries(PERIODS)} />}
     >
       <Show of={daily}>
@@ -88,7 +88,7 @@ export function Cost() {
                 </Notice>
               )}
               <div class="stats">
-                <Stat label="Total" value={money(total.total)} note={`${count(total.vm_seconds / 3600)} hours of VMs`} />
+                <Stat label="Total" value={money(total.total)} note={`${figure(total.vm_seconds / 3600)} VM-hours`} />
                 {PARTS.map(([key, title]) => (
                   <Stat
                     key={key}
@@ -142,7 +142,11 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
     if (!name) return <span class="muted">{by === "user" ? "Nobody: boots and idle time" : `No ${by}`}</span>;
     if (by === "run") return <RunLink name={name} workspace={workspace} />;
     if (by === "pool") return <PoolLink name={name} workspace={workspace} />;
-    return by === "provider" ? name : <a href={link("/runs", { [by === "user" ? "owner" : by]: name, workspace })}>{visible(name)}</a>;
+    return by === "provider" ? (
+      name
+    ) : (
+      <a href={link("/runs", { [by === "user" ? "owner" : by]: name, workspace })}>{visible(name)}</a>
+    );
   };
   const download = () => get<Report>("/costs", { ...query, limit: 10_000 }).then((all) => saveCsv(by, all), tellFailure);
   return (
@@ -167,7 +171,10 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
               rowKey={(row) => `${row.workspace}/${row.name}`}
               columns={[
                 { title: capital(by), kind: "name", cell: name },
-                items.some((row) => row.workspace !== items[0]?.workspace) && { title: "Workspace", cell: (row) => row.workspace },
+                items.some((row) => row.workspace !== items[0]?.workspace) && {
+                  title: "Workspace",
+                  cell: (row) => row.workspace,
+                },
                 {
                   title: "Share",
                   kind: "text",

@@ -92,7 +92,10 @@ function Sums({ report: { kinds, pools, hours, since } }: { report: Report }) {
         <Stat
           label="Time lost, at most"
           value={duration(sum(kinds, (kind) => kind.lost_seconds))}
-          note={`in ${plural(sum(kinds, (kind) => kind.attempts), "attempt")}; see what it cost`}
+          note={`in ${plural(
+            sum(kinds, (kind) => kind.attempts),
+            "attempt",
+          )}; see what it cost`}
           href={link("/cost")}
         />
       </div>
@@ -121,7 +124,13 @@ function Sums({ report: { kinds, pools, hours, since } }: { report: Report }) {
 function Latest({ report: { items, omitted } }: { report: Report }) {
   const cause = ({ kind, by, workspace }: Schema<"InterruptionView">) => {
     if (!by) return <span class="muted">{KINDS[kind][2]}</span>;
-    return kind === "preempted" ? <>for run <RunLink name={by} workspace={workspace} /></> : `for pool ${by}`;
+    return kind === "preempted" ? (
+      <>
+        for run <RunLink name={by} workspace={workspace} />
+      </>
+    ) : (
+      `for pool ${by}`
+    );
   };
   return (
     <Card title={omitted ? `The latest ${items.length} of ${count(items.length + omitted)}` : "Each time"}>

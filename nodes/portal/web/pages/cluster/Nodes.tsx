@@ -50,7 +50,11 @@ export function Nodes() {
 export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
   const filter = { ...of, run: param("run") };
   const map = useGet<Groups>("/nodes:map", filter);
-  const list = useGet<Paged<Node>>("/nodes", { ...filter, state: param("state"), cursor: param("cursor"), limit: 100 }, { every: 10 });
+  const list = useGet<Paged<Node>>(
+    "/nodes",
+    { ...filter, state: param("state"), cursor: param("cursor"), limit: 100 },
+    { every: 10 },
+  );
   const chosen = useGet<Node>(param("node") && `/nodes/${encodeURIComponent(param("node") ?? "")}`).data;
   const run = chosen?.runs[0]?.replace(/\[\d+\]$/, "");
   const siblings = useGet<Groups>(run && "/nodes:map", { workspace: chosen?.workspace, run }).data;
@@ -74,7 +78,7 @@ export function NodeList({ of, boot }: { of: Query; boot?: number | null }) {
   const present = Object.keys(NODE_TONES).filter((state) => amount(state) || state === param("state"));
   return (
     <>
-      <div class="filters">
+      <div class="row">
         <Chips
           name="state"
           label="State"
@@ -128,7 +132,11 @@ function NodeTable({ nodes, withPool }: { nodes: Node[]; withPool: boolean }) {
         withPool && { title: "Pool", kind: "name", cell: (node) => <PoolLink name={node.pool} workspace={node.workspace} /> },
         nodes.some((node) => node.machine) && { title: "Machine", kind: "name", minor: true, cell: (node) => node.machine },
         nodes.some((node) => node.domain) && { title: "Domain", minor: true, cell: (node) => node.domain },
-        { title: "Reserved", minor: true, cell: (node) => <Part has={(node.vcpu ?? 0) - node.free_vcpu} of={node.vcpu} unit="vCPU" /> },
+        {
+          title: "Reserved",
+          minor: true,
+          cell: (node) => <Part has={(node.vcpu ?? 0) - node.free_vcpu} of={node.vcpu} unit="vCPU" />,
+        },
         {
           title: "Runs",
           kind: "text",

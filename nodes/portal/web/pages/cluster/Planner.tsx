@@ -37,7 +37,11 @@ export function Planner() {
   const [question, span] = [param("question"), param("span") ?? "30d"];
   const [text, setText] = useState(question ?? "");
   useEffect(() => setText(question ?? ""), [question]);
-  const answer = useGet<Schema<"PlanAnswer">>(question && "/plan", { workspace: workspace.value, question, span }, { live: false });
+  const answer = useGet<Schema<"PlanAnswer">>(
+    question && "/plan",
+    { workspace: workspace.value, question, span },
+    { live: false },
+  );
   const ask = (event: Event) => {
     event.preventDefault();
     if (text.trim() === question) answer.reload();
@@ -96,7 +100,9 @@ export function Planner() {
 
 function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }) {
   const { curve, curve_shows: wait } = answer;
-  const points = curve.flatMap(({ cost_per_month: cost, wait_seconds }): [number, number][] => (cost == null ? [] : [[cost, wait_seconds]]));
+  const points = curve.flatMap(({ cost_per_month: cost, wait_seconds }): [number, number][] =>
+    cost == null ? [] : [[cost, wait_seconds]],
+  );
   return (
     <>
       <Card title="Answer">
@@ -115,8 +121,13 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
       {curve.length > 1 && (
         <div class="columns">
           {points.length > 1 && (
-            <Card title={`The ${wait} by the cost of a month`}>
-              <Chart label={`Cost against ${wait}`} x="dollars" format={duration} series={[{ name: wait, points: points.sort(([a], [b]) => a - b) }]} />
+            <Card title="Wait by dollars a month">
+              <Chart
+                label={`Cost against ${wait}`}
+                x="dollars"
+                format={duration}
+                series={[{ name: wait, points: points.sort(([a], [b]) => a - b) }]}
+              />
             </Card>
           )}
           <Card title="Around the answer">
@@ -135,14 +146,17 @@ function Answer({ answer, same }: { answer: Schema<"PlanAnswer">; same: string }
                   ),
                 },
                 { title: wait, kind: "number", cell: (point) => duration(point.wait_seconds) },
-                { title: "A month", kind: "number", cell: ({ cost_per_month: cost }) => (cost == null ? "unknown" : money(cost)) },
+                {
+                  title: "A month",
+                  kind: "number",
+                  cell: ({ cost_per_month: cost }) => (cost == null ? "unknown" : money(cost)),
+                },
               ]}
             />
           </Card>
         </div>
       )}
       <Card title="Figures and assumptions">
-        {/* biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, so the keyboard must reach it */}
         <pre class="report" tabIndex={0}>
           {visible(answer.report)}
         </pre>

@@ -58,7 +58,7 @@ function Size({ pool }: { pool: Pool }) {
   return (
     <span class="amount">
       <span>
-        {text} {pool.min_instances > 0 && <span class="muted">at least {count(pool.min_instances)}</span>}
+        {text} {pool.min_instances > 0 && <span class="muted">(at least {count(pool.min_instances)})</span>}
       </span>
       <Meter
         label={`${running} running, ${idle} idle, ${coming} coming, ${unusable} unusable, ${leaving + drained} draining`}
@@ -86,7 +86,10 @@ export function Pools() {
                 rowKey={(pool) => `${pool.workspace}/${pool.name}`}
                 columns={[
                   { title: "Pool", kind: "name", cell: (pool) => <PoolLink {...pool} /> },
-                  items.some((pool) => pool.workspace !== items[0]?.workspace) && { title: "Workspace", cell: (it) => it.workspace },
+                  items.some((pool) => pool.workspace !== items[0]?.workspace) && {
+                    title: "Workspace",
+                    cell: (it) => it.workspace,
+                  },
                   { title: "State", cell: (pool) => <Condition pool={pool} /> },
                   { title: "Nodes", cell: (pool) => <Size pool={pool} /> },
                   {
@@ -96,8 +99,13 @@ export function Pools() {
                   },
                   { title: "Each node", kind: "text", minor: true, cell: (pool) => (pool.vcpu ? offers(pool) : "") },
                   { title: "Tier", minor: true, cell: (pool) => capital(tierName(pool.tier)) },
-                  { title: "Boot", kind: "number", minor: true, cell: (it) => (it.boot_seconds ? duration(it.boot_seconds) : "") },
-                  { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions) },
+                  {
+                    title: "Boot",
+                    kind: "number",
+                    minor: true,
+                    cell: (it) => (it.boot_seconds ? duration(it.boot_seconds) : ""),
+                  },
+                  { title: "Evictions", kind: "number", minor: true, cell: (pool) => count(pool.evictions ?? 0) },
                 ]}
               />
             )}
@@ -140,7 +148,8 @@ export function PoolPage({ name }: { name: string }) {
 
 function Hindrances({ pool }: { pool: Pool }) {
   const query = { workspace: pool.workspace, pool: pool.name, state: "Queued", details: true, limit: 1 };
-  const [waiting] = useGet<Paged<Schema<"RunSummary">>>(pool.queued_elements ? "/runs" : undefined, query, { live: 10 }).data?.items ?? [];
+  const [waiting] =
+    useGet<Paged<Schema<"RunSummary">>>(pool.queued_elements ? "/runs" : undefined, query, { live: 10 }).data?.items ?? [];
   const failure = pool.rental?.image_failure ?? (pool.boot_failures > 0 ? pool.last_failure : undefined);
   return (
     <>
@@ -151,13 +160,16 @@ function Hindrances({ pool }: { pool: Pool }) {
       )}
       {failure && (
         <Notice tone="bad">
-          <Sentence text={`The provider made no node${pool.boot_failures > 1 ? `, ${pool.boot_failures} times in a row` : ""}: ${failure}`} />
+          <Sentence
+            text={`The provider made no node${pool.boot_failures > 1 ? `, ${pool.boot_failures} times in a row` : ""}: ${failure}`}
+          />
         </Notice>
       )}
       {waiting?.wait_reason && (
         <Notice tone="wait">
-          The newest run in its queue, <a href={link(route`/runs/${waiting.name}`, { workspace: pool.workspace })}>{waiting.name}</a>,
-          waits: <Sentence text={waiting.wait_reason} />
+          The newest run in its queue,{" "}
+          <a href={link(route`/runs/${waiting.name}`, { workspace: pool.workspace })}>{waiting.name}</a>, waits:{" "}
+          <Sentence text={waiting.wait_reason} />
         </Notice>
       )}
     </>
@@ -178,9 +190,14 @@ function Figures({ pool }: { pool: Pool }) {
         href={link("/runs", { ...of, state: "Queued" })}
       />
       <Stat label="Boot" value={pool.boot_seconds == null ? "–" : duration(pool.boot_seconds)} note="recent average" />
-      <Stat label="Evictions" value={count(pool.evictions)} note="since it was made" href={link("/interruptions", of)} />
+      <Stat label="Evictions" value={count(pool.evictions ?? 0)} note="since it was made" href={link("/interruptions", of)} />
       {spending && (
-        <Stat label="This month" value={money(spending.monthly_cost)} note={`${money(spending.hourly_cost)} an hour now`} href={link("/cost")} />
+        <Stat
+          label="This month"
+          value={money(spending.monthly_cost)}
+          note={`${money(spending.hourly_cost)} an hour now`}
+          href={link("/cost")}
+        />
       )}
     </div>
   );
@@ -218,8 +235,8 @@ function Settings({ pool }: { pool: Pool }) {
           ["Provider", `${pool.provider}${pool.location === pool.provider ? "" : `, in ${pool.location}`}`],
           ["Quota", pool.family && <a href={link("/quota")}>{pool.team ? `${pool.family}, team ${pool.team}` : pool.family}</a>],
           ["Idle nodes go", hasMachines(pool) ? "never" : `after ${duration(pool.idle_time_before_scale_down)}`],
-          ["Spare nodes", pool.headroom > 0 && count(pool.headroom)],
-          ["Falls back to", pool.fallbacks.join(", ")],
+          ["Spare nodes", pool.headroom || undefined],
+          ["Falls back to", pool.fallbacks?.join(", ")],
           ["Order", `${pool.order}, backfill ${pool.backfill}`],
           ["Preemption", pool.preemption],
           ["Price of a node", limit(rental?.hourly_price, "an hour")],

@@ -28,6 +28,7 @@ type Pool = Schema<"PoolHolders">;
 const ledgerOf = (account: Account) => `${account.family ?? "All families"}, ${tierName(account.tier)}, in ${account.region}`;
 const nameOf = ({ workspace, team }: Account) => (team ? `Team ${team}` : workspace ? `Workspace ${workspace}` : "Whole region");
 const keyOf = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
+const isBelow = (account: Account, above: Account) => !keyOf(above) || keyOf(account).startsWith(`${keyOf(above)}/`);
 
 const counts = (account: Account, pool: Pool) =>
   account.region === pool.region &&
@@ -77,10 +78,19 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
   const rows = [...accounts].sort((a, b) => (`${keyOf(a)}/` < `${keyOf(b)}/` || !keyOf(a) ? -1 : 1));
   const chosen = rows.find((account) => param("of") === keyOf(account));
   const counted = pools.filter((pool) => (chosen ? [chosen] : rows).some((account) => counts(account, pool)));
-  const queued = (account: Account) => sum(pools.filter((pool) => counts(account, pool)), (pool) => pool.queued_elements);
+  const queued = (account: Account) =>
+    sum(
+      pools.filter((pool) => counts(account, pool)),
+      (pool) => pool.queued_elements,
+    );
+  const amounts = rows.flatMap(({ used, limit, allowance }) => [used, limit ?? 0, allowance?.nominal ?? 0]);
+  const scale = rows.some((account) => account.allowance) ? Math.max(1, ...amounts) : 0;
+  const level = (account: Account) => rows.filter((above) => above !== account && isBelow(account, above)).length;
   const shares = rows.some(({ workspace, allowance }) => workspace && allowance?.nominal);
   const lends = ({ allowance, workspace, used }: Account) =>
-    allowance && workspace ? count(Math.min(Math.max(allowance.nominal - used, 0), allowance.lending_limit ?? Infinity)) : "";
+    allowance && workspace
+      ? count(Math.min(Math.max((allowance.nominal ?? 0) - used, 0), allowance.lending_limit ?? Infinity))
+      : "";
   return (
     <Card title={title}>
       {rows.map((account) => (
@@ -95,20 +105,21 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
             title: "Account",
             kind: "name",
             cell: (account) => (
-              <a class={`level-${keyOf(account) ? keyOf(account).split("/").length : 0}`} href={changed({ of: keyOf(account) })}>
+              <a class={`level-${level(account)}`} href={changed({ of: keyOf(account) })}>
                 {visible(nameOf(account))}
+                {account.team && account.workspace !== "default" && ` of ${account.workspace}`}
               </a>
             ),
           },
-          { title: "Used", kind: "text", cell: (account) => <Use account={account} /> },
-          shares && { title: "Owns", kind: "number", cell: ({ allowance }) => (allowance ? count(allowance.nominal) : "") },
+          { title: "Used", kind: "text", cell: (account) => <Use account={account} scale={scale} /> },
+          shares && { title: "Owns", kind: "number", cell: ({ allowance }) => (allowance ? count(allowance.nominal ?? 0) : "") },
           shares && { title: "Borrows", kind: "number", cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
           shares && { title: "Lends up to", kind: "number", minor: true, cell: lends },
           rows.some((account) => account.allowance?.budget) && { title: "Budget", cell: budget },
           { title: "Queued", kind: "number", cell: (account) => count(queued(account)) },
         ]}
       />
-      {counted.length > 0 && <Holders of={chosen ? `${title}: ${nameOf(chosen)}` : title} pools={counted} />}
+      {counted.length > 0 && <Holders of={title} account={chosen?.workspace ? nameOf(chosen) : undefined} pools={counted} />}
     </Card>
   );
 }
@@ -127,9 +138,11 @@ function Overdrawn({ account }: { account: Account }) {
   return until ? <Notice tone="warn">{visible(`${nameOf(account)} ${until}`)}</Notice> : null;
 }
 
-function Use({ account: { used, borrowed, limit, allowance } }: { account: Account }) {
-  const text = limit == null ? `${count(used)} vCPU, no limit` : `${count(used)} of ${count(limit)} vCPU`;
+/** The bars of a table have one `scale`, which is 0 where nothing is limited. */
+function Use({ account: { used, borrowed, limit, allowance }, scale }: { account: Account; scale: number }) {
+  const text = limit == null ? `${count(used)} vCPU` : `${count(used)} of ${count(limit)} vCPU`;
   const own = allowance?.nominal ?? 0;
+  if (!scale) return <>{text}, no limit</>;
   return (
     <span class="amount">
       <span aria-hidden="true">{text}</span>
@@ -139,14 +152,14 @@ function Use({ account: { used, borrowed, limit, allowance } }: { account: Accou
           { value: own ? used - borrowed : used, paint: "busy" },
           { value: own ? borrowed : 0, paint: "warn" },
         ]}
-        max={Math.max(limit ?? 0, used, own)}
-        marks={[...new Set([own, limit ?? 0])].filter((mark) => mark > 0 && mark < Math.max(limit ?? 0, used))}
+        max={scale}
+        marks={[...new Set([own, limit ?? 0])].filter((mark) => mark > 0 && mark < scale)}
       />
     </span>
   );
 }
 
-function Holders({ of, pools }: { of: string; pools: Pool[] }) {
+function Holders({ of, account, pools }: { of: string; account?: string; pools: Pool[] }) {
   const rows = pools.flatMap((pool) => {
     const free = pool.vcpu - sum(pool.holders, (holder) => holder.vcpu);
     const nobody: Schema<"QuotaHolder"> = { user: "", vcpu: free, gpus: 0, run_count: 0, runs: [] };
@@ -162,7 +175,7 @@ function Holders({ of, pools }: { of: string; pools: Pool[] }) {
           rowKey={({ pool, user, team }) => [pool.workspace, pool.pool, user, team].join("/")}
           columns={[
             {
-              title: "Who has it now",
+              title: account ? `${account}: who has it now` : "Who has it now",
               kind: "name",
               cell: ({ user, pool }) =>
                 user ? (
@@ -175,7 +188,11 @@ function Holders({ of, pools }: { of: string; pools: Pool[] }) {
             rows.some((row) => row.gpus) && { title: "GPUs", kind: "number", cell: (row) => count(row.gpus) },
             rows.some((row) => row.team ?? row.pool.team) && { title: "Team", cell: (row) => row.team ?? row.pool.team },
             { title: "Pool", minor: true, cell: ({ pool }) => <PoolLink name={pool.pool} workspace={pool.workspace} /> },
-            { title: "Runs", kind: "text", cell: (row) => <RunLinks names={row.runs} total={row.run_count} workspace={row.pool.workspace} /> },
+            {
+              title: "Runs",
+              kind: "text",
+              cell: (row) => <RunLinks names={row.runs} total={row.run_count} workspace={row.pool.workspace} />,
+            },
           ]}
         />
       )}
@@ -198,7 +215,7 @@ function Waiting({ pool, all }: { pool: Pool; all: string }) {
     <p class="row">
       <span class="muted">Waiting for quota in {visible(pool.pool)}:</span>
       <RunLinks names={names} total={0} workspace={pool.workspace} />
-      <a href={all}>All {count(pool.queued_elements)} queued</a>
+      <a href={all}>See the queue</a>
     </p>
   );
 }

@@ -81,7 +81,9 @@ export function Drain({ kind, name, workspace, isDrained }: Named & { kind: "poo
       commands={[command(kind, verb, name, ...inWorkspace(where))]}
       run={() => send("POST", route`/${`${kind}s`}/${name}/${verb}`, isDrained ? undefined : {}, { workspace })}
     >
-      <p>{isDrained ? "Runs may start there again." : "No new run starts there. Those that run go on, and no node is released."}</p>
+      <p>
+        {isDrained ? "Runs may start there again." : "No new run starts there. Those that run go on, and no node is released."}
+      </p>
     </Action>
   );
 }
@@ -104,7 +106,8 @@ export function Events({ of }: { of: Query }) {
                 !of.node && {
                   title: "Of",
                   kind: "name",
-                  cell: ({ run, node }) => (run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />),
+                  cell: ({ run, node }) =>
+                    run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />,
                 },
                 { title: "What", kind: "text", cell: (event) => capital(event.text) },
               ]}
