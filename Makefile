@@ -199,7 +199,8 @@ deb: $(PROGRAM) ## Make a Debian package, in target/
 	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
 
 bench: $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
-	.ci/needs test clients venv
+	.ci/needs test clients venv node browser
+	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 

@@ -4,6 +4,8 @@ from typing import Any, Literal
 
 from typing_extensions import NotRequired, TypedDict
 
+Timestamp = str
+
 RunState = Literal[
     "Queued",
     "Preparing",
@@ -20,8 +22,11 @@ RunState = Literal[
 
 class ElementView(TypedDict):
     element: int
+    ended_at: NotRequired[Timestamp | None]
+    exit_code: NotRequired[int | None]
     node: NotRequired[str | None]
     result: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
     state: RunState
 
 
@@ -70,9 +75,6 @@ class Explanation(AdviceView):
     notes: NotRequired[list[str]]
     state: RunState
     summary: str
-
-
-Timestamp = str
 
 
 class KeepAnswer(TypedDict):
@@ -282,6 +284,8 @@ class RunSummary(TypedDict):
     state: RunState
     steps: NotRequired[int | None]
     submitted_at: NotRequired[Timestamp | None]
+    total_cost: NotRequired[float | None]
+    wait_reason: NotRequired[str | None]
     waits_for: NotRequired[list[str]]
     workspace: str
 

@@ -54,7 +54,9 @@ pub use join::{
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
 pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
-pub use node::capacity::{NodeGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder};
+pub use node::capacity::{
+    NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder,
+};
 pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;

@@ -31,13 +31,13 @@ pub(crate) fn processes_per_instance(run: &RunDetails) -> u32 {
 
 /// Elements that failed for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct FailureGroup {
+pub(crate) struct SameFailures {
     pub(crate) result: String,
     pub(crate) elements: Vec<u32>,
 }
 
 /// Requests the failed elements of a run, and groups them: the most common cause first.
-pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<FailureGroup>, CliError> {
+pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<SameFailures>, CliError> {
     let mut failed: Vec<ElementView> = Vec::new();
     let mut cursor = None;
     loop {
@@ -50,24 +50,24 @@ pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<FailureGrou
     }
 }
 
-fn grouped(failed: Vec<ElementView>) -> Vec<FailureGroup> {
+fn grouped(failed: Vec<ElementView>) -> Vec<SameFailures> {
     let mut groups: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for element in failed {
         let result = element.result.unwrap_or_else(|| "failed".to_owned());
         groups.entry(result).or_default().push(element.element);
     }
-    let mut groups: Vec<FailureGroup> =
-        groups.into_iter().map(|(result, elements)| FailureGroup { result, elements }).collect();
+    let mut groups: Vec<SameFailures> =
+        groups.into_iter().map(|(result, elements)| SameFailures { result, elements }).collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.elements.len()));
     groups
 }
 
-impl FailureGroup {
+impl SameFailures {
     /// The group for people: with the indices of its elements.
-    pub(crate) fn by_index(&self, run: &RunDetails) -> FailureGroup {
+    pub(crate) fn by_index(&self, run: &RunDetails) -> SameFailures {
         let indices = ArrayIndices::of_job(&run.job);
         let elements = self.elements.iter().map(|element| indices.index(*element)).collect();
-        FailureGroup { result: self.result.clone(), elements }
+        SameFailures { result: self.result.clone(), elements }
     }
 
     /// The first elements of the group, such as `3, 7, 9 and 4 more`.
@@ -100,12 +100,12 @@ impl FailureGroup {
 
 /// The groups as a table, with a command for the logs.
 pub(crate) fn failure_table(
-    groups: &[FailureGroup],
+    groups: &[SameFailures],
     name: &str,
     part: &str,
     workspace_option: &str,
 ) -> String {
-    let row = |group: &FailureGroup| [group.elements.len().to_string(), group.listed(), group.result.clone()];
+    let row = |group: &SameFailures| [group.elements.len().to_string(), group.listed(), group.result.clone()];
     let groups_table = table(["FAILED", "WHICH", "RESULT"], groups.iter().map(row));
     let command = groups.first().map(|group| group.logs_command(name, part, workspace_option));
     format!("{groups_table}\nfor the log of one: `{}`", command.unwrap_or_default())

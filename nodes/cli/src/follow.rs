@@ -3,7 +3,7 @@
 pub(crate) mod steps;
 
 use crate::error::CliError;
-use crate::failures::{FailureGroup, failures_of, part_name};
+use crate::failures::{SameFailures, failures_of, part_name};
 use crate::output::note;
 use std::time::Duration;
 use tidegate_api::{RunState, RunStatus};
@@ -88,7 +88,7 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus) -> Result<(), CliErr
         && status.elements.failed > 0
         && let Some(run) = &details
     {
-        let line = |group: &FailureGroup| {
+        let line = |group: &SameFailures| {
             group.by_index(run).sentence(&status.name, part_name(run), &client.workspace_option())
         };
         failures_of(client, &status.name)

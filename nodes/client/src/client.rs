@@ -96,6 +96,11 @@ impl Client {
         self.sender.servers.list()
     }
 
+    /// The URL of the server that has answered last.
+    pub fn current_server(&self) -> &str {
+        self.sender.servers.current().1
+    }
+
     /// The data folder of the servers, if `tidegate up` of this user has started them.
     pub fn data_folder(&self) -> Option<&std::path::Path> {
         self.sender.data.as_deref()

@@ -3,7 +3,13 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+static FILES: [(&str, &[u8]); 5] = [
+    ("index.html", include_bytes!("../dist/index.html")),
+    ("portal.js", include_bytes!("../dist/portal.js")),
+    ("portal.css", include_bytes!("../dist/portal.css")),
+    ("icon.svg", include_bytes!("../dist/icon.svg")),
+    ("inter.woff2", include_bytes!("../dist/inter.woff2")),
+];
 
 /// The file with this name. With `TIDEGATE_PORTAL_FILES` it is read from that folder, for work on the portal.
 pub fn file(name: &str) -> Option<Cow<'static, [u8]>> {

@@ -118,7 +118,7 @@ async function hidden(page: Page) {
   return { hidden_connections: open.size, hidden_timers: timers };
 }
 
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" });
+const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium-headless-shell" });
 try {
   const page = await browser.newPage({ baseURL: url, viewport: { width: 1360, height: 860 } });
   page.setDefaultTimeout(120_000);

@@ -75,6 +75,18 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
 }
 
 #[test]
+fn the_link_names_the_one_controller_that_has_answered() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let servers = format!("{0},{0}/", cluster.url());
+    let link = cluster
+        .tidegate(["ui", "--print", "--server", &servers, "--token", &cluster.token()?])?
+        .succeeded()?
+        .stdout;
+    assert!(link.starts_with(&format!("{}/#code=", cluster.url())), "{link}");
+    Ok(())
+}
+
+#[test]
 fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.caller()?.apply_pool("one", &json!({"size": "Standard_D4s_v5", "max_instances": 1}))?;
@@ -123,25 +135,28 @@ fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
     assert_eq!(get(&cluster, "/interruptions?workspace=other")?["items"], json!([]));
     let events = get(&cluster, &format!("/events?node={node}&kind=requested,ready,evicted"))?;
     assert_eq!(column(&events["items"], "kind"), json!(["evicted", "ready", "requested"]));
+    failures_are_grouped_and_the_planner_answers(&cluster)
+}
 
+fn failures_are_grouped_and_the_planner_answers(cluster: &TestCluster) -> Result<()> {
     tidegate(
-        &cluster,
+        cluster,
         "submit --pool one --cpus 1 --name some --count 5 --",
         &["exit $((TIDEGATE_ARRAY_INDEX % 3))"],
     )?;
     cluster.wait_for_state("some", "Failed")?;
-    let failures = get(&cluster, "/runs/some/elements:summary")?["failures"].take();
+    let failures = get(cluster, "/runs/some/elements:summary")?["failures"].take();
     assert_eq!(
         [column(&failures, "exit_code"), column(&failures, "elements")],
         [json!([1, 2]), json!([[1, 4], [2]])]
     );
-    assert_eq!(column(&get(&cluster, "/runs/some/elements")?["items"], "exit_code"), json!([0, 1, 2, 0, 1]));
+    assert_eq!(column(&get(cluster, "/runs/some/elements")?["items"], "exit_code"), json!([0, 1, 2, 0, 1]));
 
-    let answer = get(&cluster, "/plan?question=p90+wait+%3C+1h")?;
-    assert!(answer["sentence"].as_str().is_some_and(|text| text.contains("node")), "{answer}");
+    let answer = get(cluster, "/plan?question=p90+wait+%3C+1h")?;
+    assert!(answer["sentence"].as_str().is_some_and(|text| text.contains("D4s_v5")), "{answer}");
     // A question is never taken for a file of the server.
     let file = cluster.home().write("scenario.yml", "private: 1")?;
-    let refused = get(&cluster, &format!("/plan?question={}", file.display()))?;
+    let refused = get(cluster, &format!("/plan?question={}", file.display()))?;
     assert!(refused["status"] == 400 && !refused.to_string().contains("private"), "{refused}");
     Ok(())
 }

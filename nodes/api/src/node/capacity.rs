@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 /// The nodes of one pool and domain, as columns of equal length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NodeGroup {
+pub struct NodeMapGroup {
     pub workspace: String,
     pub pool: String,
     /// Empty if the provider reports none.

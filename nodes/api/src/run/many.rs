@@ -49,7 +49,7 @@ pub struct TouchedRuns {
 pub struct RefusedRun {
     /// `NAME`, or `NAME[ELEMENT]`.
     pub name: String,
-    /// Why not.
+    /// Why it was refused.
     pub detail: String,
 }
 
@@ -86,7 +86,7 @@ pub struct FailureGroup {
     pub count: u32,
     /// The ten nodes on which most of them failed.
     pub nodes: Vec<FailuresOnNode>,
-    /// Their indices.
+    /// The indices of these elements.
     pub elements: Vec<u32>,
 }
 

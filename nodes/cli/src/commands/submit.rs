@@ -263,10 +263,7 @@ impl SubmitArgs {
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
-        // A child is submitted at a port of its parent's node, which has no portal.
-        if format == OutputFormat::Table && job.parent_job_name.is_none() {
-            note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
-        }
+        note_page(format, client, name, job);
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);
@@ -330,6 +327,13 @@ struct CheckedJob {
     job: CommandJob,
     /// Warnings about keys that have no effect, unless the server's nodes make environments.
     without_effect: Vec<SpecError>,
+}
+
+/// A child may be submitted at a port of its parent's node, which has no portal.
+fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob) {
+    if format == OutputFormat::Table && job.parent_job_name.is_none() {
+        note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
+    }
 }
 
 fn client_for(job: Option<&CommandJob>, global: &GlobalOptions) -> Result<Client, CliError> {

@@ -55,13 +55,13 @@ impl UiArgs {
         let link =
             SignInLink { url: format!("{}#code={code}", page(client, self.run.as_deref())), expires_at };
         if !self.print && format == OutputFormat::Table {
-            let server = client.server();
+            let server = client.current_server();
             match browser() {
                 Some(browser) => {
                     open(&browser, &link.url)?;
                     note("opening the portal in your browser. If it does not appear, open this link:");
                 }
-                None => note(without_browser(&server)),
+                None => note(without_browser(server)),
             }
             if server.starts_with("https://") {
                 note(
@@ -77,7 +77,7 @@ impl UiArgs {
 pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
     let path = run.map_or_else(String::new, |run| format!("runs/{run}"));
     let query = client.workspace().map_or_else(String::new, |name| format!("?workspace={name}"));
-    format!("{}/{path}{query}", client.server().trim_end_matches('/'))
+    format!("{}/{path}{query}", client.current_server().trim_end_matches('/'))
 }
 
 /// Without a display, `xdg-open` would start a browser for text, which cannot show the portal.

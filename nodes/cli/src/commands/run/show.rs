@@ -6,7 +6,7 @@ use super::tree;
 use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
-use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
+use crate::failures::{SameFailures, failure_table, failures_of, part_name};
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
@@ -178,7 +178,7 @@ struct ShownRun {
     #[serde(flatten)]
     details: RunDetails,
     #[serde(skip_serializing_if = "Option::is_none")]
-    failures: Option<Vec<FailureGroup>>,
+    failures: Option<Vec<SameFailures>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tracked: Option<TrackedRun>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,7 +8,7 @@ use crate::vocabulary::node_state;
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_api::{NodeGroup, Page, PoolHolders, QuotaHolder};
+use tidegate_api::{NodeMapGroup, Page, PoolHolders, QuotaHolder};
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::{Core, State};
@@ -17,19 +17,19 @@ const NAMED_RUNS: usize = 5;
 
 /// Returns state and load of all nodes that fit, by pool and domain.
 #[utoipa::path(operation_id = "map_nodes", tag = "nodes", params(NodeFilterQuery), responses(
-    (status = 200, description = "One item for each pool and domain", body = Page<NodeGroup>),
+    (status = 200, description = "One item for each pool and domain", body = Page<NodeMapGroup>),
 ))]
 #[get("/api/v1/nodes:map")]
 pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>) -> ApiResult {
     let groups = app.read(move |core| {
-        let mut groups: BTreeMap<(PoolId, &str), NodeGroup> = BTreeMap::new();
+        let mut groups: BTreeMap<(PoolId, &str), NodeMapGroup> = BTreeMap::new();
         for (id, node) in core.state().nodes().filter(|(id, node)| query.fits(core, *id, node)) {
             let Some(pool) = core.state().pool(node.pool) else { continue };
-            let group = groups.entry((node.pool, &*node.domain)).or_insert_with(|| NodeGroup {
+            let group = groups.entry((node.pool, &*node.domain)).or_insert_with(|| NodeMapGroup {
                 workspace: pool.settings.workspace.clone(),
                 pool: pool.settings.name.clone(),
                 domain: node.domain.to_string(),
-                ..NodeGroup::default()
+                ..NodeMapGroup::default()
             });
             let (all, free) = (node.capacity(pool), &node.free);
             let taken = Resources {
@@ -43,7 +43,7 @@ pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>)
         }
         groups.into_values().collect()
     });
-    Ok(HttpResponse::Ok().json(Page::<NodeGroup>::whole(groups.await?)))
+    Ok(HttpResponse::Ok().json(Page::<NodeMapGroup>::whole(groups.await?)))
 }
 
 /// Lists who uses quota now: for each pool with nodes or a queue, the users whose runs are on its nodes.

@@ -204,7 +204,7 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
   );
 }
 
-/** What has no price is still used by somebody. The server counts this by month. */
+/** Nodes without a price are used too. The server counts this by month. */
 function Usage({ months }: { months: string[] }) {
   const usage = useGet<Paged<Schema<"UsageView">>>("/usage", { workspace: workspace.value }, { live: false });
   const rows = usage.data?.items.filter((row) => months.includes(row.month)).sort((a, b) => b.vcpu_hours - a.vcpu_hours);

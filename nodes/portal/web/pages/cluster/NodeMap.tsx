@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/ho
 import { colour, count, param, type Schema, Swatch, setParams, type Tone, useWidth, visible } from "../../parts";
 import { capital, NODE_TONES, sum } from "./shared";
 
-type Group = Schema<"NodeGroup">;
+type Group = Schema<"NodeMapGroup">;
 type Square = { x: number; y: number; id: number; state: Schema<"NodeState">; load: number; group: Group };
 
 const TITLE_HEIGHT = 24;

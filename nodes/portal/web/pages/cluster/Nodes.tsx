@@ -33,7 +33,7 @@ import { NodeMap } from "./NodeMap";
 import { capital, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunLinks } from "./shared";
 
 type Node = Schema<"NodeView">;
-type Groups = Paged<Schema<"NodeGroup">>;
+type Groups = Paged<Schema<"NodeMapGroup">>;
 
 const SILENT = "Its agent is not heard. If that lasts about a minute, the node is given up and its runs are queued again.";
 const why = (node: Node) => node.reason ?? (node.state === "silent" ? SILENT : undefined);

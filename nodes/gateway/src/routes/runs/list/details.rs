@@ -58,7 +58,7 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
         run.waits_for = reasons.iter().filter_map(kind).collect();
         // That the nodes are full is true of most queues; why no others come tells more.
         let telling =
-            reasons.iter().find(|it| !matches!(it, Blocker::Capacity { .. } | Blocker::Queue { .. }));
+            reasons.iter().rfind(|it| !matches!(it, Blocker::Capacity { .. } | Blocker::Queue { .. }));
         run.wait_reason = telling
             .or(reasons.first())
             .map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
