@@ -109,8 +109,9 @@ fn personal_word(line: &str) -> Option<&str> {
 
 #[test]
 fn texts_name_things_instead_of_using_personal_words() {
-    // The texts of the licences are quotations.
-    let quoted = |path: &str| path.starts_with("LICENSE") || path.ends_with(".lock");
+    // The texts of the licences are quotations, and a minifier makes up the names in the portal's built files.
+    let foreign = ["LICENSE", "nodes/portal/NOTICE", "nodes/portal/dist/"];
+    let quoted = |path: &str| foreign.iter().any(|start| path.starts_with(start)) || path.ends_with(".lock");
     let mut offenders = Vec::new();
     for file in tree::all().iter().filter(|file| !quoted(&file.path)) {
         for (at, line) in file.text.lines().enumerate() {

@@ -35,8 +35,7 @@ export async function newPage(cluster: Cluster, options: BrowserContextOptions =
 /** Opens the portal as `tidegate ui` does. */
 export async function signedIn(cluster: Cluster, path = "/", words = "", options?: BrowserContextOptions): Promise<Page> {
   const page = await newPage(cluster, options);
-  const printed = await cluster.sh(`tidegate ui --print ${words}`);
-  await page.goto(path + printed.slice(printed.indexOf("#")));
+  await page.goto(path + new URL(await cluster.sh(`tidegate ui --print ${words}`)).hash);
   await settled(page);
   return page;
 }

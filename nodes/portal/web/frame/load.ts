@@ -35,14 +35,14 @@ export function useLoad<Data>(
   useEffect(() => {
     if (key === undefined) return;
     const stop = new AbortController();
-    let [timer, asked, seen, at] = [0, 0, -1, 0];
+    let [timer, asked, seen, at, rested] = [0, 0, -1, 0, 0];
     let [isBusy, isFailing] = [false, false];
     const plan = () => {
       clearTimeout(timer);
       if (isBusy || stop.signal.aborted || !isVisible.peek()) return;
       const { live = 1, every = Infinity } = latest.current.pace;
       const seconds = Math.min(every, isFailing ? 2 : Infinity, live !== false && seen !== changes.peek() ? live : Infinity);
-      if (seconds < Infinity) timer = window.setTimeout(load, asked + seconds * 1000 - Date.now());
+      if (seconds < Infinity) timer = window.setTimeout(load, Math.max(asked + seconds * 1000, rested) - Date.now());
     };
     const load = async () => {
       if (isBusy) return;
@@ -59,7 +59,8 @@ export function useLoad<Data>(
         if (isFailing && at) staleSince.value ??= at;
         setState((old) => (error.isPassing && old.key === key ? { ...old, error } : { key, error }));
       }
-      isBusy = false;
+      // A server that is slow gets twice as long a rest as its answer took.
+      [isBusy, rested] = [false, Date.now() + Math.min(2 * (Date.now() - asked), 10_000)];
       plan();
     };
     latest.current.reload = load;
