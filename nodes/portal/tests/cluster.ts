@@ -42,7 +42,9 @@ export async function startCluster(...options: string[]) {
 
   /** Runs lines of bash, as a user would, and returns what they print. */
   const sh = async (script: string) =>
-    (await promisify(execFile)("bash", ["-euc", script], { cwd, env, maxBuffer: 1 << 26, timeout: 240_000 })).stdout.trim();
+    (
+      await promisify(execFile)("bash", ["--norc", "-euc", script], { cwd, env, maxBuffer: 1 << 26, timeout: 240_000 })
+    ).stdout.trim();
   const { server: url, servers }: { server: string; servers: string[] } = JSON.parse(said);
   const token = await sh(`cat "$(find "$HOME/data" -maxdepth 2 -name token | head -1)"`);
   // With these, no command can reach another server of this machine.

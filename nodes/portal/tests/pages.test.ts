@@ -8,6 +8,8 @@ import { tour } from "./tour";
 
 const cluster = await startCluster();
 after(cluster.stop);
+let filling: Promise<void> | undefined;
+const filled = () => (filling ??= fill(cluster));
 const show = (name: string) => cluster.ask(`/api/v1/runs/${name}`);
 
 test("sign-in asks for a token, keeps only a key, and returns to the page", async () => {
@@ -35,12 +37,13 @@ test("every page of an empty cluster shows no error", async () => {
 });
 
 test("axe-core finds nothing on any page: light, dark, and 320 pixels wide", async () => {
-  await fill(cluster);
+  await filled();
   assert.deepEqual(await tour(await signedIn(cluster), "ten", ADDRESSES), []);
 });
 
 for (const hand of ["mouse", "keyboard"] as const) {
   test(`task by ${hand}: see which of two trainings was better, and why`, async () => {
+    await filled();
     const page = await signedIn(cluster);
     const use = person(page, hand);
     await use(page.getByRole("link", { name: "Runs", exact: true }));
@@ -61,6 +64,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
 }
 
 test("a pipeline is a graph from left to right, and a sweep has a line for each trial", async () => {
+  await filled();
   const page = await signedIn(cluster, "/runs/nightly");
   const left = async (name: string) => (await page.locator(".step", { hasText: name }).boundingBox())?.x ?? Number.NaN;
   assert.ok((await left("fetch")) < (await left("clean")) && (await left("clean")) < (await left("train")));
@@ -72,6 +76,7 @@ test("a pipeline is a graph from left to right, and a sweep has a line for each 
 });
 
 test("reload and back keep the filters, keys lead through rows, and new runs wait to be shown", async () => {
+  await filled();
   const page = await signedIn(cluster, "/runs");
   const names = () => page.locator("tbody td:nth-child(2)").allInnerTexts();
   const shows = (...wanted: string[]) => until(`the list is ${wanted}`, async () => (await names()).join() === wanted.join());
@@ -91,6 +96,7 @@ test("reload and back keep the filters, keys lead through rows, and new runs wai
 });
 
 test("a run is submitted again with a change, after a preview that names a wrong key", async () => {
+  await filled();
   const page = await signedIn(cluster, "/submit?like=resnet-fast");
   await page.getByLabel("Priority").fill("900");
   await page.locator("[aria-invalid=true][id='tidegate.priority']").waitFor();
@@ -105,6 +111,7 @@ test("a run is submitted again with a change, after a preview that names a wrong
 });
 
 test("a read-only session cannot cancel, and another cancels what is ticked", async () => {
+  await filled();
   const watcher = await signedIn(cluster, "/runs/publish", "--read-only");
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
   const page = await signedIn(cluster, "/runs");
@@ -116,8 +123,9 @@ test("a read-only session cannot cancel, and another cancels what is ticked", as
 });
 
 test("a reader of one workspace begins there, sees only its runs, and is refused on no page", async () => {
+  await filled();
   await cluster.sh(
-    "tidegate workspace set lab; tidegate pool apply cpu.yml --workspace lab; tidegate submit train.yml --name ours --workspace lab --hold",
+    "tidegate workspace set lab --max-running 10; tidegate pool apply cpu.yml --workspace lab; tidegate submit train.yml --name ours --workspace lab --hold",
   );
   const { token } = JSON.parse(await cluster.sh("tidegate user create ann --role reader --workspace lab -o json"));
   const page = await signedIn(cluster, "/runs", `--token ${token}`);
@@ -132,6 +140,7 @@ test("a reader of one workspace begins there, sees only its runs, and is refused
 });
 
 test("all runs that fit a filter are cancelled, also those on other pages", async () => {
+  await filled();
   const job = { command: "true", compute: "azureml:large", experiment_name: "mistake" };
   await cluster.ask("/api/v1/runs:batch", { runs: Array.from({ length: 101 }, () => ({ job })) });
   const page = await signedIn(cluster, "/runs?experiment=mistake");
@@ -143,6 +152,7 @@ test("all runs that fit a filter are cancelled, also those on other pages", asyn
 });
 
 test("old data stays and is marked while the server answers 503", async () => {
+  await filled();
   const page = await signedIn(cluster, "/runs/pretrain-small?tab=settings");
   await page.route("**/api/v1/runs/**", (route) => route.fulfill({ status: 503, json: { detail: "no leader" } }));
   await cluster.sh("tidegate run set pretrain-small priority=60");
@@ -153,6 +163,7 @@ test("old data stays and is marked while the server answers 503", async () => {
 });
 
 test("seven tabs that follow a log all load, and a hidden one has no connection", async () => {
+  await filled();
   const address = "/runs/pretrain-small?tab=logs";
   const first = await signedIn(cluster, address);
   const open = new Set<unknown>();
