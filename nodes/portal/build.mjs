@@ -8,6 +8,9 @@ await build({
   entryPoints: { portal: "web/main.tsx" },
   outdir: folder,
   bundle: true,
+  // The program embeds files by their names: later.js, and chunk.js with what that shares with portal.js.
+  splitting: true,
+  chunkNames: "[name]",
   minify: true,
   format: "esm",
   target: ["chrome123", "firefox120", "safari17.5"],

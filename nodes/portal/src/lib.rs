@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-static FILES: [(&str, &[u8]); 5] = [
+static FILES: [(&str, &[u8]); 7] = [
     ("index.html", include_bytes!("../dist/index.html")),
     ("portal.js", include_bytes!("../dist/portal.js")),
+    ("chunk.js", include_bytes!("../dist/chunk.js")),
+    ("later.js", include_bytes!("../dist/later.js")),
     ("portal.css", include_bytes!("../dist/portal.css")),
     ("icon.svg", include_bytes!("../dist/icon.svg")),
     ("inter.woff2", include_bytes!("../dist/inter.woff2")),

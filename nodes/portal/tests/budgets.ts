@@ -125,7 +125,7 @@ try {
   await page.goto(`/#code=${(await post("/sessions:code", {})).code}`);
   await page.locator("main .stats").first().waitFor();
   const figures = {
-    first_page: await kilobytes(["portal.js", "portal.css"]),
+    first_page: await kilobytes(["portal.js", "chunk.js", "portal.css"]),
     all_files: await kilobytes(await readdir("dist")),
     first_row_p95: await firstRow(page, 1),
     first_row_slow_cpu_p95: await firstRow(page, 4),

@@ -15,7 +15,7 @@ test("the built files are those of the source", () => {
 
 test("scripts and styles have at most 60 kB with gzip, and all files 150 kB", () => {
   const size = (names: string[]) => names.reduce((sum, name) => sum + gzipSync(readFileSync(`dist/${name}`)).length, 0);
-  assert.ok(size(["portal.js", "portal.css"]) <= 60_000, "import a page with import(), so that it is fetched when it is opened");
+  assert.ok(size(["portal.js", "chunk.js", "portal.css"]) <= 60_000, "move a page to web/pages/later.ts");
   assert.ok(size(readdirSync("dist")) <= 150_000);
 });
 

@@ -2,6 +2,7 @@ import "./style/base.css";
 import "./style/frame.css";
 import "./style/parts.css";
 import "./style/run.css";
+import "./pages/cluster/cluster.css";
 import { render } from "preact";
 import { App } from "./frame/App";
 import { asError, sessionKey } from "./frame/api";

@@ -1,12 +1,7 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
+import { later } from "./frame/later";
 import { Compare } from "./pages/Compare";
-import { Cost } from "./pages/cluster/Cost";
-import { Interruptions } from "./pages/cluster/Interruptions";
-import { NodePage, Nodes } from "./pages/cluster/Nodes";
-import { Planner } from "./pages/cluster/Planner";
-import { PoolPage, Pools } from "./pages/cluster/Pools";
-import { Quota } from "./pages/cluster/Quota";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
@@ -33,12 +28,12 @@ export const PAGES: Entry[] = [
   { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
   { path: "/models/:name", view: Model },
   // Cluster
-  { path: "/pools", view: Pools, nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
-  { path: "/pools/:name", view: PoolPage },
-  { path: "/nodes", view: Nodes, nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
-  { path: "/nodes/:name", view: NodePage },
-  { path: "/quota", view: Quota, nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
-  { path: "/interruptions", view: Interruptions, nav: { title: "Taken away", group: "Cluster", icon: "bolt" } },
-  { path: "/cost", view: Cost, nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
-  { path: "/planner", view: Planner, nav: { title: "Planner", group: "Cluster", icon: "planner" } },
+  { path: "/pools", view: later("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
+  { path: "/pools/:name", view: later("PoolPage") },
+  { path: "/nodes", view: later("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
+  { path: "/nodes/:name", view: later("NodePage") },
+  { path: "/quota", view: later("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
+  { path: "/interruptions", view: later("Interruptions"), nav: { title: "Taken away", group: "Cluster", icon: "bolt" } },
+  { path: "/cost", view: later("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
+  { path: "/planner", view: later("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
 ];

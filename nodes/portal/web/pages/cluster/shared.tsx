@@ -20,7 +20,6 @@ import {
   useGet,
   visible,
 } from "../../parts";
-import "./cluster.css";
 
 export const NODE_TONES: Record<Schema<"NodeState">, Tone> = {
   running: "busy",

@@ -1,0 +1,7 @@
+// The pages that are fetched when the first of them is opened, so that the first page stays small.
+export { Cost } from "./cluster/Cost";
+export { Interruptions } from "./cluster/Interruptions";
+export { NodePage, Nodes } from "./cluster/Nodes";
+export { Planner } from "./cluster/Planner";
+export { PoolPage, Pools } from "./cluster/Pools";
+export { Quota } from "./cluster/Quota";
