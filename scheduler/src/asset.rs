@@ -114,6 +114,28 @@ impl AssetKind {
         is_registry: false,
     };
 
+    /// An address that answers requests by its deployments. The server keeps one version of each.
+    pub const ENDPOINT: AssetKind = AssetKind {
+        name: "endpoint",
+        plural: "endpoints",
+        since: version::ENDPOINTS,
+        role: AccessRole::Contributor,
+        max_versions: 200,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+    };
+
+    /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last that worked.
+    pub const DEPLOYMENT: AssetKind = AssetKind {
+        name: "deployment",
+        plural: "deployments",
+        since: version::ENDPOINTS,
+        role: AccessRole::Contributor,
+        max_versions: 1000,
+        max_definition_bytes: 160 << 10,
+        is_registry: false,
+    };
+
     /// All kinds. An asset may refer only to kinds before its own.
     pub const ALL: &[AssetKind] = &[
         AssetKind::ENVIRONMENT,
@@ -122,6 +144,8 @@ impl AssetKind {
         AssetKind::DATA,
         AssetKind::MODEL,
         AssetKind::COMPONENT,
+        AssetKind::ENDPOINT,
+        AssetKind::DEPLOYMENT,
         AssetKind::SCHEDULE,
     ];
 

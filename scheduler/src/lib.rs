@@ -96,6 +96,7 @@ pub mod record;
 pub mod refusal;
 pub mod rental;
 pub mod resources;
+pub mod serving;
 pub mod state;
 pub mod stored;
 pub mod time;

@@ -109,6 +109,9 @@ pub const TREES: u32 = 3;
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;
 
+/// From this version on workspaces have endpoints and deployments.
+pub const ENDPOINTS: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

@@ -1,6 +1,7 @@
 //! Admits versions of assets, and lists their kinds.
 
 mod component;
+mod endpoint;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
@@ -24,6 +25,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<WebhookDefinition>(),
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
+    AdmittedKind::of::<endpoint::OnlineEndpoint>(),
+    AdmittedKind::of::<endpoint::OnlineDeployment>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
 ];
 

@@ -51,7 +51,7 @@ pub struct AdmittedJob {
 /// The jobs of one request of a user. They share the checks of their images and their content.
 pub struct Submissions<'a> {
     pub(crate) admission: &'a Admission,
-    user: &'a str,
+    pub(crate) user: &'a str,
     pub(crate) purpose: SubmitPurpose,
     images: ImageDigests,
     contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,

@@ -1,5 +1,6 @@
 //! Types of the routes of assets, which are the same for every kind.
 
+pub(crate) mod endpoint;
 pub(crate) mod schedule;
 
 use crate::times::Timestamp;

@@ -36,6 +36,10 @@ mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use asset::endpoint::{
+    DEPLOYMENT_HEADER, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey, EndpointStatus,
+    InstanceView, TrafficChange,
+};
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };

@@ -5,3 +5,4 @@
 pub mod container;
 pub mod enter;
 pub mod ranks;
+pub mod serve;

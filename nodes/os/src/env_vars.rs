@@ -39,6 +39,10 @@ names! {
     TIDEGATE_ATTEMPT, TIDEGATE_FENCE;
     /// Set for an element of an array: its index, its value, and the number of elements.
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
+    /// Internal: the settings of an instance of a deployment, and the start program of a run's image, as JSON.
+    TIDEGATE_INSTANCE, TIDEGATE_IMAGE_COMMAND;
+    /// Set for the server of a deployment: the port to listen on, the model's folder, the code's folder, the scoring script.
+    TIDEGATE_PORT, AZUREML_MODEL_DIR, AML_APP_ROOT, AZUREML_ENTRY_SCRIPT;
     /// Set for a run: a folder for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
     /// Set for a run: a file that appears when the command must stop.

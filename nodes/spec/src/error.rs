@@ -296,6 +296,9 @@ fn alternative(kind: &str) -> &'static str {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
         "schedule" => "apply it with `tidegate schedule apply FILE`",
+        "endpoint.online" | "endpoint.kubernetes" | "deployment.online" | "deployment.kubernetes" => {
+            "apply it with `tidegate apply FILE`"
+        }
         "schedule.monitor" | "schedule.import" => {
             "instead, write that work as a job, and name it under `create_job`"
         }

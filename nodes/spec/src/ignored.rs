@@ -17,7 +17,7 @@ pub fn ignored(job: &CommandJob) -> Vec<SpecError> {
         ),
         ("os_type", is_windows, "runs use the system of the node"),
         ("datastore", environment.datastore.is_some(), "no file of an environment is uploaded"),
-        ("inference_config", environment.inference_config.is_some(), "runs serve no requests"),
+        ("inference_config", environment.inference_config.is_some(), "only deployments serve requests"),
         ("auto_delete_setting", environment.auto_delete_setting.is_some(), "no environment is deleted"),
     ];
     let given = keys.into_iter().filter(|(_, is_given, _)| *is_given);
@@ -51,7 +51,7 @@ mod tests {
             [
                 "f.yml:3:3: environment.build: has no effect here: no image is built",
                 "f.yml:4:3: environment.datastore: has no effect here: no file of an environment is uploaded",
-                "f.yml:5:3: environment.inference_config: has no effect here: runs serve no requests",
+                "f.yml:5:3: environment.inference_config: has no effect here: only deployments serve requests",
                 "f.yml:9:3: environment.auto_delete_setting: has no effect here: no environment is deleted",
             ]
         );

@@ -40,6 +40,7 @@ mod python_float;
 mod rest;
 mod schedule;
 mod secret;
+mod serving;
 mod size;
 mod snake_case;
 mod source;
@@ -87,6 +88,10 @@ pub use pool::{
 pub use rest::{RestBody, rest_body};
 pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, Trigger};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
+pub use serving::{
+    CollectorSpec, DeploymentSpec, EndpointSpec, ModelPlace, ProbeSpec, RequestLimits, TrafficShares,
+    is_serving_name, read_conda_text,
+};
 pub use size::{MemorySize, NotAMemorySize};
 pub use supported::{
     InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,

@@ -12,6 +12,7 @@
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | as [`enter`](crate::enter) says | as there |
+//! | `Serve` | as [`serve`](crate::serve) says | as there |
 //! | `CopyLogs` | as [`log_copy`](crate::log_copy) says | as there |
 //! | `Samples` | | as [`usage`](crate::usage) says |
 //! | `Api` | as for [`PeerRequest::Http`](crate::peer::PeerRequest::Http) | as there |
@@ -107,6 +108,11 @@ pub enum BulkRequest {
         /// The attempt's fencing number. Its agent has checked the token.
         fence: u64,
         head: HttpRequest,
+    },
+    /// Reaches the instance of a deployment that an attempt is.
+    Serve {
+        /// The attempt's fencing number.
+        fence: u64,
     },
 }
 
@@ -207,6 +213,7 @@ impl BulkRequest {
             | Self::PutBlob { .. }
             | Self::ReadLog { .. }
             | Self::CopyLogs
+            | Self::Serve { .. }
             | Self::Samples => Ok(()),
         }
     }

@@ -3,6 +3,7 @@
 //! - [`node`]: control messages between a controller and a node.
 //! - [`bulk`]: requests for blobs and logs, one per stream.
 //! - [`enter`]: commands that people start inside running attempts.
+//! - [`serve`]: requests to the instances of deployments.
 //! - [`peer`]: requests of one controller to another.
 //! - [`history`]: the position up to which run history was copied.
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
@@ -20,6 +21,7 @@ pub mod log_copy;
 pub mod node;
 mod payload;
 pub mod peer;
+pub mod serve;
 pub mod usage;
 
 pub use digest::{Digest, DigestWriter, NotADigest};

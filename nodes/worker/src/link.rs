@@ -4,6 +4,7 @@ mod addresses;
 mod cache;
 mod fetch;
 mod identity;
+pub(crate) mod instance;
 mod log_copy;
 mod logs;
 mod put;

@@ -260,6 +260,8 @@ pub(crate) fn endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint
         build: VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION")).to_owned(),
         payload: if is_check { Vec::new() } else { payload },
         idle_timeout: LEASE,
+        // Each request to an instance of a deployment has a stream.
+        max_bulk_streams: 2048,
         ..Config::default()
     };
     // Controllers may have IPv4 or IPv6 addresses. A machine without IPv6 has only IPv4.

@@ -116,6 +116,7 @@ async fn answer_node(
         | BulkRequest::ReadLog { .. }
         | BulkRequest::Enter { .. }
         | BulkRequest::Samples
+        | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
     }
     answer_locally(request, stream, blobs.local().clone()).await
@@ -146,7 +147,7 @@ pub(crate) async fn answer_locally(
             refused(TransferError::Protocol("a controller has no logs of attempts"))
         }
         BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
-        BulkRequest::Enter { .. } | BulkRequest::Api { .. } | BulkRequest::Samples => {
+        BulkRequest::Enter { .. } | BulkRequest::Api { .. } | BulkRequest::Samples | BulkRequest::Serve { .. } => {
             refused(TransferError::Protocol("a controller has no attempts"))
         }
     };

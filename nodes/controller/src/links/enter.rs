@@ -22,6 +22,13 @@ pub enum NotEntered {
 }
 
 impl Controller {
+    /// Opens a stream for the messages of [`tidegate_wire::serve`]. Works on every controller, and needs no leader.
+    pub async fn reach_instance(&self, node: NodeId, fence: Fence) -> Result<BulkStream, NotEntered> {
+        let link = self.0.handles.node_links.link(node).ok_or(NotEntered::NotConnected(node))?;
+        let request = BulkRequest::Serve { fence: fence.0 };
+        link.open_bulk(&request).await.map_err(|error| NotEntered::Broken(node, error))
+    }
+
     /// Orders a command inside an attempt. The stream then carries the messages of [`tidegate_wire::enter`]. Works on every
     /// controller, whether it leads or not.
     pub async fn enter(

@@ -32,7 +32,7 @@ use crate::{
     attempts::LinkId,
     enter,
     folder::WorkerFolder,
-    link::{LogRequest, copy_logs, serve},
+    link::{LogRequest, copy_logs, instance, serve},
 };
 
 /// Most messages taken from the link at once.
@@ -174,6 +174,7 @@ async fn answer(
 ) -> Result<(), BulkError> {
     let (fence, log, offset, follow) = match request {
         BulkRequest::ReadLog { fence, stream, offset, follow } => (fence, stream, offset, follow),
+        BulkRequest::Serve { fence } => return instance::join(&node.attempt(Fence(fence)), stream).await,
         BulkRequest::Enter { fence, order } => {
             let found = agent.send(FindCommand(Fence(fence))).await;
             let found = found.unwrap_or(Err(enter::EnterRefusal::AgentStopping));

@@ -53,6 +53,12 @@ struct ImageSettings {
     env: Option<Vec<String>>,
     #[serde(default)]
     user: Option<String>,
+    #[serde(default)]
+    entrypoint: Option<Vec<String>>,
+    #[serde(default)]
+    cmd: Option<Vec<String>>,
+    #[serde(default)]
+    working_dir: Option<String>,
 }
 
 impl ImageFacts {
@@ -71,6 +77,15 @@ impl ImageFacts {
     /// What the image says with `USER`; empty if nothing.
     pub(super) fn user(&self) -> &str {
         self.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default()
+    }
+
+    /// The start program and its folder, in the variable by which an instance of a deployment finds them.
+    pub(super) fn start_variable(&self) -> (String, String) {
+        let config = self.config.as_ref();
+        let words = config.into_iter().flat_map(|it| it.entrypoint.iter().chain(&it.cmd).flatten());
+        let folder = config.and_then(|it| it.working_dir.as_deref()).unwrap_or_default();
+        let start = serde_json::json!([words.collect::<Vec<_>>(), folder]);
+        (env_vars::TIDEGATE_IMAGE_COMMAND.to_owned(), start.to_string())
     }
 
     pub(super) fn variables(&self) -> Vec<(String, String)> {

@@ -146,7 +146,8 @@ impl Images {
             }
         }
         let shown = if name.contains('@') { name.to_owned() } else { format!("{name}@{}", facts.digest()) };
-        Ok(PreparedImage::new(shown, root, facts.variables()).with_user(facts.user()))
+        let variables = [facts.variables(), vec![facts.start_variable()]].concat();
+        Ok(PreparedImage::new(shown, root, variables).with_user(facts.user()))
     }
 }
 

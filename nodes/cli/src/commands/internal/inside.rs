@@ -24,6 +24,12 @@ pub(crate) enum InsideCommand {
     Unpack { target: PathBuf, name: PathBuf },
     /// Write the images, histograms and graphs of TensorBoard's event files to standard output, as they appear
     Events,
+    /// Start the server of a model, and pass it the requests of its endpoint
+    Serve {
+        /// The server; without it, the start program of the image
+        #[arg(last = true)]
+        command: Vec<String>,
+    },
     /// Start a service, given as JSON, and write its address to standard output
     Service { service: String },
     /// Connect standard input and output to a port
@@ -34,6 +40,9 @@ impl InsideCommand {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let done = match &self {
             InsideCommand::Enter => enter::enter().context("cannot enter the run"),
+            InsideCommand::Serve { command } => {
+                tidegate_launch::serve::supervise(command.clone()).context("the instance has failed")
+            }
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),
             InsideCommand::Events => send_events(io::stdout().lock()).context("cannot send the event files"),

@@ -83,6 +83,7 @@ async fn answer(
         | BulkRequest::Enter { .. }
         | BulkRequest::Api { .. }
         | BulkRequest::Samples
+        | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => BulkReply::Missing,
     };
     stream.send.message(&reply).await?;

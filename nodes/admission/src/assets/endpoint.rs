@@ -1,0 +1,173 @@
+//! Online endpoints and their deployments. A deployment keeps the admitted job of its instances, so all of them serve the same bytes.
+
+use super::kind::{CheckedDefinition, Definition};
+use crate::error::{AdmissionError, AdmissionFault};
+use crate::programs::PROGRAMS_INPUT;
+use crate::reference::references_of_any;
+use crate::submissions::{Submissions, SubmitPurpose};
+use serde_json::{Value, json};
+use tidegate_api::{MODEL_PROPERTY, SubmitRequest};
+use tidegate_os::env_vars::{AZUREML_ENTRY_SCRIPT, AZUREML_MODEL_DIR, TIDEGATE_INSTANCE};
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_scheduler::job::Job;
+use tidegate_spec::{DeploymentSpec, EndpointSpec, ProbeSpec, SpecError, read_conda_text};
+use tidegate_store::FolderTree;
+use tidegate_wire::serve::{InstanceSettings, ServerProbe, ServerRoute};
+use utoipa::ToSchema;
+
+/// The keys of Azure ML's file of an online endpoint. Without `traffic` and `mirror_traffic`, these stay as they are.
+#[derive(ToSchema)]
+#[schema(value_type = Object)]
+#[expect(dead_code, reason = "only its schema is used; the reader of endpoints checks the keys")]
+pub(crate) struct OnlineEndpoint(Value);
+
+/// The keys of Azure ML's file of an online deployment, with content addresses in place of local paths. Its name is
+/// `ENDPOINT.NAME`. The server adds `pinned`, with the job of its instances.
+#[derive(ToSchema)]
+#[schema(value_type = Object)]
+#[expect(dead_code, reason = "only its schema is used; the reader of deployments checks the keys")]
+pub(crate) struct OnlineDeployment(Value);
+
+impl Definition for OnlineEndpoint {
+    const KIND: AssetKind = AssetKind::ENDPOINT;
+
+    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        EndpointSpec::from_json(definition).map_err(wrong)?;
+        CheckedDefinition::new(definition, Vec::new())
+    }
+}
+
+impl Definition for OnlineDeployment {
+    const KIND: AssetKind = AssetKind::DEPLOYMENT;
+
+    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        DeploymentSpec::from_json(definition, None).map_err(wrong)?;
+        CheckedDefinition::new(definition, references_of_any(&definition["pinned"]["job"], "definition")?)
+    }
+}
+
+fn wrong(error: SpecError) -> AdmissionFault {
+    AdmissionFault::Spec { prefix: "definition.", errors: vec![error] }
+}
+
+fn refuse(key: &str, why: impl Into<String>) -> AdmissionError {
+    AdmissionError::new(AdmissionFault::Definition(why.into()), format!("job.{key}"))
+}
+
+impl Submissions<'_> {
+    /// The job of a deployment's instances, with all its references pinned. `request` has the job of `spec`.
+    pub async fn admit_instance(
+        &self,
+        spec: &DeploymentSpec,
+        mut request: SubmitRequest,
+    ) -> Result<Box<Job>, AdmissionError> {
+        let body = self.admit(request.clone(), String::new).await?.job.submit.body;
+        let mut job: Value = serde_json::from_slice(&body).map_err(AdmissionError::internal)?;
+        let settings = instance_settings(spec, &job);
+        let server = match &spec.command {
+            Some(command) => format!("\"${{BASH:-sh}}\" -c {}", quoted(command)),
+            None if !settings.tells_port => String::new(),
+            None => {
+                self.check_files(spec, &mut job).await?;
+                job["inputs"][PROGRAMS_INPUT.0] = PROGRAMS_INPUT.1.into();
+                scoring_server(spec, &settings, &job)
+            }
+        };
+        job["command"] = format!("exec tidegate inside serve -- {server}").into();
+        let variables = [
+            (TIDEGATE_INSTANCE, Some(json!(settings).to_string())),
+            (AZUREML_MODEL_DIR, job["inputs"].get("model").map(|_| "${{inputs.model}}".to_owned())),
+            (AZUREML_ENTRY_SCRIPT, spec.script.clone()),
+        ];
+        for (name, value) in variables.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+            job["environment_variables"][name] = value.into();
+        }
+        request.job = job;
+        Ok(self.admit(request, String::new).await?.job)
+    }
+
+    /// Checks that the scoring server has something to serve. An MLflow model brings its environment, if the file names none.
+    async fn check_files(&self, spec: &DeploymentSpec, job: &mut Value) -> Result<(), AdmissionError> {
+        if let Some(script) = &spec.script {
+            let code = self.folder(&job["code"]).await?;
+            if code.is_some_and(|code| code.get(script.trim_start_matches("./")).is_none()) {
+                return Err(refuse("code_configuration.scoring_script", format!("the code has no file `{script:.200}`")));
+            }
+        } else if job["inputs"].get("model").is_none() {
+            return Err(refuse("model", "a deployment needs a `model`, a `scoring_script`, or a server of its own"));
+        }
+        let Some(model) = self.folder(&job["inputs"]["model"]["path"]).await? else { return Ok(()) };
+        let Some(folder) = model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len()) else {
+            let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`";
+            return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
+        };
+        let name = format!("{folder}conda.yaml");
+        let conda = model.files().find(|(path, _, size)| *path == name && *size < 32 << 10);
+        if let Some((_, digest, _)) = conda.filter(|_| spec.keys.get("environment").is_none()) {
+            let text = self.admission.controller.blobs().get(digest).await?.unwrap_or_default();
+            let conda = read_conda_text(&name, &String::from_utf8_lossy(&text));
+            job["environment"] = json!({"conda_file": conda.map_err(|error| refuse("model", error.to_string()))?});
+        }
+        Ok(())
+    }
+
+    /// `None` for an address outside of the store, and in a dry run before the upload.
+    async fn folder(&self, address: &Value) -> Result<Option<FolderTree>, AdmissionError> {
+        let Some(digest) = address.as_str().and_then(|it| it.strip_prefix("tree:")?.parse().ok()) else { return Ok(None) };
+        if self.purpose == SubmitPurpose::DryRun && !self.admission.foreign(self.user, &[digest]).await?.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.admission.read_tree(digest).await?.map(|(tree, _)| tree))
+    }
+}
+
+fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &Value) -> String {
+    let mut line = format!(
+        "python3 -u ${{{{inputs.{}}}}}/tidegate_serve.py --port 0 --port-file \"$TMPDIR/tidegate-port\" --concurrency {} --max-body {}",
+        PROGRAMS_INPUT.0, spec.limits.concurrency, spec.limits.body_bytes
+    );
+    if let Some(script) = &spec.script {
+        line += &format!(" --script {}", quoted(script));
+    }
+    if job["inputs"].get("model").is_some() {
+        line += &format!(" --model ${{{{inputs.model}}}} --model-name {}", quoted(&settings.model_name));
+    }
+    line
+}
+
+/// The routes are those of the environment, which may be a registered one.
+fn instance_settings(spec: &DeploymentSpec, job: &Value) -> InstanceSettings {
+    let routes = &job["environment"]["inference_config"];
+    let route = |key: &str, usual: &str| {
+        let port = &routes[key]["port"];
+        let port = port.as_u64().or_else(|| port.as_str()?.trim().parse().ok()).unwrap_or(0);
+        ServerRoute { port: port as u16, path: routes[key]["path"].as_str().unwrap_or(usual).to_owned() }
+    };
+    let probe = |key, ProbeSpec { period, timeout, failure_threshold, success_threshold, .. }| ServerProbe {
+        route: route(key, &spec.health_path),
+        period,
+        timeout,
+        failure_threshold,
+        success_threshold,
+    };
+    let place = &spec.model;
+    let registered = job["properties"][format!("{MODEL_PROPERTY}model")].as_str().and_then(|it| it.split_once(':'));
+    let written = (place.name.as_deref().unwrap_or("model"), place.version.as_deref().unwrap_or("1"));
+    let (name, version) = registered.unwrap_or(written);
+    let mount = place.mount_path.as_deref().unwrap_or("/var/azureml-app/azureml-models");
+    InstanceSettings {
+        concurrency: spec.limits.concurrency,
+        request_timeout_ms: spec.limits.timeout_ms,
+        start_timeout_seconds: spec.start_timeout_seconds,
+        tells_port: spec.command.is_none() && routes.is_null(),
+        scoring: route("scoring_route", "/score"),
+        readiness: probe("readiness_route", spec.readiness),
+        liveness: probe("liveness_route", spec.liveness),
+        model_name: place.folder.clone().unwrap_or_else(|| "model".to_owned()),
+        model_mount: format!("{mount}/{name}/{version}"),
+    }
+}
+
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}

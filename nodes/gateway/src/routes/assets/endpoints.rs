@@ -1,0 +1,149 @@
+//! What endpoints and deployments have beyond other assets: an owner, traffic, keys, and a deletion that waits for requests.
+
+pub(crate) mod apply;
+pub(crate) mod status;
+
+use super::command;
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiResult, bad_spec, not_found};
+use crate::routes::parameters::WorkspaceQuery;
+use crate::serving::proxy::KEY_PREFIX;
+use crate::serving::stored::{DELETED, KEY};
+use actix_web::{HttpResponse, delete, post, web};
+use apply::{conflict, label, owned, traffic_labels};
+use data_encoding::HEXLOWER;
+use serde_json::json;
+use tidegate_api::{EndpointKey, EndpointStatus, TrafficChange};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::command::AssetChange;
+use tidegate_spec::EndpointSpec;
+use tidegate_store::Digest;
+
+const MOST_KEYS: usize = 100;
+
+/// Sets which deployments get the requests of an endpoint, and which get copies.
+#[utoipa::path(operation_id = "set_endpoint_traffic", tag = "endpoints", request_body = TrafficChange,
+    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint", body = EndpointStatus),
+))]
+#[post("/api/v1/endpoints/{name}/traffic")]
+pub(crate) async fn set_traffic(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<TrafficChange>,
+) -> ApiResult {
+    let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    let spec = EndpointSpec::from_json(&json!(wanted.into_inner().0)).map_err(|error| bad_spec("", &[error]))?;
+    let labels = traffic_labels(&spec, &table, Some(&endpoint), true)?;
+    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels })).await?;
+    status::answer(&app, &scope, &name).await
+}
+
+/// Makes a key for an endpoint. It is shown only now; earlier keys go on working.
+#[utoipa::path(operation_id = "create_endpoint_key", tag = "endpoints",
+    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
+    (status = 201, description = "The key", body = EndpointKey),
+))]
+#[post("/api/v1/endpoints/{name}/keys")]
+pub(crate) async fn create_key(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    if !endpoint.spec.takes_keys {
+        return Err(conflict(format!("endpoint {name} takes the tokens of users; apply it with `auth_mode: key` first")));
+    }
+    if endpoint.key_ids().count() >= MOST_KEYS {
+        return Err(conflict(format!("endpoint {name} has {MOST_KEYS} keys; `tidegate endpoint revoke {name} ID` makes room")));
+    }
+    let id = HEXLOWER.encode(&rand::random::<[u8; 4]>());
+    let key = format!("{KEY_PREFIX}{id}_{}", HEXLOWER.encode(&rand::random::<[u8; 20]>()));
+    let change = label(&format!("{KEY}{id}"), Some(Digest::of(key.as_bytes()).to_string()));
+    // Without an idempotency key: a repeated request has another secret, which must be stored too.
+    app.controller.ask_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester())).await?;
+    app.serving.refresh(&app.controller).await?;
+    Ok(HttpResponse::Created().json(EndpointKey { id, key }))
+}
+
+/// Revokes a key of an endpoint.
+#[utoipa::path(operation_id = "revoke_endpoint_key", tag = "endpoints",
+    params(("name" = String, Path, description = "The endpoint"), ("id" = String, Path, description = "The key's id"), WorkspaceQuery),
+    responses((status = 204, description = "The key no longer works")),
+)]
+#[delete("/api/v1/endpoints/{name}/keys/{id}")]
+pub(crate) async fn revoke_key(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    path: web::Path<(String, String)>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (name, id) = path.into_inner();
+    let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    if !endpoint.key_ids().any(|known| known == id) {
+        return Err(not_found(format!("endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them")));
+    }
+    app.ask(&caller, key, command(endpoint.key.clone(), label(&format!("{KEY}{id}"), None))).await?;
+    app.serving.refresh(&app.controller).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Deletes an endpoint with its keys and deployments. Open requests are answered.
+#[utoipa::path(operation_id = "delete_whole_endpoint", tag = "endpoints",
+    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
+    (status = 204, description = "It is deleted, and its instances stop"),
+))]
+#[delete("/api/v1/endpoints/{name}")]
+pub(crate) async fn remove(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
+    for it in table.deployments_of(&endpoint).filter(|it| !it.stored.is_deleted()) {
+        let mark = command(it.stored.key.clone(), label(DELETED, Some(String::new())));
+        app.controller.ask_leader(None, mark.requested_by(caller.requester())).await?;
+    }
+    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Delete { version: None })).await?;
+    app.serving.refresh(&app.controller).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Deletes a deployment that has no traffic. It is listed until its instances have answered their open requests.
+#[utoipa::path(operation_id = "delete_whole_deployment", tag = "deployments",
+    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
+    (status = 204, description = "Its instances stop"),
+))]
+#[delete("/api/v1/deployments/{name}")]
+pub(crate) async fn remove_deployment(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (of, name) = apply::split(&name)?;
+    let (table, endpoint) = owned(&app, &caller, &scope.name(), of).await?;
+    let asset = endpoint.deployment_key(name);
+    if !table.deployments.contains_key(&asset) {
+        return Err(Refusal::unknown_asset(&asset, None).into());
+    }
+    if endpoint.traffic.contains_key(name) || endpoint.mirror.contains_key(name) {
+        return Err(conflict(format!(
+            "deployment {name} has traffic; first take it away with `tidegate endpoint traffic {of}`, or delete the whole endpoint"
+        )));
+    }
+    app.ask(&caller, key, command(asset, label(DELETED, Some(String::new())))).await?;
+    app.serving.refresh(&app.controller).await?;
+    Ok(HttpResponse::NoContent().finish())
+}

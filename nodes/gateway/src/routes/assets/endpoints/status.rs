@@ -1,0 +1,150 @@
+//! Shows endpoints with their deployments and instances, to people and to Prometheus.
+
+use crate::app::App;
+use crate::problem::ApiResult;
+use crate::routes::parameters::WorkspaceQuery;
+use crate::serving::meters::{LATENCY_BOUNDS, RequestCounts};
+use crate::serving::proxy::SERVED_PATH;
+use crate::serving::stored::StoredEndpoint;
+use crate::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
+use actix_web::{HttpResponse, get, web};
+use std::sync::atomic::Ordering;
+use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::serving::InstancePhase;
+
+/// Each name after `tidegate_endpoint_`, with its type and meaning.
+const FAMILIES: [(&str, &str, &str); 7] = [
+    ("requests_total", "counter", "Requests that this controller has answered, by status"),
+    ("errors_total", "counter", "Those with the status 429, or from 500"),
+    ("latency_seconds", "histogram", "Time until the answer began"),
+    ("cold_start_seconds", "summary", "Time that requests waited for a first instance"),
+    ("waiting_requests", "gauge", "Requests that wait for a slot at this controller"),
+    ("ready_instances", "gauge", "Instances that take requests from this controller"),
+    ("dropped_samples_total", "counter", "Sampled requests for which there was no room"),
+];
+
+/// Lists the endpoints of a workspace with their deployments and instances.
+#[utoipa::path(operation_id = "list_endpoint_statuses", tag = "endpoints", params(WorkspaceQuery), responses(
+    (status = 200, description = "All endpoints of the workspace", body = Page<EndpointStatus>),
+))]
+#[get("/api/v1/endpoints:status")]
+pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    let (table, workspace) = (app.serving.refresh(&app.controller).await?, scope.name());
+    let all = table.endpoints.values().filter(|it| it.stored.key.workspace == workspace);
+    Ok(HttpResponse::Ok().json(Page::whole(all.map(|it| endpoint(&table, &it.stored)).collect())))
+}
+
+/// Shows an endpoint with its deployments and instances.
+#[utoipa::path(operation_id = "get_endpoint_status", tag = "endpoints",
+    params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint", body = EndpointStatus),
+))]
+#[get("/api/v1/endpoints/{name}/status")]
+pub(crate) async fn show(app: web::Data<App>, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    answer(&app, &scope, &name).await
+}
+
+pub(super) async fn answer(app: &App, scope: &WorkspaceQuery, name: &str) -> ApiResult {
+    let (table, key) = (app.serving.refresh(&app.controller).await?, AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name));
+    let found = table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?;
+    Ok(HttpResponse::Ok().json(endpoint(&table, &found.stored)))
+}
+
+fn endpoint(table: &RoutingTable, stored: &StoredEndpoint) -> EndpointStatus {
+    let AssetKey { workspace, name, .. } = stored.key.clone();
+    EndpointStatus {
+        scoring_path: format!("{SERVED_PATH}{workspace}/{name}/score"),
+        name,
+        workspace,
+        owner: stored.owner.clone(),
+        takes_keys: stored.spec.takes_keys,
+        keys: stored.key_ids().map(str::to_owned).collect(),
+        traffic: stored.traffic.clone(),
+        mirror_traffic: stored.mirror.clone(),
+        deployments: table.deployments_of(stored).map(|it| deployment(it)).collect(),
+    }
+}
+
+fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
+    let (stored, counts) = (&it.stored, it.meter.counts().clone());
+    let instance = |instance: &RoutedInstance| {
+        Some(InstanceView {
+            run: instance.name.clone(),
+            state: format!("{:?}", instance.phase()?),
+            latest: instance.build == stored.latest().build,
+            open_requests: instance.link.as_ref().map_or(0, |link| link.report().open),
+        })
+    };
+    let serving = stored.serving();
+    DeploymentStatus {
+        name: stored.name.clone(),
+        state: state(it),
+        model: serving.pinned.job["properties"][format!("{MODEL_PROPERTY}model")].as_str().map(str::to_owned),
+        min_instances: serving.spec.scale.min,
+        max_instances: serving.spec.scale.max,
+        instances: it.instances.iter().filter_map(instance).collect(),
+        last_run: stored.ledger.last_run.clone(),
+        failure: stored.ledger.failure.clone(),
+        collected_data: stored.collected_data(),
+        requests: counts.total(),
+        errors: counts.errors(),
+        mean_latency_micros: counts.latency.as_micros() as u64 / counts.total().max(1),
+        waiting: it.meter.waiting.load(Ordering::Relaxed),
+    }
+}
+
+fn state(it: &RoutedDeployment) -> DeploymentState {
+    let (stored, latest) = (&it.stored, it.stored.latest());
+    let live = || it.instances.iter().filter(|it| it.phase() > Some(InstancePhase::Stopping));
+    let ready = live().filter(|it| it.phase() == Some(InstancePhase::Ready)).count() as u32;
+    let (scale, is_proven) = (latest.spec.scale, stored.ledger.proven == Some(latest.build));
+    if stored.is_deleted() {
+        DeploymentState::Deleting
+    } else if stored.is_rejected() || ready == 0 && stored.ledger.failures > 2 && scale.min > 0 {
+        DeploymentState::Failed
+    } else if live().any(|it| it.build != latest.build) {
+        DeploymentState::Updating
+    } else if live().next().is_none() && (scale.max == 0 || scale.min == 0 && is_proven) {
+        DeploymentState::Idle
+    } else if ready < scale.min.max(1) || !is_proven {
+        DeploymentState::Starting
+    } else {
+        DeploymentState::Ready
+    }
+}
+
+/// The metrics of endpoints in the text format of Prometheus. Their names need no escapes.
+pub(crate) fn metrics(table: &RoutingTable) -> String {
+    let labels = |key: &AssetKey, deployment: &str| {
+        format!("workspace=\"{}\",endpoint=\"{}\",deployment=\"{deployment}\"", key.workspace, key.name)
+    };
+    let mut lines = vec![String::new(); FAMILIES.len()];
+    let mut add = |family: usize, suffix: &str, labels: &str, value: f64| {
+        lines[family] += &format!("tidegate_endpoint_{}{suffix}{{{labels}}} {value}\n", FAMILIES[family].0);
+    };
+    let refused = table.endpoints.iter().map(|(key, it)| (labels(key, ""), &it.meter, None));
+    let served = table.deployments.values().map(|it| (labels(&it.stored.endpoint, &it.stored.name), &it.meter, Some(it)));
+    for (labels, meter, deployment) in refused.chain(served) {
+        let counts = meter.counts().clone();
+        let RequestCounts { by_status, within, latency, cold, dropped_samples, .. } = &counts;
+        by_status.iter().for_each(|(status, count)| add(0, "", &format!("{labels},status=\"{status}\""), *count as f64));
+        add(1, "", &labels, counts.errors() as f64);
+        let Some(deployment) = deployment else { continue };
+        for (bound, count) in LATENCY_BOUNDS.iter().map(f64::to_string).zip(*within).chain([("+Inf".to_owned(), counts.total())]) {
+            add(2, "_bucket", &format!("{labels},le=\"{bound}\""), count as f64);
+        }
+        for (family, sum, count) in [(2, *latency, counts.total()), (3, cold.1, cold.0)] {
+            add(family, "_sum", &labels, sum.as_secs_f64());
+            add(family, "_count", &labels, count as f64);
+        }
+        add(4, "", &labels, meter.waiting.load(Ordering::Relaxed).into());
+        add(5, "", &labels, deployment.ready().count() as f64);
+        add(6, "", &labels, *dropped_samples as f64);
+    }
+    let families = FAMILIES.iter().zip(lines).filter(|(_, lines)| !lines.is_empty());
+    families
+        .map(|((name, kind, help), lines)| format!("# HELP tidegate_endpoint_{name} {help}\n# TYPE tidegate_endpoint_{name} {kind}\n{lines}"))
+        .collect()
+}

@@ -1,0 +1,210 @@
+//! One request to a deployment: its place in the queue, the search for a slot, and the answer.
+
+use super::instance::InstanceLink;
+use super::samples::RequestSample;
+use super::stored::WOKEN;
+use super::table::RoutedDeployment;
+use crate::app::App;
+use crate::problem::{ApiError, ApiResult};
+use crate::routes::assets::command;
+use actix_web::web::{self, Bytes};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tidegate_controller::Controller;
+use tidegate_scheduler::command::AssetChange;
+use tidegate_scheduler::ids::Fence;
+use tidegate_spec::RequestLimits;
+use tidegate_transport::bulk::BulkStream;
+use tidegate_wire::bulk::{BlobData, MAX_DATA};
+use tidegate_wire::peer::{HttpRequest, HttpResponse};
+use tidegate_wire::serve::{FromInstance, ToInstance};
+use tokio::time::{Instant, sleep, timeout};
+
+/// A request that waits looks so often for another instance.
+const LOOK_AGAIN: Duration = Duration::from_millis(15);
+/// An instance that has refused is left alone for this time.
+const AFTER_REFUSAL: Duration = Duration::from_millis(100);
+/// As in nginx: the caller left before the answer was complete.
+const CALLER_LEFT: u16 = 499;
+
+/// A request that was let in. It is counted when it is dropped.
+pub(super) struct Exchange {
+    app: web::Data<App>,
+    pub(super) deployment: Arc<RoutedDeployment>,
+    pub(super) limits: RequestLimits,
+    began: Instant,
+    latency: Option<Duration>,
+    /// What counts if it ends now, and the status of the answer.
+    status: (u16, u16),
+    slot: Option<(BulkStream, AskedInstance)>,
+    sample: Option<RequestSample>,
+}
+
+/// Counts among this controller's requests at an instance.
+struct AskedInstance(Arc<InstanceLink>);
+
+impl Drop for AskedInstance {
+    fn drop(&mut self) {
+        self.0.own.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        let (meter, latency) = (&self.deployment.meter, self.latency.unwrap_or_else(|| self.began.elapsed()));
+        meter.open.fetch_sub(1, Relaxed);
+        meter.waiting.fetch_sub(self.slot.is_none().into(), Relaxed);
+        meter.count(self.status.0, latency);
+        if self.sample.take().is_some_and(|sample| !self.app.serving.samples.keep(sample, self.status.0, latency)) {
+            meter.counts().dropped_samples += 1;
+        }
+    }
+}
+
+impl Exchange {
+    /// Takes a place in the queue, before the body is read.
+    pub(super) fn enter(app: web::Data<App>, deployment: Arc<RoutedDeployment>) -> ApiResult<Exchange> {
+        let limits = deployment.stored.serving().spec.limits;
+        let room = limits.queue + limits.concurrency * deployment.ready().count() as u32;
+        let earlier = deployment.meter.open.fetch_add(1, Relaxed);
+        deployment.meter.waiting.fetch_add(1, Relaxed);
+        let (began, status) = (Instant::now(), (CALLER_LEFT, 0));
+        let mut new = Exchange { app, deployment, limits, began, latency: None, status, slot: None, sample: None };
+        if earlier >= room {
+            return Err(new.fail(429, format!("has a full queue of {} requests (`tidegate.max_queue`); try again later", limits.queue)));
+        }
+        Ok(new)
+    }
+
+    /// The problem of this request. `what` goes on from the name of the deployment.
+    pub(super) fn fail(&mut self, status: u16, what: impl std::fmt::Display) -> ApiError {
+        let (word, title) = match status {
+            400 => ("bad-request", "The request is malformed"),
+            413 => ("too-large", "The request is too large"),
+            429 => ("queue-full", "The deployment is busy"),
+            502 => ("instance-failed", "The instance gave no answer"),
+            504 => ("timeout", "The model took too long"),
+            _ => ("no-instance", "The deployment has no instance"),
+        };
+        self.status.0 = status;
+        let stored = &self.deployment.stored;
+        ApiError::new(status, word, title, format!("deployment {} of endpoint {} {what}", stored.name, stored.endpoint.name))
+    }
+
+    /// Sends the request to one instance, once, and returns the head of its answer.
+    pub(super) async fn send(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<HttpResponse> {
+        let slot = self.reserve().await?;
+        self.deployment.meter.waiting.fetch_sub(1, Relaxed);
+        self.sample = RequestSample::draw(&self.deployment.stored, &head, body);
+        let (stream, _) = self.slot.insert(slot);
+        let pieces = body.chunks(MAX_DATA).map(|piece| ToInstance::Data(BlobData(piece.to_vec())));
+        for message in [ToInstance::Request(head)].into_iter().chain(pieces).chain([ToInstance::End]) {
+            // The reading below tells what has happened.
+            if stream.send.message(&message).await.is_err() {
+                break;
+            }
+        }
+        let FromInstance::Answer(answer) = self.next().await? else { return Err(self.fail(502, "gave a malformed answer")) };
+        (self.latency, self.status.1) = (Some(self.began.elapsed()), answer.status);
+        Ok(answer)
+    }
+
+    /// The next piece of the answer's body; `None` at its end.
+    pub(super) async fn piece(&mut self) -> ApiResult<Option<Bytes>> {
+        let FromInstance::Data(BlobData(piece)) = self.next().await? else {
+            self.status.0 = self.status.1;
+            return Ok(None);
+        };
+        self.sample.iter_mut().for_each(|sample| sample.add(&piece));
+        Ok(Some(piece.into()))
+    }
+
+    async fn next(&mut self) -> ApiResult<FromInstance> {
+        let limit = self.limits.timeout_ms;
+        let Some((stream, _)) = &mut self.slot else { return Err(self.fail(502, "was not asked")) };
+        match timeout(Duration::from_millis(limit), stream.recv.message()).await {
+            Ok(Ok(FromInstance::Broken(why))) => Err(self.fail(502, format!("gave no whole answer: {why:.300}"))),
+            Ok(Ok(message)) => Ok(message),
+            Ok(Err(_)) => Err(self.fail(502, "lost the instance that had this request; it may have been computed")),
+            Err(_) => Err(self.fail(504, format!("gave no answer within {limit} ms (`request_settings.request_timeout_ms`)"))),
+        }
+    }
+
+    /// Asks the instance with the least to do. If that has no slot at once, a second one is asked too, and any that becomes free.
+    async fn reserve(&mut self) -> ApiResult<(BulkStream, AskedInstance)> {
+        let (app, began) = (self.app.clone(), Instant::now());
+        let (mut asks, mut last_cold) = (FuturesUnordered::new(), None);
+        // With the time from which an instance may be asked again.
+        let mut asked: Vec<(Fence, Option<Instant>)> = Vec::new();
+        loop {
+            let Some(now) = app.serving.table().deployments.get(&self.deployment.stored.key).cloned() else {
+                return Err(self.fail(503, "was deleted"));
+            };
+            asked.retain(|(_, again)| again.is_none_or(|again| Instant::now() < again));
+            let others = now.ready().filter(|link| asked.iter().all(|(fence, _)| *fence != link.fence));
+            let best = others.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
+            if let Some(link) = best.filter(|link| asks.len() < 2 || link.pressure() < self.limits.concurrency) {
+                asked.push((link.fence, None));
+                link.own.fetch_add(1, Relaxed);
+                asks.push(ask(&app.controller, AskedInstance(link.clone()), !asks.is_empty()));
+            } else if now.ready().next().is_none() {
+                last_cold = Some(Instant::now());
+                self.wait_for_start(&now, began)?;
+            }
+            if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) {
+                let limit = self.limits.queue_wait_ms;
+                return Err(self.fail(429, format!("had no free slot for {limit} ms (`request_settings.max_queue_wait_ms`)")));
+            }
+            tokio::select! {
+                biased;
+                Some((stream, instance)) = asks.next() => match stream {
+                    Some(stream) => {
+                        if let Some(last) = last_cold {
+                            let cold = &mut self.deployment.meter.counts().cold;
+                            *cold = (cold.0 + 1, cold.1 + (last - began));
+                        }
+                        return Ok((stream, instance));
+                    }
+                    None => asked.iter_mut().filter(|it| it.0 == instance.0.fence).for_each(|it| it.1 = Some(Instant::now() + AFTER_REFUSAL)),
+                },
+                () = sleep(LOOK_AGAIN) => {}
+            }
+        }
+    }
+
+    /// Refuses a request for which no instance will come in time, and otherwise asks the leader for one.
+    fn wait_for_start(&mut self, now: &RoutedDeployment, since: Instant) -> ApiResult<()> {
+        let (stored, limit) = (&now.stored, self.limits.start_wait_ms);
+        let see = || format!("`tidegate endpoint show {}` says more", stored.endpoint.name);
+        if stored.is_deleted() || stored.serving().spec.scale.max == 0 {
+            return Err(self.fail(503, format!("is stopped; {}", see())));
+        }
+        if since.elapsed() > Duration::from_millis(limit) {
+            return Err(self.fail(503, format!("has had no ready instance for {} s (`tidegate.start_wait`); {}", limit / 1000, see())));
+        }
+        let is_coming = now.instances.iter().any(|it| it.phase().is_some());
+        let mut counts = now.meter.counts();
+        if !is_coming && counts.woken.is_none_or(|last| last.elapsed() > Duration::from_secs(1)) {
+            counts.woken = Some(Instant::now());
+            let change = AssetChange::Label { version: None, labels: [(WOKEN.to_owned(), Some(String::new()))].into() };
+            let (controller, wake) = (self.app.controller.clone(), command(stored.key.clone(), change));
+            // Without a leader this fails, and the request asks again in a second.
+            actix_rt::spawn(async move { controller.ask_leader(None, wake).await });
+        }
+        drop(counts);
+        if stored.is_broken() { Err(self.fail(503, format!("fails to start; {}", see()))) } else { Ok(()) }
+    }
+}
+
+/// Waits for a slot of one instance. Nothing of the request is sent, so any failure is harmless.
+async fn ask(controller: &Controller, instance: AskedInstance, is_repeated: bool) -> (Option<BulkStream>, AskedInstance) {
+    let reserved = async {
+        let mut stream = controller.reach_instance(instance.0.node, instance.0.fence).await.ok()?;
+        stream.send.message(&ToInstance::Reserve { is_repeated }).await.ok()?;
+        matches!(stream.recv.message().await, Ok(FromInstance::Reserved)).then_some(stream)
+    };
+    (reserved.await, instance)
+}

@@ -1,0 +1,94 @@
+//! Holds sampled requests and answers until they are stored.
+
+use super::stored::StoredDeployment;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_wire::peer::HttpRequest;
+use tokio::time::Instant;
+
+/// The most bytes of a body that are kept.
+const BODY_BYTES: usize = 1 << 20;
+/// A buffer is stored early at this size. At four times this size it takes no more.
+pub(super) const FILE_BYTES: usize = 8 << 20;
+
+/// Lines of JSON, by the data asset that they go to.
+#[derive(Default)]
+pub(super) struct SampleBuffers(Mutex<BTreeMap<AssetKey, SampleBuffer>>);
+
+pub(super) struct SampleBuffer {
+    pub(super) lines: Vec<u8>,
+    pub(super) due: Instant,
+    pub(super) folder_depth: usize,
+}
+
+/// A request that was sampled, while it is answered.
+pub(super) struct RequestSample {
+    data: AssetKey,
+    record: Value,
+    answer: Option<Vec<u8>>,
+    every: Duration,
+    folder_depth: usize,
+}
+
+impl RequestSample {
+    /// `None` for a request that is not sampled.
+    pub(super) fn draw(of: &StoredDeployment, head: &HttpRequest, body: &[u8]) -> Option<RequestSample> {
+        let spec = of.serving().spec.collector.as_ref().filter(|it| rand::random_bool(it.sampling_rate))?;
+        let time = tidegate_api::format_wall(tidegate_controller::wall());
+        let mut record = json!({"time": time, "endpoint": of.endpoint.name, "deployment": of.name, "path": head.path_and_query});
+        let headers = head.headers.iter().filter(|(name, _)| spec.headers.contains(name));
+        let headers: Map<_, _> = headers.map(|(name, it)| (name.clone(), String::from_utf8_lossy(&it.0).into())).collect();
+        if !headers.is_empty() {
+            record["headers"] = headers.into();
+        }
+        if spec.requests {
+            add_body(&mut record, "request", body);
+        }
+        Some(RequestSample {
+            data: AssetKey::new(&of.key.workspace, AssetKind::DATA, &of.collected_data()?),
+            record,
+            answer: spec.answers.then(Vec::new),
+            every: Duration::from_secs(spec.every_seconds),
+            folder_depth: spec.folder_depth,
+        })
+    }
+
+    pub(super) fn add(&mut self, piece: &[u8]) {
+        if let Some(answer) = self.answer.as_mut().filter(|it| it.len() <= BODY_BYTES) {
+            answer.extend(piece);
+        }
+    }
+}
+
+/// JSON stays JSON, and other text is a string.
+fn add_body(record: &mut Value, key: &str, body: &[u8]) {
+    match str::from_utf8(body) {
+        _ if body.len() > BODY_BYTES => record[format!("{key}_omitted")] = "over 1 MiB".into(),
+        Ok(text) => record[key] = serde_json::from_str(text).unwrap_or_else(|_| text.into()),
+        Err(_) => record[format!("{key}_base64")] = data_encoding::BASE64.encode(body).into(),
+    }
+}
+
+impl SampleBuffers {
+    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<AssetKey, SampleBuffer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `false` if there is no room.
+    pub(super) fn keep(&self, sample: RequestSample, status: u16, latency: Duration) -> bool {
+        let RequestSample { data, mut record, answer, every, folder_depth } = sample;
+        (record["status"], record["latency_ms"]) = (status.into(), (latency.as_micros() as f64 / 1000.0).into());
+        answer.into_iter().for_each(|answer| add_body(&mut record, "response", &answer));
+        let (line, mut all) = (format!("{record}\n"), self.all());
+        let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, folder_depth };
+        let lines = &mut all.entry(data).or_insert_with(new).lines;
+        let has_room = lines.len() < 4 * FILE_BYTES;
+        if has_room {
+            lines.extend(line.as_bytes());
+        }
+        has_room
+    }
+}

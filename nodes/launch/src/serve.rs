@@ -1,0 +1,157 @@
+//! The supervisor of an instance: starts the model's server, probes it, and passes it the requests of all controllers.
+//!
+//! Every request of the instance comes by here, so this is where concurrency is limited and load is measured.
+
+mod calls;
+mod model_server;
+mod slots;
+
+use std::{io, os::fd::AsRawFd, sync::Arc, time::Duration};
+
+use tidegate_os::env_vars::TIDEGATE_INSTANCE;
+use tidegate_wire::serve::{INSTANCE_SOCKET, InstanceSettings, ServerProbe};
+use tokio::{
+    net::UnixListener,
+    process::Child,
+    signal::unix::{SignalKind, signal},
+    time::{Instant, sleep, timeout},
+};
+
+pub use calls::{read_message, write_message};
+use model_server::ModelServer;
+use slots::RequestSlots;
+
+/// How long an instance that retires waits for its open requests, beyond their time limit. Only streams last so long.
+const LAST_STREAMS: Duration = Duration::from_secs(900);
+/// How long the server has to end by itself.
+const LAST_WORDS: Duration = Duration::from_secs(5);
+
+/// Why an instance has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum InstanceFailure {
+    #[error("cannot {0}: {1}")]
+    System(&'static str, io::Error),
+    #[error(
+        "nothing says how to start the server: the image has no ENTRYPOINT or CMD, or this node runs no containers; set `tidegate.command` in the deployment"
+    )]
+    NoCommand,
+    #[error(
+        "port {0} is in use on this node, perhaps by another instance; give the routes port 0 and let the server listen on $TIDEGATE_PORT, or give each instance a whole node with `instance_type`"
+    )]
+    PortInUse(u16),
+    #[error("the model's server has ended ({0}); its output is above")]
+    Ended(std::process::ExitStatus),
+    #[error("the model's server was not ready after {0} s: {1}; `tidegate.start_timeout` gives it more time")]
+    NotReady(u64, String),
+    #[error("the model's server has failed its liveness probe {0} times in a row: {1}")]
+    Dead(u32, String),
+    #[error("the model's server is stuck: a request has got nothing from it for {0} s")]
+    Stuck(u64),
+}
+
+fn doing(step: &'static str) -> impl FnOnce(io::Error) -> InstanceFailure {
+    move |error| InstanceFailure::System(step, error)
+}
+
+/// Runs until the instance has retired or got SIGTERM. An empty `command` is the start program of the image.
+///
+/// # Errors
+/// The server cannot be started, or has failed.
+pub fn supervise(command: Vec<String>) -> Result<(), InstanceFailure> {
+    let settings = std::env::var(TIDEGATE_INSTANCE).map_err(io::Error::other);
+    let settings = settings.and_then(|text| Ok(serde_json::from_str::<InstanceSettings>(&text)?));
+    let settings = settings.map_err(doing("read the settings of the instance"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(settings.concurrency as usize + 4)
+        .build()
+        .map_err(doing("start its runtime"))?;
+    let ended = runtime.block_on(run(command, settings));
+    // A thread may wait for a server that is stuck.
+    runtime.shutdown_background();
+    ended
+}
+
+async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), InstanceFailure> {
+    let mut terminated = signal(SignalKind::terminate()).map_err(doing("wait for signals"))?;
+    let listener = listen().map_err(doing("make the socket of the instance"))?;
+    let slots = Arc::new(RequestSlots::new(settings.concurrency));
+    let (server, mut child) = ModelServer::start(command, settings)?;
+    let server = Arc::new(server);
+    tokio::spawn(calls::accept(listener, slots.clone(), server.clone()));
+    let ended = tokio::select! {
+        biased;
+        _ = terminated.recv() => Ok(()),
+        () = slots.stopping() => Ok(()),
+        status = child.wait() => Err(status.map_or_else(doing("wait for the server"), InstanceFailure::Ended)),
+        failure = keep_probing(&server, &slots) => Err(failure),
+    };
+    slots.stop();
+    // After a failure this only lets the callers hear of it.
+    let limit = if ended.is_ok() { server.request_timeout() + LAST_STREAMS } else { Duration::from_millis(200) };
+    let _cut_off = timeout(limit, slots.emptied()).await;
+    end(&mut child).await;
+    ended
+}
+
+/// The path of a socket is short, and that of the folder may be long.
+fn listen() -> io::Result<UnixListener> {
+    let folder = std::fs::File::open(std::env::temp_dir())?;
+    UnixListener::bind(format!("/proc/self/fd/{}/{INSTANCE_SOCKET}", folder.as_raw_fd()))
+}
+
+/// The keeper kills what is left.
+async fn end(child: &mut Child) {
+    let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) else { return };
+    if rustix::process::kill_process(pid, rustix::process::Signal::TERM).is_ok() {
+        let _still_there = timeout(LAST_WORDS, child.wait()).await;
+    }
+}
+
+async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> InstanceFailure {
+    let (began, settings) = (Instant::now(), &server.settings);
+    while let Err(why) = server.probe(&settings.readiness).await {
+        if began.elapsed().as_secs() >= settings.start_timeout_seconds {
+            return InstanceFailure::NotReady(settings.start_timeout_seconds, why.to_string());
+        }
+        // A quick start is noticed quickly, and a slow one does not fill the server's log.
+        sleep((began.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_millis(400))).await;
+    }
+    eprintln!("tidegate: the instance is ready after {:.1} s", began.elapsed().as_secs_f64());
+    slots.set_ready(true);
+    let readiness = async {
+        loop {
+            let (count, why) = until_failing(server, slots, &settings.readiness).await;
+            eprintln!("tidegate: the instance takes no requests, after {count} failed readiness probes: {why}");
+            slots.set_ready(false);
+            let mut passed = 0;
+            while passed < settings.readiness.success_threshold {
+                sleep(Duration::from_secs(settings.readiness.period)).await;
+                passed = if server.probe(&settings.readiness).await.is_ok() { passed + 1 } else { 0 };
+            }
+            slots.set_ready(true);
+        }
+    };
+    // A request that is somewhat late is no reason to load the model again.
+    let patience = server.request_timeout() * 2 + Duration::from_secs(10);
+    tokio::select! {
+        failure = readiness => failure,
+        (count, why) = until_failing(server, slots, &settings.liveness) => InstanceFailure::Dead(count, why),
+        () = slots.stuck(patience) => InstanceFailure::Stuck(patience.as_secs()),
+    }
+}
+
+/// A server that computes may be too busy for a probe, so only its explicit refusal counts then.
+async fn until_failing(server: &Arc<ModelServer>, slots: &RequestSlots, probe: &ServerProbe) -> (u32, String) {
+    let mut failed = 0;
+    loop {
+        sleep(Duration::from_secs(probe.period)).await;
+        let was_busy = slots.is_busy();
+        match server.probe(probe).await {
+            Ok(()) => failed = 0,
+            Err(ureq::Error::Timeout(_)) if was_busy || slots.is_busy() => {}
+            Err(why) if failed + 1 >= probe.failure_threshold => return (failed + 1, why.to_string()),
+            Err(_) => failed += 1,
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Answers the messages of [`tidegate_wire::serve`] at the instance's socket.
+
+use std::{io, sync::Arc, time::Duration};
+
+use serde::{Serialize, de::DeserializeOwned};
+use tidegate_transport::frame::{self, HEADER_BYTES};
+use tidegate_wire::serve::{FromInstance, INSTANCE_FRAME_BYTES, ToInstance};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
+    net::{UnixListener, UnixStream},
+    time::{sleep, timeout},
+};
+
+use super::{model_server::ModelServer, slots::RequestSlots};
+
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// A controller has the whole request before it asks for a slot. One that is silent for this time is gone.
+const NEXT_PIECE: Duration = Duration::from_secs(30);
+
+/// Reads one message from the instance's socket.
+///
+/// # Errors
+/// The socket has closed, or the message is malformed.
+pub async fn read_message<T: DeserializeOwned>(socket: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+    let mut header = [0; HEADER_BYTES];
+    socket.read_exact(&mut header).await?;
+    let mut body = vec![0; frame::body_len(header, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?];
+    socket.read_exact(&mut body).await?;
+    frame::decode(&body).map_err(io::Error::other)
+}
+
+/// Writes one message to the instance's socket.
+///
+/// # Errors
+/// The socket has closed, or the message is too large.
+pub async fn write_message(socket: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+    socket.write_all(&frame::encode(message, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?).await
+}
+
+pub(super) async fn accept(listener: UnixListener, slots: Arc<RequestSlots>, server: Arc<ModelServer>) {
+    loop {
+        match listener.accept().await {
+            // An error means that the controller has left, which it knows.
+            Ok((socket, _)) => drop(tokio::spawn(attend(socket, slots.clone(), server.clone()))),
+            Err(error) => {
+                eprintln!("tidegate: the instance cannot take a request: {error}");
+                sleep(REPORT_EVERY).await;
+            }
+        }
+    }
+}
+
+async fn attend(socket: UnixStream, slots: Arc<RequestSlots>, server: Arc<ModelServer>) -> io::Result<()> {
+    let mut socket = BufReader::new(socket);
+    let is_repeated = match read_message(&mut socket).await? {
+        ToInstance::Watch => return report(socket.into_inner(), &slots).await,
+        ToInstance::Reserve { is_repeated } => is_repeated,
+        _ => return Err(io::ErrorKind::InvalidData.into()),
+    };
+    let counted = (!is_repeated).then(|| slots.count());
+    let slot = tokio::select! {
+        slot = slots.reserve() => slot,
+        _left = socket.read_u8() => None,
+    };
+    let Some(slot) = slot else { return Ok(()) };
+    let counted = counted.unwrap_or_else(|| slots.count());
+    write_message(&mut socket, &FromInstance::Reserved).await?;
+    let (mut head, mut body) = (None, Vec::new());
+    loop {
+        match timeout(NEXT_PIECE, read_message(&mut socket)).await?? {
+            ToInstance::Request(request) => head = Some(request),
+            ToInstance::Data(piece) => body.extend(piece.0),
+            ToInstance::End => break,
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+    let head = head.ok_or(io::ErrorKind::InvalidData)?;
+    let socket = socket.into_inner().into_std()?;
+    socket.set_nonblocking(false)?;
+    socket.set_write_timeout(Some(NEXT_PIECE * 2))?;
+    // The slot is free when the server has finished, whether or not the caller has waited.
+    tokio::task::spawn_blocking(move || {
+        let _held = (slot, counted);
+        server.forward(head, body, &slots.compute(), socket)
+    })
+    .await?
+}
+
+async fn report(mut socket: UnixStream, slots: &RequestSlots) -> io::Result<()> {
+    let (mut from, mut to) = socket.split();
+    let listening = async {
+        while let ToInstance::Retire = read_message(&mut from).await? {
+            slots.stop();
+        }
+        Ok(())
+    };
+    let telling = async {
+        let mut phase = slots.phase.subscribe();
+        loop {
+            write_message(&mut to, &FromInstance::Status(slots.report())).await?;
+            let _unchanged = timeout(REPORT_EVERY, phase.changed()).await;
+        }
+    };
+    tokio::select! {
+        ended = listening => ended,
+        ended = telling => ended,
+    }
+}

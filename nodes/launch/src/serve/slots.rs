@@ -1,0 +1,147 @@
+//! The slots of an instance, the queue before them, and the load that both make.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tidegate_wire::serve::InstanceReport;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::{Instant, sleep},
+};
+
+/// The load is the mean over about this time.
+const LOAD_WINDOW: Duration = Duration::from_secs(2);
+
+pub(super) struct RequestSlots {
+    free: Arc<Semaphore>,
+    count: u32,
+    /// Whether the instance is ready, and whether it is stopping.
+    pub(super) phase: watch::Sender<(bool, bool)>,
+    meter: Mutex<LoadMeter>,
+}
+
+struct LoadMeter {
+    open: u32,
+    /// The time that all requests have been open until `since`.
+    total: Duration,
+    since: Instant,
+    /// Earlier values of `total`.
+    samples: VecDeque<(Instant, Duration)>,
+    /// For each request at the server, when it last got something.
+    progress: BTreeMap<u64, Instant>,
+    last_number: u64,
+}
+
+impl LoadMeter {
+    fn add(&mut self, requests: i32) {
+        let now = Instant::now();
+        self.total += (now - self.since) * self.open;
+        (self.since, self.open) = (now, self.open.saturating_add_signed(requests));
+    }
+}
+
+/// Counts as load until it is dropped.
+pub(super) struct CountedRequest(Arc<RequestSlots>);
+
+impl Drop for CountedRequest {
+    fn drop(&mut self) {
+        self.0.meter().add(-1);
+    }
+}
+
+/// A request that the server has.
+pub(super) struct ComputedRequest(Arc<RequestSlots>, u64);
+
+impl ComputedRequest {
+    /// `false` while it waits for its caller, which is no fault of the server.
+    pub(super) fn waits_for_server(&self, waits: bool) {
+        let far = Duration::from_secs(if waits { 0 } else { 1 << 20 });
+        self.0.meter().progress.insert(self.1, Instant::now() + far);
+    }
+}
+
+impl Drop for ComputedRequest {
+    fn drop(&mut self) {
+        self.0.meter().progress.remove(&self.1);
+    }
+}
+
+impl RequestSlots {
+    pub(super) fn new(count: u32) -> Self {
+        let (since, total) = (Instant::now(), Duration::ZERO);
+        let samples = [(since, total)].into();
+        let meter = LoadMeter { open: 0, total, since, samples, progress: BTreeMap::new(), last_number: 0 };
+        let free = Arc::new(Semaphore::new(count as usize));
+        Self { free, count, phase: watch::Sender::default(), meter: Mutex::new(meter) }
+    }
+
+    fn meter(&self) -> MutexGuard<'_, LoadMeter> {
+        self.meter.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn count(self: &Arc<Self>) -> CountedRequest {
+        self.meter().add(1);
+        CountedRequest(self.clone())
+    }
+
+    pub(super) fn compute(self: &Arc<Self>) -> ComputedRequest {
+        let mut meter = self.meter();
+        meter.last_number += 1;
+        ComputedRequest(self.clone(), meter.last_number)
+    }
+
+    /// Waits for a slot, in the order of arrival. `None` once the instance takes no requests.
+    pub(super) async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
+        let mut phase = self.phase.subscribe();
+        tokio::select! {
+            biased;
+            _ = phase.wait_for(|(is_ready, is_stopping)| !is_ready || *is_stopping) => None,
+            slot = self.free.clone().acquire_owned() => slot.ok(),
+        }
+    }
+
+    pub(super) fn report(&self) -> InstanceReport {
+        let ((is_ready, is_stopping), mut meter) = (*self.phase.borrow(), self.meter());
+        meter.add(0);
+        let (now, total) = (meter.since, meter.total);
+        while meter.samples.get(1).is_some_and(|(at, _)| now - *at >= LOAD_WINDOW) {
+            meter.samples.pop_front();
+        }
+        meter.samples.push_back((now, total));
+        let (then, before) = meter.samples[0];
+        let load = ((total - before).as_nanos() * 1000).div_ceil((now - then).max(LOAD_WINDOW).as_nanos());
+        InstanceReport { is_ready, is_stopping, open: meter.open, load: load as u64 }
+    }
+
+    pub(super) fn set_ready(&self, is_ready: bool) {
+        self.phase.send_modify(|phase| phase.0 = is_ready);
+    }
+
+    pub(super) fn stop(&self) {
+        self.phase.send_modify(|phase| phase.1 = true);
+    }
+
+    pub(super) async fn stopping(&self) {
+        // The sender is ours, so this cannot fail.
+        drop(self.phase.subscribe().wait_for(|phase| phase.1).await);
+    }
+
+    /// Returns when no request has a slot.
+    pub(super) async fn emptied(&self) {
+        drop(self.free.acquire_many(self.count).await);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !self.meter().progress.is_empty()
+    }
+
+    /// Returns when a request has got nothing from the server for this time.
+    pub(super) async fn stuck(&self, patience: Duration) {
+        while !self.meter().progress.values().any(|last| last.elapsed() > patience) {
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Files of online endpoints and their deployments. The server reads the same keys from JSON.
+
+mod deployment;
+mod reading;
+mod settings;
+
+pub use deployment::{DeploymentSpec, ModelPlace};
+pub use settings::{CollectorSpec, ProbeSpec, RequestLimits};
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use reading::{unsupported, with_file, with_json, without_effect};
+use serde_json::Value;
+
+use crate::error::SpecError;
+use crate::fields::{Field, MapSchema};
+use crate::source::SourceText;
+use crate::tree::parse_yaml;
+
+const SCHEMA: MapSchema = MapSchema {
+    known: &[
+        "$schema",
+        "name",
+        "description",
+        "tags",
+        "properties",
+        "auth_mode",
+        "traffic",
+        "mirror_traffic",
+        "compute",
+        "identity",
+        "location",
+        "public_network_access",
+    ],
+    read_only: &["id", "kind", "provisioning_state", "scoring_uri", "openapi_uri", "owner"],
+};
+
+const NO_IDENTITY: &str = "give the deployment its passwords as `${{secrets.NAME}}` under `environment_variables`";
+
+/// Percent by the name of a deployment.
+pub type TrafficShares = BTreeMap<String, u32>;
+
+/// An online endpoint.
+#[derive(Debug, Clone)]
+pub struct EndpointSpec {
+    pub name: Option<String>,
+    /// Whether callers may have a key of the endpoint, beside the token of a user.
+    pub takes_keys: bool,
+    /// `None` leaves it as it is.
+    pub traffic: Option<TrafficShares>,
+    pub mirror_traffic: Option<TrafficShares>,
+    /// The pool of the deployments that name none.
+    pub compute: Option<String>,
+    /// All keys, as they were written.
+    pub keys: Value,
+    pub warnings: Vec<SpecError>,
+}
+
+impl EndpointSpec {
+    /// # Errors
+    /// When the file cannot be read or is wrong, and for what needs Azure's identities.
+    pub fn from_file(path: &Path) -> Result<EndpointSpec, SpecError> {
+        with_file(path, EndpointSpec::read)
+    }
+
+    /// # Errors
+    /// As for a file.
+    pub fn from_json(keys: &Value) -> Result<EndpointSpec, SpecError> {
+        with_json(keys, EndpointSpec::read)
+    }
+
+    fn read(root: &Field<'_>) -> Result<EndpointSpec, SpecError> {
+        let fields = root.read_map(&SCHEMA)?;
+        if let Some(identity) = fields.get("identity") {
+            return Err(unsupported(&identity, "Azure's managed identities", NO_IDENTITY));
+        }
+        let takes_keys = fields.read("auth_mode", |field| {
+            let modes = [("key", Some(true)), ("aml_token", Some(false)), ("aad_token", None)];
+            let advice = "use `key`, or `aml_token` for the tokens of Tidegate's users";
+            field.choice(&modes, str::to_lowercase)?.ok_or_else(|| unsupported(field, "Azure's identities", advice))
+        })?;
+        let unused = [
+            ("location", "every controller serves the endpoint"),
+            ("public_network_access", "an endpoint is reached wherever the controllers are"),
+        ];
+        Ok(EndpointSpec {
+            name: fields.text("name")?,
+            takes_keys: takes_keys.unwrap_or(true),
+            traffic: fields.read("traffic", |field| shares(field, true))?,
+            mirror_traffic: fields.read("mirror_traffic", |field| shares(field, false))?,
+            compute: fields.text("compute")?,
+            keys: root.node.to_json(),
+            warnings: without_effect(&fields, &unused),
+        })
+    }
+}
+
+fn shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError> {
+    let mut all = TrafficShares::new();
+    for (name, share) in field.entries()? {
+        if !is_serving_name(name) {
+            return Err(share.contradiction("no deployment can have this name"));
+        }
+        all.insert(name.to_owned(), share.integer(0, 100)? as u32);
+    }
+    all.retain(|_, share| *share > 0);
+    match all.values().sum::<u32>() {
+        sum @ (1..100 | 101..) if is_whole => {
+            Err(field.contradiction(format!("the shares add up to {sum} percent, and must add up to 100, or all be 0")))
+        }
+        _ => Ok(all),
+    }
+}
+
+/// Whether an endpoint or a deployment can have this name: up to 64 letters, digits, `-` and `_`.
+pub fn is_serving_name(name: &str) -> bool {
+    name.len() <= 64
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+}
+
+/// The content of a conda file, such as that of an MLflow model.
+///
+/// # Errors
+/// When it is no map in YAML.
+pub fn read_conda_text(name: &str, text: &str) -> Result<Value, SpecError> {
+    let source = SourceText::new(name, text);
+    Field::root(&parse_yaml(&source)?, &source).object().map(Value::Object)
+}

@@ -1,0 +1,224 @@
+//! The file of an online deployment, and the job that its instances have.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tidegate_scheduler::serving::ScaleRules;
+
+use super::reading::{unsupported, with_file, with_json, without_effect};
+use super::settings::{self, CollectorSpec, ProbeSpec, RequestLimits};
+use crate::data_path::DataPath;
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::{CommandJob, EnvironmentRef};
+use crate::source_map::SourceMap;
+use crate::tree;
+
+const SCHEMA: MapSchema = MapSchema {
+    known: &[
+        "$schema",
+        "type",
+        "name",
+        "endpoint_name",
+        "description",
+        "tags",
+        "properties",
+        "model",
+        "model_mount_path",
+        "code_configuration",
+        "environment",
+        "environment_variables",
+        "compute",
+        "instance_type",
+        "instance_count",
+        "resources",
+        "queue_settings",
+        "scale_settings",
+        "request_settings",
+        "liveness_probe",
+        "readiness_probe",
+        "data_collector",
+        "app_insights_enabled",
+        "egress_public_network_access",
+        "tidegate",
+    ],
+    read_only: &["id", "provisioning_state", "creation_context", "pinned"],
+};
+const MODEL: MapSchema = MapSchema {
+    known: &["path", "name", "version", "type", "description", "tags", "properties", "flavors", "folder"],
+    read_only: &[],
+};
+const CODE: MapSchema = MapSchema { known: &["code", "scoring_script"], read_only: &[] };
+const OWN: MapSchema = MapSchema {
+    known: &[
+        "command",
+        "health_path",
+        "idle_time",
+        "start_timeout",
+        "start_wait",
+        "max_queue",
+        "max_body",
+        "max_surge",
+        "collect_every",
+        "priority",
+        "preemptible",
+        "team",
+        "require",
+        "prepare",
+        "grace_period",
+    ],
+    read_only: &[],
+};
+/// The keys of `tidegate` that the job gets as they are.
+const OF_JOB: [&str; 6] = ["priority", "preemptible", "team", "require", "prepare", "grace_period"];
+
+const CATALOGUE: &str = "download the model, and name its folder or register it with `tidegate model register`";
+
+/// An online deployment.
+#[derive(Debug, Clone)]
+pub struct DeploymentSpec {
+    pub name: Option<String>,
+    pub endpoint: Option<String>,
+    /// What an instance needs. Admission gives it the command that starts the server.
+    pub job: CommandJob,
+    pub script: Option<String>,
+    /// The command of a server of its own, and the path that says whether it is well.
+    pub command: Option<String>,
+    pub health_path: String,
+    pub model: ModelPlace,
+    pub scale: ScaleRules,
+    pub limits: RequestLimits,
+    pub readiness: ProbeSpec,
+    pub liveness: ProbeSpec,
+    pub start_timeout_seconds: u64,
+    pub collector: Option<CollectorSpec>,
+    /// All keys, as they were written.
+    pub keys: Value,
+    pub warnings: Vec<SpecError>,
+}
+
+/// The names under which a server looks for the model on Azure ML.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ModelPlace {
+    pub mount_path: Option<String>,
+    pub name: Option<String>,
+    pub version: Option<String>,
+    /// The name of the folder that was uploaded.
+    pub folder: Option<String>,
+}
+
+impl DeploymentSpec {
+    /// Relative paths start at the file's folder. Whether they exist is not checked.
+    ///
+    /// # Errors
+    /// When the file cannot be read or is wrong, and for what needs Azure's model catalogue or its images.
+    pub fn from_file(path: &Path) -> Result<DeploymentSpec, SpecError> {
+        with_file(path, |root| DeploymentSpec::read(root, Some(path.parent().unwrap_or(Path::new("")))))
+    }
+
+    /// Local files are read only if there is a `folder`.
+    ///
+    /// # Errors
+    /// As for a file.
+    pub fn from_json(keys: &Value, folder: Option<&Path>) -> Result<DeploymentSpec, SpecError> {
+        with_json(keys, |root| DeploymentSpec::read(root, folder))
+    }
+
+    fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<DeploymentSpec, SpecError> {
+        let fields = root.read_map(&SCHEMA)?;
+        fields.read("type", |field| field.choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase))?;
+        let own = fields.read("tidegate", |field| field.read_map(&OWN))?;
+        let (own, code) = (own.as_ref(), fields.read("code_configuration", |field| field.read_map(&CODE))?);
+        let text = |map: Option<&Fields<'_>>, key| map.map(|map| map.text(key)).transpose().map(Option::flatten);
+        let (script, command) = (text(code.as_ref(), "scoring_script")?, text(own, "command")?);
+        if script.is_none() && command.is_none() && fields.get("model").or(fields.get("environment")).is_none() {
+            let what = "a deployment without `model`, which takes one from Azure's model catalogue";
+            return Err(unsupported(root, what, CATALOGUE));
+        }
+        let mut job = json!({"command": command.as_deref().unwrap_or("true"), "resources": settings::resources(&fields)?});
+        let mut model = ModelPlace { mount_path: fields.text("model_mount_path")?, ..ModelPlace::default() };
+        if let Some(field) = fields.get("model") {
+            let is_served = command.is_some() || fields.get("environment").is_some();
+            job["inputs"]["model"] = read_model(&field, is_served, &mut model)?;
+        }
+        if let Some(code) = &code {
+            job["code"] = code.required("code")?.text()?.into();
+        }
+        if let Some(field) = fields.get("environment") {
+            job["environment"] = json!(EnvironmentRef::read(&field, folder)?);
+        }
+        for key in ["environment_variables", "compute", "queue_settings"] {
+            fields.get(key).into_iter().for_each(|field| job[key] = field.node.to_json());
+        }
+        for key in OF_JOB {
+            own.and_then(|own| own.get(key)).into_iter().for_each(|field| job["tidegate"][key] = field.node.to_json());
+        }
+        let unused = [
+            ("app_insights_enabled", "`/metrics` has requests, errors and latency"),
+            ("egress_public_network_access", "instances have the network of their nodes"),
+        ];
+        let (mut warnings, limits) = (without_effect(&fields, &unused), settings::limits(&fields, own)?);
+        let (readiness, liveness) = (settings::probe(&fields, "readiness_probe")?, settings::probe(&fields, "liveness_probe")?);
+        let patience = |it: ProbeSpec| it.initial_delay + it.period * u64::from(it.failure_threshold);
+        Ok(DeploymentSpec {
+            name: fields.text("name")?,
+            endpoint: fields.text("endpoint_name")?,
+            job: CommandJob::from_json(&job).map_err(|error| in_deployment(&error, root))?,
+            health_path: text(own, "health_path")?.unwrap_or_else(|| "/".to_owned()),
+            scale: settings::scale(&fields, own, limits.concurrency, &mut warnings)?,
+            start_timeout_seconds: settings::seconds(own, "start_timeout")?
+                .unwrap_or(patience(readiness).max(patience(liveness)).max(600)),
+            collector: fields.read("data_collector", |it| settings::collector(it, own, &mut warnings))?.flatten(),
+            keys: root.node.to_json(),
+            script,
+            command,
+            model,
+            limits,
+            readiness,
+            liveness,
+            warnings,
+        })
+    }
+
+    /// The key of a deployment that gives a key of its job.
+    pub fn key_of(job_key: &str) -> &str {
+        match job_key {
+            "code" => "code_configuration.code",
+            "command" => "tidegate.command",
+            "resources.instance_type" => "instance_type",
+            key if key.starts_with("inputs.model") => "model",
+            key => key,
+        }
+    }
+}
+
+fn in_deployment(error: &SpecError, root: &Field<'_>) -> SpecError {
+    let key = DeploymentSpec::key_of(error.place().key.as_deref().unwrap_or_default());
+    SourceMap::of(root).error(key, error.problem().clone())
+}
+
+/// The model as the input of a job.
+fn read_model(field: &Field<'_>, is_served: bool, place: &mut ModelPlace) -> Result<Value, SpecError> {
+    let mut path = field.clone();
+    if matches!(field.node.value, tree::Value::Map(_)) {
+        let fields = field.read_map(&MODEL)?;
+        let kinds = [("custom_model", false), ("mlflow_model", false), ("triton_model", true)];
+        if fields.read("type", |it| it.choice(&kinds, str::to_lowercase))? == Some(true) && !is_served {
+            let advice = "name an image of Triton under `environment`, with its `inference_config`";
+            return Err(unsupported(&fields.required("type")?, "Azure's image for Triton models", advice));
+        }
+        (place.name, place.version, place.folder) = (fields.text("name")?, fields.text("version")?, fields.text("folder")?);
+        path = fields.required("path")?;
+    }
+    let written = path.name("the path of a model, or a registered one as `azureml:NAME:VERSION`")?;
+    if written.starts_with("azureml://registries/") {
+        return Err(unsupported(&path, "Azure's model catalogue and its registries", CATALOGUE));
+    }
+    if let DataPath::Local(local) = DataPath::parse(&written) {
+        place.folder = Path::new(&local).file_name().map(|name| name.to_string_lossy().into_owned());
+    }
+    if place.folder.as_ref().is_some_and(|name| name.contains('/')) {
+        return Err(field.error(SpecProblem::LocalPath { what: "`folder` is a name without `/`".to_owned() }));
+    }
+    Ok(json!({"type": "custom_model", "path": written}))
+}

@@ -1,0 +1,31 @@
+//! Reads the keys of an endpoint or a deployment from a file or from JSON, and words what Tidegate does not do.
+
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::fields::{Field, Fields};
+use crate::load::read_source;
+use crate::source::SourceText;
+use crate::tree::{YamlNode, parse_yaml};
+
+pub(super) fn unsupported(field: &Field<'_>, what: &str, advice: &'static str) -> SpecError {
+    field.error(SpecProblem::Unsupported { what: what.to_owned(), advice: Some(advice) })
+}
+
+pub(super) fn without_effect(fields: &Fields<'_>, keys: &[(&str, &'static str)]) -> Vec<SpecError> {
+    keys.iter().filter_map(|(key, why)| Some(fields.get(key)?.error(SpecProblem::NoEffect { why }))).collect()
+}
+
+pub(super) fn with_file<T>(path: &Path, read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>) -> Result<T, SpecError> {
+    let source = read_source(path)?;
+    read(&Field::root(&parse_yaml(&source)?, &source))
+}
+
+pub(super) fn with_json<T>(keys: &Value, read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>) -> Result<T, SpecError> {
+    let malformed = |what| SpecError::new(SpecProblem::Malformed { what }, ErrorLocation::default());
+    let node = YamlNode::deserialize(keys).map_err(|error| malformed(error.to_string()))?;
+    read(&Field::root(&node, &SourceText::new("", "")))
+}

@@ -1,0 +1,94 @@
+//! Requests to an instance of a deployment. Each has a bulk stream of its own, which the agent joins to the instance's socket.
+//!
+//! | a controller sends | the instance sends |
+//! |---|---|
+//! | `Watch`, and later perhaps `Retire` | `Status`, at each change and at intervals |
+//! | `Reserve` | `Reserved`, when a slot is free |
+//! | then `Request`, `Data`…, `End` | `Answer`, `Data`…, `End`; or `Broken` at any time |
+//!
+//! A controller sends nothing of a request before it has the slot. So it can ask several instances, take the first slot, and
+//! never have a request computed twice. It gives up a place in the queue by dropping the stream.
+
+use serde::{Deserialize, Serialize};
+
+use crate::payload::BlobData;
+use crate::peer::{HttpRequest, HttpResponse};
+
+/// The name of the instance's socket, in the temporary folder of its run.
+pub const INSTANCE_SOCKET: &str = "tidegate-instance.sock";
+
+/// The most bytes in one message.
+pub const INSTANCE_FRAME_BYTES: usize = 512 << 10;
+
+/// From a controller to an instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToInstance {
+    Watch,
+    /// Take no more requests, and end after the open ones.
+    Retire,
+    Reserve {
+        /// The request waits at another instance too, which counts it as load.
+        is_repeated: bool,
+    },
+    /// Its path is what the caller wrote after the name of the endpoint.
+    Request(HttpRequest),
+    Data(BlobData),
+    End,
+}
+
+/// From an instance to a controller.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FromInstance {
+    Status(InstanceReport),
+    Reserved,
+    Answer(HttpResponse),
+    Data(BlobData),
+    End,
+    /// The model's server gave no whole answer, for this reason.
+    Broken(String),
+}
+
+/// What an instance says of itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstanceReport {
+    pub is_ready: bool,
+    pub is_stopping: bool,
+    /// The requests of all controllers that it computes, or that wait for it.
+    pub open: u32,
+    /// Their mean number in the last seconds, in thousandths. Above 0 if there was any.
+    pub load: u64,
+}
+
+/// How an instance runs its server. The job carries it as JSON, so new fields need a default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstanceSettings {
+    pub concurrency: u32,
+    pub request_timeout_ms: u64,
+    pub start_timeout_seconds: u64,
+    /// The server chooses its port, and writes it to a file.
+    pub tells_port: bool,
+    pub scoring: ServerRoute,
+    pub readiness: ServerProbe,
+    pub liveness: ServerProbe,
+    /// Another name for the model's folder, within itself.
+    pub model_name: String,
+    /// Where the program of an image finds the model.
+    pub model_mount: String,
+}
+
+/// A path of the model's server. Port 0 is a free one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerRoute {
+    pub port: u16,
+    pub path: String,
+}
+
+/// A request that tests the model's server. Times are seconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerProbe {
+    pub route: ServerRoute,
+    pub period: u64,
+    pub timeout: u64,
+    pub failure_threshold: u32,
+    pub success_threshold: u32,
+}

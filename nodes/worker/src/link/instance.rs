@@ -1,0 +1,56 @@
+//! Joins a controller's stream to the socket of an instance of a deployment.
+
+use std::{
+    io,
+    os::{fd::AsRawFd, unix::net::UnixStream},
+};
+
+use rustix::{
+    fs::{Mode, OFlags},
+    net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
+};
+use tidegate_launch::serve::{read_message, write_message};
+use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_wire::serve::{FromInstance, INSTANCE_SOCKET, ToInstance};
+use tokio::io::BufReader;
+
+use crate::folder::AttemptFolder;
+
+/// Passes messages both ways, until either side leaves.
+///
+/// # Errors
+///
+/// The attempt has no such socket, or the controller has left first.
+pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(), BulkError> {
+    let BulkStream { mut send, mut recv } = stream;
+    let (from, mut to) = connect(folder).map_err(BulkError::Local)?.into_split();
+    let asking = async {
+        loop {
+            let message: ToInstance = recv.message().await?;
+            // What the instance said before it closed is still passed on.
+            let _closed = write_message(&mut to, &message).await;
+        }
+    };
+    let answering = async {
+        let mut from = BufReader::new(from);
+        while let Ok(message) = read_message::<FromInstance>(&mut from).await {
+            send.message(&message).await?;
+        }
+        send.finish()
+    };
+    tokio::select! {
+        ended = asking => ended,
+        ended = answering => ended,
+    }
+}
+
+/// The run may have put a link there, so the agent follows none, and has only the rights of the run's user.
+fn connect(folder: &AttemptFolder) -> io::Result<tokio::net::UnixStream> {
+    let _owner = folder.act_as_owner()?;
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = rustix::fs::open(folder.temporary().join(INSTANCE_SOCKET), flags, Mode::empty())?;
+    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    rustix::net::connect(&socket, &SocketAddrUnix::new(format!("/proc/self/fd/{}", file.as_raw_fd()))?)?;
+    tokio::net::UnixStream::from_std(UnixStream::from(socket))
+}

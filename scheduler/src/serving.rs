@@ -1,0 +1,140 @@
+//! Decides which instances of a deployment start and stop. A driver carries it out with ordinary runs.
+//!
+//! The decision follows from the rules, the present instances and the recent load. A new leader lacks only the last of these, and
+//! takes the instances that it finds for it.
+
+use crate::time::Millis;
+use std::collections::VecDeque;
+
+/// The longest pause between the starts of instances that fail.
+const LONGEST_PAUSE: Millis = Millis::seconds(600);
+
+/// How many instances a deployment may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScaleRules {
+    pub min: u32,
+    pub max: u32,
+    /// The load that one instance should have, in thousandths of a request that is open all the time.
+    pub target_load: u64,
+    /// An instance stops when it was not needed for this time.
+    pub idle: Millis,
+    /// The instances that a replacement may add. With 0 an instance stops before its successor starts.
+    pub surge: u32,
+}
+
+/// Where an instance is in its life. Those that are worth more come later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum InstancePhase {
+    /// It finishes its requests, and takes no more.
+    Stopping,
+    Queued,
+    /// It has a node, and takes no requests yet.
+    Starting,
+    Ready,
+}
+
+/// An instance whose run has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InstanceFacts {
+    /// Identifies what it executes.
+    pub build: u64,
+    pub phase: InstancePhase,
+    /// Its node is drained or lost.
+    pub must_move: bool,
+    /// As [`ScaleRules::target_load`], with the requests that wait for it.
+    pub load: u64,
+}
+
+/// All that is known of a deployment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeploymentFacts {
+    pub rules: ScaleRules,
+    /// The build that was applied last.
+    pub latest: u64,
+    /// The last build of which an instance became ready.
+    pub proven: Option<u64>,
+    /// An instance of `latest` has failed before any became ready.
+    pub is_rejected: bool,
+    /// How many instances have failed in a row, and how long ago the last one did.
+    pub failures: (u32, Millis),
+    /// A request waits, and finds no instance.
+    pub is_woken: bool,
+    /// The deployment is deleted, or the whole cluster is drained.
+    pub must_end: bool,
+    /// The oldest first.
+    pub instances: Vec<InstanceFacts>,
+}
+
+/// What a deployment does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScaleDecision {
+    /// The number of instances that it should have.
+    pub wanted: u32,
+    /// So many instances start, with `build`.
+    pub start: u32,
+    pub build: u64,
+    /// The positions of the instances that stop.
+    pub stop: Vec<usize>,
+}
+
+/// The most instances that were needed lately. Each entry is later and lower than the one before.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecentNeed(VecDeque<(Millis, u32)>);
+
+impl RecentNeed {
+    fn highest(&mut self, now: Millis, need: u32, within: Millis) -> u32 {
+        self.0.retain(|(at, earlier)| *earlier > need && now < at.after(within));
+        self.0.push_back((now, need));
+        self.0[0].1
+    }
+}
+
+impl DeploymentFacts {
+    /// The build that new instances get. One that was rejected gives way to the one that worked.
+    pub fn build(&self) -> u64 {
+        self.proven.filter(|_| self.is_rejected).unwrap_or(self.latest)
+    }
+
+    /// The next step. It may be carried out late, twice or not at all, if the facts show what was done.
+    pub fn decide(&self, now: Millis, recent: &mut RecentNeed) -> ScaleDecision {
+        let (build, wanted) = (self.build(), self.wanted(now, recent));
+        let mut live: Vec<(usize, &InstanceFacts)> =
+            self.instances.iter().enumerate().filter(|(_, it)| it.phase != InstancePhase::Stopping).collect();
+        // The load has no part in this order: a repeated decision must name the same instances.
+        live.sort_by_key(|(at, it)| (std::cmp::Reverse(it.phase), *at));
+        let (mut current, mut outdated): (Vec<_>, Vec<_>) =
+            live.into_iter().partition(|(_, it)| it.build == build && !it.must_move);
+        let mut stop = current.split_off(current.len().min(wanted as usize));
+        let count = |all: &[(usize, &InstanceFacts)], least| all.iter().filter(|it| it.1.phase >= least).count();
+        let missing = wanted as usize - count(&current, InstancePhase::Ready);
+        let kept = missing.saturating_sub(usize::from(self.rules.surge == 0));
+        stop.extend(outdated.split_off(kept.min(count(&outdated, InstancePhase::Starting))));
+        let room = (wanted + self.rules.surge).saturating_sub(outdated.len() as u32).min(wanted);
+        let start = if self.is_pausing() { 0 } else { room.saturating_sub(current.len() as u32) };
+        ScaleDecision { wanted, start, build, stop: stop.into_iter().map(|(at, _)| at).collect() }
+    }
+
+    fn wanted(&self, now: Millis, recent: &mut RecentNeed) -> u32 {
+        if self.must_end {
+            return 0;
+        }
+        let ScaleRules { min, max, target_load, idle, .. } = self.rules;
+        let live = || self.instances.iter().filter(|it| it.phase != InstancePhase::Stopping);
+        if recent.0.is_empty() {
+            recent.highest(now, live().count() as u32, idle);
+        }
+        let load = self.instances.iter().fold(0, |sum: u64, it| sum.saturating_add(it.load));
+        let is_starting = live().next().is_some() && live().all(|it| it.phase != InstancePhase::Ready);
+        // A new build starts once even without requests, so that its faults show at once.
+        let is_untried = self.proven != Some(self.latest) && !self.is_rejected;
+        let least = u64::from(self.is_woken || is_starting || is_untried);
+        let need = load.div_ceil(target_load.max(1)).max(least).min(max.into());
+        recent.highest(now, need as u32, idle).min(max).max(min)
+    }
+
+    /// The first failure is followed by a start at once; then the pause doubles, from one second.
+    fn is_pausing(&self) -> bool {
+        let (count, ago) = self.failures;
+        count.checked_sub(2).is_some_and(|more| ago < Millis(1000 << more.min(20)).min(LONGEST_PAUSE))
+    }
+}
