@@ -105,7 +105,8 @@ impl DeploymentFacts {
         let (mut current, mut outdated): (Vec<_>, Vec<_>) =
             live.into_iter().partition(|(_, it)| it.build == build && !it.must_move);
         let mut stop = current.split_off(current.len().min(wanted as usize));
-        let count = |all: &[(usize, &InstanceFacts)], least| all.iter().filter(|it| it.1.phase >= least).count();
+        let count =
+            |all: &[(usize, &InstanceFacts)], least| all.iter().filter(|it| it.1.phase >= least).count();
         let missing = wanted as usize - count(&current, InstancePhase::Ready);
         let kept = missing.saturating_sub(usize::from(self.rules.surge == 0));
         stop.extend(outdated.split_off(kept.min(count(&outdated, InstancePhase::Starting))));

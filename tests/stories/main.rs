@@ -12,6 +12,7 @@ mod configuration;
 mod content_access;
 mod distributed;
 mod docs;
+mod endpoints;
 mod environments;
 mod everyday;
 mod examples;

@@ -52,6 +52,8 @@ pub(crate) enum CliCommand {
     Submit(Box<submit::SubmitArgs>),
     /// Apply files of pools, environments and jobs, or folders of them
     Apply(apply::ApplyArgs),
+    /// Answer requests with a model, and print how to send one
+    Deploy(Box<assets::endpoint::deploy::DeployArgs>),
     /// List, show, follow, hold, change, cancel and retry runs
     #[command(subcommand)]
     Run(run::RunCommand),
@@ -168,6 +170,7 @@ impl Cli {
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Submit(submit) => submit.run(format, &global),
             CliCommand::Apply(apply) => apply.run(format, &global),
+            CliCommand::Deploy(deploy) => deploy.run(format, &client()?),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),

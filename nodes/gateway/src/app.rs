@@ -6,6 +6,7 @@ use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
 use crate::request_memory::RequestMemory;
+use crate::serving::table::Serving;
 use actix_web::web;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ pub(crate) struct App {
     /// The files of the operator's certificate for HTTPS, and of its key.
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) memory: RequestMemory,
+    pub(crate) serving: Serving,
     pub(crate) openapi: Arc<OpenApi>,
     /// SHA-256 of the program for machines, once it was needed.
     pub(crate) program_digest: OnceCell<Digest>,
@@ -56,6 +58,7 @@ impl App {
             guard: Guard::new(listen, secure, &config),
             https_files: None,
             memory: RequestMemory::default(),
+            serving: Serving::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,

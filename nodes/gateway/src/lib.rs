@@ -41,6 +41,7 @@ mod routes;
 mod run_watch;
 mod schedules;
 mod server;
+mod serving;
 mod sse;
 mod startup_responder;
 mod trees;

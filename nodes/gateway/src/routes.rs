@@ -16,7 +16,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use assets::{models, schedules, webhooks};
+use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
     backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
 };
@@ -59,6 +59,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
         schedules::statuses, schedules::status,
+        endpoints::status::list, endpoints::status::show,
         tree::tree,
         runs::artifacts::list,
     ],
@@ -67,6 +68,8 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
         schedules::run_now,
+        endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
+        endpoints::remove_deployment,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

@@ -10,6 +10,7 @@ use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
 use crate::request_span;
 use crate::routes::{self, table};
+use crate::serving::{self, proxy};
 use crate::startup_responder::StartupResponder;
 use actix_web::body::{EitherBody, MessageBody};
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
@@ -186,6 +187,9 @@ impl Gateway {
                     ended = server => ended,
                     () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
                     () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
+                    () = while_leading(&of_trees, serving::lead::lead) => Ok(()),
+                    () = of_trees.serving.follow_state(&of_trees.controller) => Ok(()),
+                    () = serving::collector::keep_storing(&of_trees) => Ok(()),
                 }
             };
             let ended = match renewal {
@@ -204,6 +208,14 @@ async fn guard_request<B: MessageBody + 'static>(
     mut request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<EitherBody<B>>, Error> {
+    // Callers of an endpoint have its keys, and are answered without a leader.
+    if request.uri().path().starts_with(proxy::SERVED_PATH)
+        && let Some(app) = request.app_data::<web::Data<App>>().cloned()
+    {
+        let body = request.take_payload();
+        let response = proxy::answer(app, request.request(), body).await;
+        return Ok(request.into_response(response).map_into_right_body());
+    }
     let span = request_span::open(request.method(), request.match_info().as_str());
     let verdict = match request.app_data::<web::Data<App>>().cloned() {
         Some(app) => admit(&app, &request).instrument(span.clone()).await,

@@ -88,7 +88,8 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     };
     slots.stop();
     // After a failure this only lets the callers hear of it.
-    let limit = if ended.is_ok() { server.request_timeout() + LAST_STREAMS } else { Duration::from_millis(200) };
+    let limit =
+        if ended.is_ok() { server.request_timeout() + LAST_STREAMS } else { Duration::from_millis(200) };
     let _cut_off = timeout(limit, slots.emptied()).await;
     end(&mut child).await;
     ended
@@ -102,7 +103,9 @@ fn listen() -> io::Result<UnixListener> {
 
 /// The keeper kills what is left.
 async fn end(child: &mut Child) {
-    let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) else { return };
+    let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) else {
+        return;
+    };
     if rustix::process::kill_process(pid, rustix::process::Signal::TERM).is_ok() {
         let _still_there = timeout(LAST_WORDS, child.wait()).await;
     }
@@ -122,7 +125,9 @@ async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> Instan
     let readiness = async {
         loop {
             let (count, why) = until_failing(server, slots, &settings.readiness).await;
-            eprintln!("tidegate: the instance takes no requests, after {count} failed readiness probes: {why}");
+            eprintln!(
+                "tidegate: the instance takes no requests, after {count} failed readiness probes: {why}"
+            );
             slots.set_ready(false);
             let mut passed = 0;
             while passed < settings.readiness.success_threshold {
@@ -142,7 +147,11 @@ async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> Instan
 }
 
 /// A server that computes may be too busy for a probe, so only its explicit refusal counts then.
-async fn until_failing(server: &Arc<ModelServer>, slots: &RequestSlots, probe: &ServerProbe) -> (u32, String) {
+async fn until_failing(
+    server: &Arc<ModelServer>,
+    slots: &RequestSlots,
+    probe: &ServerProbe,
+) -> (u32, String) {
     let mut failed = 0;
     loop {
         sleep(Duration::from_secs(probe.period)).await;

@@ -36,7 +36,8 @@ const SCHEMA: MapSchema = MapSchema {
     read_only: &["id", "kind", "provisioning_state", "scoring_uri", "openapi_uri", "owner"],
 };
 
-const NO_IDENTITY: &str = "give the deployment its passwords as `${{secrets.NAME}}` under `environment_variables`";
+const NO_IDENTITY: &str =
+    "give the deployment its passwords as `${{secrets.NAME}}` under `environment_variables`";
 
 /// Percent by the name of a deployment.
 pub type TrafficShares = BTreeMap<String, u32>;
@@ -78,7 +79,9 @@ impl EndpointSpec {
         let takes_keys = fields.read("auth_mode", |field| {
             let modes = [("key", Some(true)), ("aml_token", Some(false)), ("aad_token", None)];
             let advice = "use `key`, or `aml_token` for the tokens of Tidegate's users";
-            field.choice(&modes, str::to_lowercase)?.ok_or_else(|| unsupported(field, "Azure's identities", advice))
+            field
+                .choice(&modes, str::to_lowercase)?
+                .ok_or_else(|| unsupported(field, "Azure's identities", advice))
         })?;
         let unused = [
             ("location", "every controller serves the endpoint"),
@@ -106,9 +109,9 @@ fn shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError>
     }
     all.retain(|_, share| *share > 0);
     match all.values().sum::<u32>() {
-        sum @ (1..100 | 101..) if is_whole => {
-            Err(field.contradiction(format!("the shares add up to {sum} percent, and must add up to 100, or all be 0")))
-        }
+        sum if is_whole && sum != 0 && sum != 100 => Err(field.contradiction(format!(
+            "the shares add up to {sum} percent, and must add up to 100, or all be 0"
+        ))),
         _ => Ok(all),
     }
 }

@@ -29,6 +29,7 @@ mod rentals;
 mod replication;
 mod retention;
 mod serverless;
+mod serving;
 mod sharing;
 mod stored_types;
 mod unequal_machines;

@@ -91,13 +91,21 @@ impl Submissions<'_> {
         if let Some(script) = &spec.script {
             let code = self.folder(&job["code"]).await?;
             if code.is_some_and(|code| code.get(script.trim_start_matches("./")).is_none()) {
-                return Err(refuse("code_configuration.scoring_script", format!("the code has no file `{script:.200}`")));
+                return Err(refuse(
+                    "code_configuration.scoring_script",
+                    format!("the code has no file `{script:.200}`"),
+                ));
             }
         } else if job["inputs"].get("model").is_none() {
-            return Err(refuse("model", "a deployment needs a `model`, a `scoring_script`, or a server of its own"));
+            return Err(refuse(
+                "model",
+                "a deployment needs a `model`, a `scoring_script`, or a server of its own",
+            ));
         }
         let Some(model) = self.folder(&job["inputs"]["model"]["path"]).await? else { return Ok(()) };
-        let Some(folder) = model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len()) else {
+        let Some(folder) =
+            model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len())
+        else {
             let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`";
             return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
         };
@@ -106,15 +114,20 @@ impl Submissions<'_> {
         if let Some((_, digest, _)) = conda.filter(|_| spec.keys.get("environment").is_none()) {
             let text = self.admission.controller.blobs().get(digest).await?.unwrap_or_default();
             let conda = read_conda_text(&name, &String::from_utf8_lossy(&text));
-            job["environment"] = json!({"conda_file": conda.map_err(|error| refuse("model", error.to_string()))?});
+            job["environment"] =
+                json!({"conda_file": conda.map_err(|error| refuse("model", error.to_string()))?});
         }
         Ok(())
     }
 
     /// `None` for an address outside of the store, and in a dry run before the upload.
     async fn folder(&self, address: &Value) -> Result<Option<FolderTree>, AdmissionError> {
-        let Some(digest) = address.as_str().and_then(|it| it.strip_prefix("tree:")?.parse().ok()) else { return Ok(None) };
-        if self.purpose == SubmitPurpose::DryRun && !self.admission.foreign(self.user, &[digest]).await?.is_empty() {
+        let Some(digest) = address.as_str().and_then(|it| it.strip_prefix("tree:")?.parse().ok()) else {
+            return Ok(None);
+        };
+        if self.purpose == SubmitPurpose::DryRun
+            && !self.admission.foreign(self.user, &[digest]).await?.is_empty()
+        {
             return Ok(None);
         }
         Ok(self.admission.read_tree(digest).await?.map(|(tree, _)| tree))
@@ -151,7 +164,8 @@ fn instance_settings(spec: &DeploymentSpec, job: &Value) -> InstanceSettings {
         success_threshold,
     };
     let place = &spec.model;
-    let registered = job["properties"][format!("{MODEL_PROPERTY}model")].as_str().and_then(|it| it.split_once(':'));
+    let registered =
+        job["properties"][format!("{MODEL_PROPERTY}model")].as_str().and_then(|it| it.split_once(':'));
     let written = (place.name.as_deref().unwrap_or("model"), place.version.as_deref().unwrap_or("1"));
     let (name, version) = registered.unwrap_or(written);
     let mount = place.mount_path.as_deref().unwrap_or("/var/azureml-app/azureml-models");

@@ -1,5 +1,6 @@
 //! `tidegate KIND apply|list|show|delete`, for every kind of asset.
 
+pub(crate) mod endpoint;
 mod environment;
 mod file;
 pub(super) mod model;

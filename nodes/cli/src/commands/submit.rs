@@ -20,6 +20,7 @@ use after::AfterArg;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use environment::named as named_environment;
 pub(super) use git_commit::commit_of;
 pub(super) use job_file::JobFile;
 use source::{JobSource, SourceJob};

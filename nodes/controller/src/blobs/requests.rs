@@ -147,9 +147,10 @@ pub(crate) async fn answer_locally(
             refused(TransferError::Protocol("a controller has no logs of attempts"))
         }
         BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
-        BulkRequest::Enter { .. } | BulkRequest::Api { .. } | BulkRequest::Samples | BulkRequest::Serve { .. } => {
-            refused(TransferError::Protocol("a controller has no attempts"))
-        }
+        BulkRequest::Enter { .. }
+        | BulkRequest::Api { .. }
+        | BulkRequest::Samples
+        | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };
     send.message(&reply).await?;
     send.delivered().await

@@ -1,6 +1,7 @@
 //! Lists, shows, adds and deletes versions of assets. The handlers are written once, and each kind has its own routes to them.
 
 mod document;
+pub(crate) mod endpoints;
 pub(crate) mod models;
 mod route;
 pub(crate) mod schedules;
@@ -61,6 +62,13 @@ async fn put(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    if endpoints::apply::is_served(asset.kind) {
+        let (effect, version) =
+            endpoints::apply::apply(&app, &caller, Some(key), (&kind, &asset), wanted).await?;
+        let mut response =
+            if effect == PutEffect::Created { HttpResponse::Created() } else { HttpResponse::Ok() };
+        return Ok(response.json(app.read(move |core| find(core.state(), &asset, &version)).await??));
+    }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
@@ -87,6 +95,10 @@ async fn dry_run(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    if endpoints::apply::is_served(asset.kind) {
+        let (effect, version) = endpoints::apply::apply(&app, &caller, None, (&kind, &asset), wanted).await?;
+        return Ok(HttpResponse::Ok().json(PutPreview { effect, version: Some(version) }));
+    }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
@@ -112,6 +124,13 @@ async fn delete(
 ) -> ApiResult {
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
+    if endpoints::apply::is_served(asset.kind) {
+        let why = format!(
+            "the server deletes their versions; `DELETE /api/v1/{}/NAME` deletes a whole one",
+            asset.kind.plural
+        );
+        return Err(endpoints::apply::conflict(why));
+    }
     schedules::check_owner(&app, &caller, &asset).await?;
     let change = AssetChange::Delete { version: Some(version) };
     models::owners::permit(&app, &caller, &asset, &change).await?;

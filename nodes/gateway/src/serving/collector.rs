@@ -34,7 +34,11 @@ pub(crate) async fn keep_storing(app: &App) {
             let length = lines.len();
             // The lines stay in the buffer until they are stored.
             if let Err(problem) = store(app, &key, lines, depth).await {
-                tracing::warn!(data = key.name, reason = problem.detail, "collected requests are not stored yet");
+                tracing::warn!(
+                    data = key.name,
+                    reason = problem.detail,
+                    "collected requests are not stored yet"
+                );
                 sleep(Duration::from_millis(rand::random_range(0..3000))).await;
                 continue;
             }
@@ -58,7 +62,11 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
             && let Some((tree, _)) = app.admission.read_tree(tree).await?
             && tree.files().count() < FILES_OF_VERSION
         {
-            files.extend(tree.files().map(|(path, digest, size)| StoredFile { path: path.to_owned(), digest, size }));
+            files.extend(tree.files().map(|(path, digest, size)| StoredFile {
+                path: path.to_owned(),
+                digest,
+                size,
+            }));
             replaced = Some(latest.version.clone());
         }
     }
@@ -69,8 +77,10 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
     let stored = app.controller.blobs().put_many(vec![lines]).await?;
     files.extend(stored.into_iter().map(|digest| StoredFile { path: path.clone(), digest, size }));
     let tree = store_tree(app, &key.workspace, &tree_of(files)?).await?;
-    let definition = json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
-    let kind = KINDS.iter().find(|it| it.rules == key.kind).ok_or_else(|| internal("there is no kind for data"))?;
+    let definition =
+        json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
+    let kind =
+        KINDS.iter().find(|it| it.rules == key.kind).ok_or_else(|| internal("there is no kind for data"))?;
     let wanted = AssetPut { version: None, definition };
     let change = app.admission.admit_asset(SERVER_USER, kind, wanted, SubmitPurpose::Run).await?;
     // Another controller may add its file at the same time.
@@ -78,7 +88,10 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
     app.controller.ask_leader(None, put).await?;
     if replaced.is_some()
-        && let Err(refusal) = app.controller.ask_leader(None, command(key.clone(), AssetChange::Delete { version: replaced })).await
+        && let Err(refusal) = app
+            .controller
+            .ask_leader(None, command(key.clone(), AssetChange::Delete { version: replaced }))
+            .await
     {
         tracing::warn!(data = key.name, %refusal, "an earlier version of collected requests stays");
     }

@@ -58,7 +58,11 @@ impl Drop for Exchange {
         meter.open.fetch_sub(1, Relaxed);
         meter.waiting.fetch_sub(self.slot.is_none().into(), Relaxed);
         meter.count(self.status.0, latency);
-        if self.sample.take().is_some_and(|sample| !self.app.serving.samples.keep(sample, self.status.0, latency)) {
+        if self
+            .sample
+            .take()
+            .is_some_and(|sample| !self.app.serving.samples.keep(sample, self.status.0, latency))
+        {
             meter.counts().dropped_samples += 1;
         }
     }
@@ -72,9 +76,16 @@ impl Exchange {
         let earlier = deployment.meter.open.fetch_add(1, Relaxed);
         deployment.meter.waiting.fetch_add(1, Relaxed);
         let (began, status) = (Instant::now(), (CALLER_LEFT, 0));
-        let mut new = Exchange { app, deployment, limits, began, latency: None, status, slot: None, sample: None };
+        let mut new =
+            Exchange { app, deployment, limits, began, latency: None, status, slot: None, sample: None };
         if earlier >= room {
-            return Err(new.fail(429, format!("has a full queue of {} requests (`tidegate.max_queue`); try again later", limits.queue)));
+            return Err(new.fail(
+                429,
+                format!(
+                    "has a full queue of {} requests (`tidegate.max_queue`); try again later",
+                    limits.queue
+                ),
+            ));
         }
         Ok(new)
     }
@@ -91,7 +102,12 @@ impl Exchange {
         };
         self.status.0 = status;
         let stored = &self.deployment.stored;
-        ApiError::new(status, word, title, format!("deployment {} of endpoint {} {what}", stored.name, stored.endpoint.name))
+        ApiError::new(
+            status,
+            word,
+            title,
+            format!("deployment {} of endpoint {} {what}", stored.name, stored.endpoint.name),
+        )
     }
 
     /// Sends the request to one instance, once, and returns the head of its answer.
@@ -107,7 +123,9 @@ impl Exchange {
                 break;
             }
         }
-        let FromInstance::Answer(answer) = self.next().await? else { return Err(self.fail(502, "gave a malformed answer")) };
+        let FromInstance::Answer(answer) = self.next().await? else {
+            return Err(self.fail(502, "gave a malformed answer"));
+        };
         (self.latency, self.status.1) = (Some(self.began.elapsed()), answer.status);
         Ok(answer)
     }
@@ -126,10 +144,17 @@ impl Exchange {
         let limit = self.limits.timeout_ms;
         let Some((stream, _)) = &mut self.slot else { return Err(self.fail(502, "was not asked")) };
         match timeout(Duration::from_millis(limit), stream.recv.message()).await {
-            Ok(Ok(FromInstance::Broken(why))) => Err(self.fail(502, format!("gave no whole answer: {why:.300}"))),
+            Ok(Ok(FromInstance::Broken(why))) => {
+                Err(self.fail(502, format!("gave no whole answer: {why:.300}")))
+            }
             Ok(Ok(message)) => Ok(message),
-            Ok(Err(_)) => Err(self.fail(502, "lost the instance that had this request; it may have been computed")),
-            Err(_) => Err(self.fail(504, format!("gave no answer within {limit} ms (`request_settings.request_timeout_ms`)"))),
+            Ok(Err(_)) => {
+                Err(self.fail(502, "lost the instance that had this request; it may have been computed"))
+            }
+            Err(_) => Err(self.fail(
+                504,
+                format!("gave no answer within {limit} ms (`request_settings.request_timeout_ms`)"),
+            )),
         }
     }
 
@@ -146,7 +171,9 @@ impl Exchange {
             asked.retain(|(_, again)| again.is_none_or(|again| Instant::now() < again));
             let others = now.ready().filter(|link| asked.iter().all(|(fence, _)| *fence != link.fence));
             let best = others.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
-            if let Some(link) = best.filter(|link| asks.len() < 2 || link.pressure() < self.limits.concurrency) {
+            if let Some(link) =
+                best.filter(|link| asks.len() < 2 || link.pressure() < self.limits.concurrency)
+            {
                 asked.push((link.fence, None));
                 link.own.fetch_add(1, Relaxed);
                 asks.push(ask(&app.controller, AskedInstance(link.clone()), !asks.is_empty()));
@@ -156,7 +183,10 @@ impl Exchange {
             }
             if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) {
                 let limit = self.limits.queue_wait_ms;
-                return Err(self.fail(429, format!("had no free slot for {limit} ms (`request_settings.max_queue_wait_ms`)")));
+                return Err(self.fail(
+                    429,
+                    format!("had no free slot for {limit} ms (`request_settings.max_queue_wait_ms`)"),
+                ));
             }
             tokio::select! {
                 biased;
@@ -183,13 +213,23 @@ impl Exchange {
             return Err(self.fail(503, format!("is stopped; {}", see())));
         }
         if since.elapsed() > Duration::from_millis(limit) {
-            return Err(self.fail(503, format!("has had no ready instance for {} s (`tidegate.start_wait`); {}", limit / 1000, see())));
+            return Err(self.fail(
+                503,
+                format!(
+                    "has had no ready instance for {} s (`tidegate.start_wait`); {}",
+                    limit / 1000,
+                    see()
+                ),
+            ));
         }
         let is_coming = now.instances.iter().any(|it| it.phase().is_some());
         let mut counts = now.meter.counts();
         if !is_coming && counts.woken.is_none_or(|last| last.elapsed() > Duration::from_secs(1)) {
             counts.woken = Some(Instant::now());
-            let change = AssetChange::Label { version: None, labels: [(WOKEN.to_owned(), Some(String::new()))].into() };
+            let change = AssetChange::Label {
+                version: None,
+                labels: [(WOKEN.to_owned(), Some(String::new()))].into(),
+            };
             let (controller, wake) = (self.app.controller.clone(), command(stored.key.clone(), change));
             // Without a leader this fails, and the request asks again in a second.
             actix_rt::spawn(async move { controller.ask_leader(None, wake).await });
@@ -200,7 +240,11 @@ impl Exchange {
 }
 
 /// Waits for a slot of one instance. Nothing of the request is sent, so any failure is harmless.
-async fn ask(controller: &Controller, instance: AskedInstance, is_repeated: bool) -> (Option<BulkStream>, AskedInstance) {
+async fn ask(
+    controller: &Controller,
+    instance: AskedInstance,
+    is_repeated: bool,
+) -> (Option<BulkStream>, AskedInstance) {
     let reserved = async {
         let mut stream = controller.reach_instance(instance.0.node, instance.0.fence).await.ok()?;
         stream.send.message(&ToInstance::Reserve { is_repeated }).await.ok()?;

@@ -65,7 +65,9 @@ impl InstanceLink {
 
 async fn keep_watching(controller: Controller, weak: Weak<InstanceLink>) {
     let began = Instant::now();
-    while let Some((node, fence, retire)) = weak.upgrade().map(|it| (it.node, it.fence, it.retire.subscribe())) {
+    while let Some((node, fence, retire)) =
+        weak.upgrade().map(|it| (it.node, it.fence, it.retire.subscribe()))
+    {
         let stream = controller.reach_instance(node, fence).await;
         let is_linked = stream.is_ok();
         if let Ok(stream) = stream {
@@ -73,7 +75,8 @@ async fn keep_watching(controller: Controller, weak: Weak<InstanceLink>) {
         }
         if let Some(link) = weak.upgrade() {
             let mut heard = link.heard();
-            heard.report = InstanceReport { is_stopping: heard.report.is_stopping, ..InstanceReport::default() };
+            heard.report =
+                InstanceReport { is_stopping: heard.report.is_stopping, ..InstanceReport::default() };
             heard.unlinked_since = heard.unlinked_since.or(Some(Instant::now())).filter(|_| !is_linked);
         }
         // Its socket appears when the node has prepared the run, which takes a moment or many minutes.

@@ -37,12 +37,24 @@ pub(crate) async fn lead(app: &App) {
     while tables.wait_for(|table| !table.deployments.is_empty()).await.is_ok() {
         // Each round begins with a table that shows all that the round before has done.
         let Ok(table) = app.serving.refresh(&app.controller).await else { return };
-        needs = table.deployments.keys().map(|key| (key.clone(), needs.remove(key).unwrap_or_default())).collect();
+        needs = table
+            .deployments
+            .keys()
+            .map(|key| (key.clone(), needs.remove(key).unwrap_or_default()))
+            .collect();
         let now = Millis(began.elapsed().as_millis() as u64);
         let all = table.deployments.values().zip(needs.values_mut()).filter(|_| !table.is_standby);
-        for (done, key) in join_all(all.map(|(it, need)| advance(app, &table, it, (now, need)))).await.iter().zip(needs.keys()) {
+        for (done, key) in join_all(all.map(|(it, need)| advance(app, &table, it, (now, need))))
+            .await
+            .iter()
+            .zip(needs.keys())
+        {
             if let Err(problem) = done {
-                tracing::debug!(deployment = key.name, reason = problem.detail, "a deployment cannot go on now");
+                tracing::debug!(
+                    deployment = key.name,
+                    reason = problem.detail,
+                    "a deployment cannot go on now"
+                );
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -57,7 +69,8 @@ async fn advance(
 ) -> ApiResult<()> {
     let stored = &*deployment.stored;
     let mut ledger = settle(app, deployment).await?;
-    let open: Vec<(&RoutedInstance, InstancePhase)> = deployment.instances.iter().filter_map(|it| Some((it, it.phase()?))).collect();
+    let open: Vec<(&RoutedInstance, InstancePhase)> =
+        deployment.instances.iter().filter_map(|it| Some((it, it.phase()?))).collect();
     let is_deleted = stored.is_deleted() || !table.endpoints.contains_key(&stored.endpoint);
     if is_deleted && open.is_empty() {
         return change(app, stored, AssetChange::Delete { version: None }).await;
@@ -77,19 +90,30 @@ async fn advance(
         match &instance.link {
             Some(link) if phase == InstancePhase::Ready => link.retire(),
             _ => {
-                let run = RunSelector { workspace: stored.key.workspace.clone(), run: instance.name.clone(), element: None };
+                let run = RunSelector {
+                    workspace: stored.key.workspace.clone(),
+                    run: instance.name.clone(),
+                    element: None,
+                };
                 app.controller.ask(None, ClientCommand::Cancel(run)).await?;
             }
         }
     }
     let mut jobs = Vec::new();
     for _ in 0..decision.start {
-        let (suffix, version) = (format!("{:08x}", rand::random::<u32>()), stored.version_of(Some(decision.build)));
+        let (suffix, version) =
+            (format!("{:08x}", rand::random::<u32>()), stored.version_of(Some(decision.build)));
         match admit(app, stored, version.unwrap_or(stored.latest()), stored.run_name(&suffix)).await {
             Ok(job) => jobs.push(job),
             Err(problem) if is_passing(&problem) => return Err(problem),
             Err(problem) => {
-                note_failure(&mut ledger, stored, decision.build, None, &format!("an instance was refused: {}", problem.detail));
+                note_failure(
+                    &mut ledger,
+                    stored,
+                    decision.build,
+                    None,
+                    &format!("an instance was refused: {}", problem.detail),
+                );
                 break;
             }
         }
@@ -99,13 +123,17 @@ async fn advance(
         let labels = [(LEDGER.to_owned(), Some(serde_json::to_string(&ledger).map_err(internal)?))].into();
         change(app, stored, AssetChange::Label { version: None, labels }).await?;
     }
-    join_all(jobs.into_iter().map(|job| app.controller.ask(None, job))).await.into_iter().try_for_each(|done| done.map(drop))?;
+    join_all(jobs.into_iter().map(|job| app.controller.ask(None, job)))
+        .await
+        .into_iter()
+        .try_for_each(|done| done.map(drop))?;
     Ok(())
 }
 
 fn facts_of(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
     let link = instance.link.as_ref();
-    let must_move = instance.run.is_some_and(|run| run.is_on_drained_node) || link.is_some_and(|link| link.is_lost());
+    let must_move =
+        instance.run.is_some_and(|run| run.is_on_drained_node) || link.is_some_and(|link| link.is_lost());
     InstanceFacts { build: instance.build, phase, must_move, load: link.map_or(0, |link| link.report().load) }
 }
 
@@ -124,7 +152,13 @@ async fn settle(app: &App, deployment: &RoutedDeployment) -> ApiResult<InstanceL
             Some(Ending::Failed) => {
                 let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;
                 let why = attempts.last().and_then(|last| last.result()).unwrap_or_default();
-                note_failure(&mut ledger, stored, instance.build, Some(&instance.name), &format!("an instance has failed: {why}"));
+                note_failure(
+                    &mut ledger,
+                    stored,
+                    instance.build,
+                    Some(&instance.name),
+                    &format!("an instance has failed: {why}"),
+                );
             }
             Some(_) => {}
         }
@@ -135,7 +169,13 @@ async fn settle(app: &App, deployment: &RoutedDeployment) -> ApiResult<InstanceL
     Ok(ledger)
 }
 
-fn note_failure(ledger: &mut InstanceLedger, stored: &StoredDeployment, build: u64, run: Option<&str>, why: &str) {
+fn note_failure(
+    ledger: &mut InstanceLedger,
+    stored: &StoredDeployment,
+    build: u64,
+    run: Option<&str>,
+    why: &str,
+) {
     let (now, reason) = (wall(), format!("{why:.500}"));
     tracing::warn!(deployment = stored.key.name, run, reason, "an instance of a deployment has failed");
     if build == stored.latest().build && ledger.proven != Some(build) {
@@ -147,10 +187,17 @@ fn note_failure(ledger: &mut InstanceLedger, stored: &StoredDeployment, build: u
 }
 
 /// The command that submits an instance. It is tried out, so that a refusal gets into the ledger with its reason.
-async fn admit(app: &App, stored: &StoredDeployment, version: &DeploymentVersion, name: String) -> ApiResult<ClientCommand> {
+async fn admit(
+    app: &App,
+    stored: &StoredDeployment,
+    version: &DeploymentVersion,
+    name: String,
+) -> ApiResult<ClientCommand> {
     let owner = &version.pinned.owner;
     if user_created(&app.controller, owner) != version.pinned.owner_created {
-        let why = format!("its owner {owner} was deleted; the user who applies the deployment again becomes its owner");
+        let why = format!(
+            "its owner {owner} was deleted; the user who applies the deployment again becomes its owner"
+        );
         return Err(ApiError::new(409, "deployment", "The deployment has no owner", why));
     }
     let mut job = version.pinned.job.clone();
@@ -159,8 +206,12 @@ async fn admit(app: &App, stored: &StoredDeployment, version: &DeploymentVersion
     job["tags"]["tidegate.deployment"] = stored.name.as_str().into();
     let (experiment, workspace) = (Some(stored.endpoint.name.clone()), Some(stored.key.workspace.clone()));
     let request = SubmitRequest { name: Some(name), job, count: None, experiment, workspace };
-    let job = Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit(request, String::new).await?.job;
-    let by = crate::caller::Caller(Requester { user: owner.clone(), from: format!("deployment {}", stored.key.name) });
+    let job =
+        Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit(request, String::new).await?.job;
+    let by = crate::caller::Caller(Requester {
+        user: owner.clone(),
+        from: format!("deployment {}", stored.key.name),
+    });
     app.try_out(&by, ClientCommand::SubmitJob(job.clone())).await?;
     Ok(ClientCommand::SubmitJob(job).requested_by(by.requester()))
 }

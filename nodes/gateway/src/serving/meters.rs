@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The upper bounds of the histogram of latency, in seconds.
-pub(crate) const LATENCY_BOUNDS: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
+pub(crate) const LATENCY_BOUNDS: [f64; 12] =
+    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
 
 #[derive(Default)]
 pub(crate) struct RequestMeter {
@@ -36,7 +37,11 @@ impl RequestCounts {
     }
 
     pub(crate) fn errors(&self) -> u64 {
-        self.by_status.iter().filter(|(status, _)| matches!(status, 429 | 500..)).map(|(_, count)| count).sum()
+        self.by_status
+            .iter()
+            .filter(|(status, _)| matches!(status, 429 | 500..))
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 

@@ -56,7 +56,9 @@ pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, mut body:
         None if app.controller.leadership().borrow().leader.is_none() => {
             Err(no_leader("this controller knows no such endpoint, and may be behind; try another one"))
         }
-        None => Err(not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`"))),
+        None => {
+            Err(not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`")))
+        }
     };
     let (deployment, mirrors) = match routed {
         Ok(routed) => routed,
@@ -82,27 +84,42 @@ pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, mut body:
 type Chosen = Arc<RoutedDeployment>;
 
 /// The deployment that answers, and those that get a copy.
-fn route(app: &App, table: &RoutingTable, endpoint: &StoredEndpoint, request: &HttpRequest) -> ApiResult<(Chosen, Vec<Chosen>)> {
+fn route(
+    app: &App,
+    table: &RoutingTable,
+    endpoint: &StoredEndpoint,
+    request: &HttpRequest,
+) -> ApiResult<(Chosen, Vec<Chosen>)> {
     authenticate(app, endpoint, request)?;
-    let find = |name: &str| table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()).cloned();
+    let find = |name: &str| {
+        table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()).cloned()
+    };
     let of = &endpoint.key.name;
     if let Some(wanted) = request.headers().get(DEPLOYMENT_HEADER) {
         let name = String::from_utf8_lossy(wanted.as_bytes());
-        let found = find(&name).ok_or_else(|| not_found(format!("endpoint {of} has no deployment `{name:.100}`")))?;
+        let found =
+            find(&name).ok_or_else(|| not_found(format!("endpoint {of} has no deployment `{name:.100}`")))?;
         return Ok((found, Vec::new()));
     }
-    let mut shares: Vec<(Chosen, u32)> = endpoint.traffic.iter().filter_map(|(name, share)| Some((find(name)?, *share))).collect();
+    let mut shares: Vec<(Chosen, u32)> =
+        endpoint.traffic.iter().filter_map(|(name, share)| Some((find(name)?, *share))).collect();
     // One that has never been ready leaves its share to those that have.
     if shares.iter().any(|(it, _)| it.stored.ledger.proven.is_some()) {
         shares.retain(|(it, _)| it.stored.ledger.proven.is_some());
     }
     let mut left = rand::random_range(0..shares.iter().map(|(_, share)| share).sum::<u32>().max(1));
-    let chosen = shares.into_iter().find(|(_, share)| left.checked_sub(*share).map(|rest| left = rest).is_none());
+    let chosen =
+        shares.into_iter().find(|(_, share)| left.checked_sub(*share).map(|rest| left = rest).is_none());
     let Some((chosen, _)) = chosen else {
-        let why = format!("endpoint {of} has no deployment with traffic; `tidegate endpoint traffic {of} NAME=100` gives it to one");
+        let why = format!(
+            "endpoint {of} has no deployment with traffic; `tidegate endpoint traffic {of} NAME=100` gives it to one"
+        );
         return Err(ApiError::new(503, "no-traffic", "The endpoint has no traffic", why));
     };
-    let mirrors = endpoint.mirror.iter().filter(|(name, share)| **name != chosen.stored.name && rand::random_ratio(**share, 100));
+    let mirrors = endpoint
+        .mirror
+        .iter()
+        .filter(|(name, share)| **name != chosen.stored.name && rand::random_ratio(**share, 100));
     let mirrors = mirrors.filter_map(|(name, _)| find(name)).collect();
     Ok((chosen, mirrors))
 }
@@ -110,7 +127,8 @@ fn route(app: &App, table: &RoutingTable, endpoint: &StoredEndpoint, request: &H
 /// Only digests are compared, so the time of the answer tells nothing about a key.
 fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> ApiResult<()> {
     let header = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let given = header.and_then(|it| it.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let given =
+        header.and_then(|it| it.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let (given, name) = (given.map_or("", |(_, key)| key.trim()), &endpoint.key.name);
     if let Some((id, _)) = given.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_')) {
         let known = endpoint.asset.labels().get(&format!("{KEY}{id}")).filter(|_| endpoint.spec.takes_keys);
@@ -124,7 +142,11 @@ fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> 
             Err(_) => {}
         }
     }
-    let what = if given.is_empty() { "the request has no header `Authorization: Bearer KEY`" } else { "the key is wrong, or was revoked" };
+    let what = if given.is_empty() {
+        "the request has no header `Authorization: Bearer KEY`"
+    } else {
+        "the key is wrong, or was revoked"
+    };
     Err(unauthorized(&if endpoint.spec.takes_keys {
         format!("{what}; `tidegate endpoint key {name}` makes a key")
     } else {
@@ -152,7 +174,8 @@ async fn pass(
         });
     }
     let answer = exchange.send(head, &body).await?;
-    let mut response = HttpResponse::build(StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY));
+    let mut response =
+        HttpResponse::build(StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY));
     let length = answer.headers.iter().find(|(name, _)| name == "content-length");
     let length = length.and_then(|(_, value)| str::from_utf8(&value.0).ok()?.parse::<u64>().ok());
     // A model must not tell clients where the controllers are.
@@ -176,29 +199,37 @@ async fn pass(
             // The connection breaks with the error, and the pieces before it must be out by then.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        ApiResult::Ok(piece?.map(|piece| (piece, exchange)))
+        piece.map(|piece| piece.map(|piece| (piece, exchange))).map_err(|problem| problem.0)
     })))
 }
 
 fn head_of(request: &HttpRequest, path: &str) -> ApiResult<peer::HttpRequest> {
     let headers = request.headers().iter().filter(|(name, _)| !NOT_PASSED.contains(&name.as_str()));
-    let headers: Vec<_> = headers.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into()))).collect();
+    let headers: Vec<_> =
+        headers.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into()))).collect();
     if request.method() == "CONNECT" {
         return Err(bad_request("an endpoint makes no tunnels"));
     }
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-    Ok(peer::HttpRequest { method: request.method().to_string(), path_and_query: format!("/{path}{query}"), headers })
+    Ok(peer::HttpRequest {
+        method: request.method().to_string(),
+        path_and_query: format!("/{path}{query}"),
+        headers,
+    })
 }
 
 async fn read_body(exchange: &mut Exchange, request: &HttpRequest, body: &mut Payload) -> ApiResult<Bytes> {
     let (limit, mut whole) = (exchange.limits.body_bytes, BytesMut::new());
-    let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    let announced =
+        request.headers().get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
     *body = paced(body.take());
     while announced.unwrap_or(whole.len() as u64) <= limit {
         match body.next().await {
             None => return Ok(whole.freeze()),
             Some(Ok(piece)) => whole.extend_from_slice(&piece),
-            Some(Err(error)) => return Err(exchange.fail(400, format!("did not get the whole request: {error}"))),
+            Some(Err(error)) => {
+                return Err(exchange.fail(400, format!("did not get the whole request: {error}")));
+            }
         }
     }
     Err(exchange.fail(413, format!("takes bodies of up to {limit} bytes (`tidegate.max_body`)")))

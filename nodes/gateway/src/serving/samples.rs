@@ -40,7 +40,8 @@ impl RequestSample {
         let time = tidegate_api::format_wall(tidegate_controller::wall());
         let mut record = json!({"time": time, "endpoint": of.endpoint.name, "deployment": of.name, "path": head.path_and_query});
         let headers = head.headers.iter().filter(|(name, _)| spec.headers.contains(name));
-        let headers: Map<_, _> = headers.map(|(name, it)| (name.clone(), String::from_utf8_lossy(&it.0).into())).collect();
+        let headers: Map<_, _> =
+            headers.map(|(name, it)| (name.clone(), String::from_utf8_lossy(&it.0).into())).collect();
         if !headers.is_empty() {
             record["headers"] = headers.into();
         }
@@ -80,7 +81,8 @@ impl SampleBuffers {
     /// Returns `false` if there is no room.
     pub(super) fn keep(&self, sample: RequestSample, status: u16, latency: Duration) -> bool {
         let RequestSample { data, mut record, answer, every, folder_depth } = sample;
-        (record["status"], record["latency_ms"]) = (status.into(), (latency.as_micros() as f64 / 1000.0).into());
+        (record["status"], record["latency_ms"]) =
+            (status.into(), (latency.as_micros() as f64 / 1000.0).into());
         answer.into_iter().for_each(|answer| add_body(&mut record, "response", &answer));
         let (line, mut all) = (format!("{record}\n"), self.all());
         let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, folder_depth };

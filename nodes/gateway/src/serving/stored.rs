@@ -163,5 +163,8 @@ fn keys_of(version: &AssetVersion) -> ApiResult<Value> {
 }
 
 fn label<T: DeserializeOwned + Default>(asset: &Asset, key: &str) -> ApiResult<T> {
-    asset.labels().get(key).map_or_else(|| Ok(T::default()), |text| serde_json::from_str(text).map_err(internal))
+    asset
+        .labels()
+        .get(key)
+        .map_or_else(|| Ok(T::default()), |text| serde_json::from_str(text).map_err(internal))
 }

@@ -77,7 +77,8 @@ impl InstanceRun {
             id,
             ending: run.ending(),
             place: placed.map(|(fence, attempt)| (attempt.node, fence)),
-            is_stopping: run.cancel_requested || placed.is_some_and(|(_, attempt)| attempt.stopping.is_some()),
+            is_stopping: run.cancel_requested
+                || placed.is_some_and(|(_, attempt)| attempt.stopping.is_some()),
             is_on_drained_node: node.is_some_and(|node| node.phase != NodePhase::Ready),
         })
     }
@@ -104,7 +105,10 @@ impl RoutedDeployment {
 }
 
 impl RoutingTable {
-    pub(crate) fn deployments_of<'a>(&'a self, endpoint: &'a StoredEndpoint) -> impl Iterator<Item = &'a Arc<RoutedDeployment>> {
+    pub(crate) fn deployments_of<'a>(
+        &'a self,
+        endpoint: &'a StoredEndpoint,
+    ) -> impl Iterator<Item = &'a Arc<RoutedDeployment>> {
         let from_first = self.deployments.range(endpoint.deployment_key("")..).map(|(_, it)| it);
         from_first.take_while(|it| it.stored.endpoint == endpoint.key)
     }
@@ -124,20 +128,27 @@ impl Serving {
         let (_alone, earlier) = (self.refreshing.lock().await, self.table());
         let look = |core: &Core| {
             let state = core.state();
-            let workspaces: Vec<String> = state.workspaces().map(|it| it.name.clone()).collect();
+            let workspaces: Vec<String> = state.workspaces().map(|it| it.name.to_string()).collect();
             (state.assets().clone(), workspaces, core.is_draining(), state.is_standby())
         };
         let (assets, workspaces, is_draining, is_standby) = controller.read(look).await.map_err(stopping)?;
         let all = |kind| {
             let (assets, workspaces) = (&assets, workspaces.iter());
-            workspaces.flat_map(move |of| assets.of_kind(of, kind).map(move |(name, it)| (AssetKey::new(of, kind, name), it)))
+            workspaces.flat_map(move |of| {
+                assets.of_kind(of, kind).map(move |(name, it)| (AssetKey::new(of, kind, name), it))
+            })
         };
         let mut table = RoutingTable { is_draining, is_standby, ..RoutingTable::default() };
         for (key, asset) in all(AssetKind::ENDPOINT) {
             let known = earlier.endpoints.get(&key);
             let same = known.map(|it| it.stored.clone()).filter(|it| it.asset.revision() == asset.revision());
-            let Some(stored) = same.or_else(|| readable(&key, StoredEndpoint::read(&key, asset))) else { continue };
-            table.endpoints.insert(key, RoutedEndpoint { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default() });
+            let Some(stored) = same.or_else(|| readable(&key, StoredEndpoint::read(&key, asset))) else {
+                continue;
+            };
+            table.endpoints.insert(
+                key,
+                RoutedEndpoint { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default() },
+            );
         }
         let stored: Vec<Arc<StoredDeployment>> = all(AssetKind::DEPLOYMENT)
             .filter_map(|(key, asset)| {
@@ -147,9 +158,13 @@ impl Serving {
             })
             .collect();
         if !stored.is_empty() {
-            for (stored, instances) in controller.read(|core| with_runs(core, stored)).await.map_err(stopping)? {
+            for (stored, instances) in
+                controller.read(|core| with_runs(core, stored)).await.map_err(stopping)?
+            {
                 let known = earlier.deployments.get(&stored.key).map(Arc::as_ref);
-                table.deployments.insert(stored.key.clone(), Arc::new(linked(controller, stored, instances, known)));
+                table
+                    .deployments
+                    .insert(stored.key.clone(), Arc::new(linked(controller, stored, instances, known)));
             }
         }
         let table = Arc::new(table);
@@ -174,14 +189,24 @@ impl Serving {
 
 /// One that a later release has written must not take the others down.
 fn readable<T>(key: &AssetKey, read: ApiResult<T>) -> Option<Arc<T>> {
-    read.inspect_err(|problem| tracing::debug!(name = key.name, reason = problem.detail, "it is not served")).ok().map(Arc::new)
+    read.inspect_err(|problem| tracing::debug!(name = key.name, reason = problem.detail, "it is not served"))
+        .ok()
+        .map(Arc::new)
 }
 
-fn with_runs(core: &Core, all: Vec<Arc<StoredDeployment>>) -> Vec<(Arc<StoredDeployment>, Vec<RoutedInstance>)> {
+fn with_runs(
+    core: &Core,
+    all: Vec<Arc<StoredDeployment>>,
+) -> Vec<(Arc<StoredDeployment>, Vec<RoutedInstance>)> {
     let instances = |stored: &StoredDeployment| {
         let instance = |(suffix, build): &(String, u64)| {
             let name = stored.run_name(suffix);
-            RoutedInstance { run: InstanceRun::find(core, &stored.key.workspace, &name), name, build: *build, link: None }
+            RoutedInstance {
+                run: InstanceRun::find(core, &stored.key.workspace, &name),
+                name,
+                build: *build,
+                link: None,
+            }
         };
         stored.ledger.instances.iter().map(instance).collect()
     };

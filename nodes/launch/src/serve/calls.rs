@@ -33,7 +33,10 @@ pub async fn read_message<T: DeserializeOwned>(socket: &mut (impl AsyncRead + Un
 ///
 /// # Errors
 /// The socket has closed, or the message is too large.
-pub async fn write_message(socket: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+pub async fn write_message(
+    socket: &mut (impl AsyncWrite + Unpin),
+    message: &impl Serialize,
+) -> io::Result<()> {
     socket.write_all(&frame::encode(message, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?).await
 }
 

@@ -35,7 +35,10 @@ pub(super) struct ModelServer {
 }
 
 impl ModelServer {
-    pub(super) fn start(words: Vec<String>, settings: InstanceSettings) -> Result<(Self, Child), InstanceFailure> {
+    pub(super) fn start(
+        words: Vec<String>,
+        settings: InstanceSettings,
+    ) -> Result<(Self, Child), InstanceFailure> {
         let image = env::var(TIDEGATE_IMAGE_COMMAND).ok();
         let image: Option<(Vec<String>, String)> = image.and_then(|text| serde_json::from_str(&text).ok());
         let is_contained = image.is_some();
@@ -68,7 +71,10 @@ impl ModelServer {
             .max_idle_age(IDLE_CONNECTION)
             .max_idle_connections(settings.concurrency as usize + 2)
             .max_idle_connections_per_host(settings.concurrency as usize + 2);
-        Ok((Self { settings, port, client: client.build().into() }, child.map_err(doing("start the server"))?))
+        Ok((
+            Self { settings, port, client: client.build().into() },
+            child.map_err(doing("start the server"))?,
+        ))
     }
 
     pub(super) fn request_timeout(&self) -> Duration {
@@ -81,7 +87,8 @@ impl ModelServer {
             Some(*self.port.get_or_init(|| port))
         };
         let port = Some(port).filter(|port| *port != 0).or(self.port.get().copied()).or_else(told);
-        let port = port.ok_or_else(|| io::Error::other("it does not listen yet, so `init()` has not returned"))?;
+        let port =
+            port.ok_or_else(|| io::Error::other("it does not listen yet, so `init()` has not returned"))?;
         Ok(format!("http://127.0.0.1:{port}/{}", path.trim_start_matches('/')))
     }
 
@@ -114,11 +121,15 @@ impl ModelServer {
             Ok(answer) => answer.into_parts(),
             Err(error) => return send(&[FromInstance::Broken(error.to_string())]),
         };
-        let headers = answer.headers.iter().map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into())));
-        let mut ready =
-            vec![FromInstance::Answer(HttpResponse { status: answer.status.as_u16(), headers: headers.collect() })];
+        let headers =
+            answer.headers.iter().map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into())));
+        let mut ready = vec![FromInstance::Answer(HttpResponse {
+            status: answer.status.as_u16(),
+            headers: headers.collect(),
+        })];
         let mut left = body.content_length();
-        let (mut body, mut buffer) = (body.into_reader(), vec![0; left.unwrap_or(u64::MAX).clamp(1, 64 << 10) as usize]);
+        let (mut body, mut buffer) =
+            (body.into_reader(), vec![0; left.unwrap_or(u64::MAX).clamp(1, 64 << 10) as usize]);
         loop {
             // An answer of known length goes in one write if it is short.
             if left.is_none() || ready.len() > 1 && left != Some(0) {
@@ -137,9 +148,14 @@ impl ModelServer {
     }
 
     /// `/score` is the scoring route, and any other path is the server's own.
-    fn call(&self, head: HttpRequest, body: Vec<u8>) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
+    fn call(
+        &self,
+        head: HttpRequest,
+        body: Vec<u8>,
+    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
         let ServerRoute { port, path } = &self.settings.scoring;
-        let query = head.path_and_query.strip_prefix("/score").filter(|it| it.is_empty() || it.starts_with('?'));
+        let query =
+            head.path_and_query.strip_prefix("/score").filter(|it| it.is_empty() || it.starts_with('?'));
         let path = query.map_or_else(|| head.path_and_query.clone(), |query| format!("{path}{query}"));
         let mut request = Request::builder().method(head.method.as_str()).uri(self.url(*port, &path)?);
         for (name, value) in head.headers {
@@ -155,7 +171,8 @@ impl ModelServer {
 
 /// Makes a folder that has the model's files, and the model under `name`, as Azure ML has it for a local folder.
 fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf> {
-    let (folder, files) = (env::temp_dir().join("model"), if model.is_dir() { model } else { model.parent().unwrap_or(model) });
+    let (folder, files) =
+        (env::temp_dir().join("model"), if model.is_dir() { model } else { model.parent().unwrap_or(model) });
     fs::create_dir(&folder)?;
     for entry in fs::read_dir(files)? {
         let entry = entry?;
@@ -165,9 +182,13 @@ fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf
         symlink(model, folder.join(name))?;
     }
     if let Some(mount) = mount {
-        let linked = fs::create_dir_all(mount.parent().unwrap_or(mount)).and_then(|()| symlink(&folder, mount));
+        let linked =
+            fs::create_dir_all(mount.parent().unwrap_or(mount)).and_then(|()| symlink(&folder, mount));
         if let Err(error) = linked {
-            eprintln!("tidegate: the model is only in ${AZUREML_MODEL_DIR}, not in {}: {error}", mount.display());
+            eprintln!(
+                "tidegate: the model is only in ${AZUREML_MODEL_DIR}, not in {}: {error}",
+                mount.display()
+            );
         }
     }
     Ok(folder)

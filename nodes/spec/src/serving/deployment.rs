@@ -72,7 +72,8 @@ const OWN: MapSchema = MapSchema {
 /// The keys of `tidegate` that the job gets as they are.
 const OF_JOB: [&str; 6] = ["priority", "preemptible", "team", "require", "prepare", "grace_period"];
 
-const CATALOGUE: &str = "download the model, and name its folder or register it with `tidegate model register`";
+const CATALOGUE: &str =
+    "download the model, and name its folder or register it with `tidegate model register`";
 
 /// An online deployment.
 #[derive(Debug, Clone)]
@@ -126,12 +127,17 @@ impl DeploymentSpec {
 
     fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<DeploymentSpec, SpecError> {
         let fields = root.read_map(&SCHEMA)?;
-        fields.read("type", |field| field.choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase))?;
+        fields
+            .read("type", |field| field.choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase))?;
         let own = fields.read("tidegate", |field| field.read_map(&OWN))?;
         let (own, code) = (own.as_ref(), fields.read("code_configuration", |field| field.read_map(&CODE))?);
-        let text = |map: Option<&Fields<'_>>, key| map.map(|map| map.text(key)).transpose().map(Option::flatten);
+        let text =
+            |map: Option<&Fields<'_>>, key| map.map(|map| map.text(key)).transpose().map(Option::flatten);
         let (script, command) = (text(code.as_ref(), "scoring_script")?, text(own, "command")?);
-        if script.is_none() && command.is_none() && fields.get("model").or(fields.get("environment")).is_none() {
+        if script.is_none()
+            && command.is_none()
+            && fields.get("model").or(fields.get("environment")).is_none()
+        {
             let what = "a deployment without `model`, which takes one from Azure's model catalogue";
             return Err(unsupported(root, what, CATALOGUE));
         }
@@ -151,14 +157,17 @@ impl DeploymentSpec {
             fields.get(key).into_iter().for_each(|field| job[key] = field.node.to_json());
         }
         for key in OF_JOB {
-            own.and_then(|own| own.get(key)).into_iter().for_each(|field| job["tidegate"][key] = field.node.to_json());
+            own.and_then(|own| own.get(key))
+                .into_iter()
+                .for_each(|field| job["tidegate"][key] = field.node.to_json());
         }
         let unused = [
             ("app_insights_enabled", "`/metrics` has requests, errors and latency"),
             ("egress_public_network_access", "instances have the network of their nodes"),
         ];
         let (mut warnings, limits) = (without_effect(&fields, &unused), settings::limits(&fields, own)?);
-        let (readiness, liveness) = (settings::probe(&fields, "readiness_probe")?, settings::probe(&fields, "liveness_probe")?);
+        let (readiness, liveness) =
+            (settings::probe(&fields, "readiness_probe")?, settings::probe(&fields, "liveness_probe")?);
         let patience = |it: ProbeSpec| it.initial_delay + it.period * u64::from(it.failure_threshold);
         Ok(DeploymentSpec {
             name: fields.text("name")?,
@@ -168,7 +177,9 @@ impl DeploymentSpec {
             scale: settings::scale(&fields, own, limits.concurrency, &mut warnings)?,
             start_timeout_seconds: settings::seconds(own, "start_timeout")?
                 .unwrap_or(patience(readiness).max(patience(liveness)).max(600)),
-            collector: fields.read("data_collector", |it| settings::collector(it, own, &mut warnings))?.flatten(),
+            collector: fields
+                .read("data_collector", |it| settings::collector(it, own, &mut warnings))?
+                .flatten(),
             keys: root.node.to_json(),
             script,
             command,
@@ -207,7 +218,8 @@ fn read_model(field: &Field<'_>, is_served: bool, place: &mut ModelPlace) -> Res
             let advice = "name an image of Triton under `environment`, with its `inference_config`";
             return Err(unsupported(&fields.required("type")?, "Azure's image for Triton models", advice));
         }
-        (place.name, place.version, place.folder) = (fields.text("name")?, fields.text("version")?, fields.text("folder")?);
+        (place.name, place.version, place.folder) =
+            (fields.text("name")?, fields.text("version")?, fields.text("folder")?);
         path = fields.required("path")?;
     }
     let written = path.name("the path of a model, or a registered one as `azureml:NAME:VERSION`")?;

@@ -19,12 +19,18 @@ pub(super) fn without_effect(fields: &Fields<'_>, keys: &[(&str, &'static str)])
     keys.iter().filter_map(|(key, why)| Some(fields.get(key)?.error(SpecProblem::NoEffect { why }))).collect()
 }
 
-pub(super) fn with_file<T>(path: &Path, read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>) -> Result<T, SpecError> {
+pub(super) fn with_file<T>(
+    path: &Path,
+    read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,
+) -> Result<T, SpecError> {
     let source = read_source(path)?;
     read(&Field::root(&parse_yaml(&source)?, &source))
 }
 
-pub(super) fn with_json<T>(keys: &Value, read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>) -> Result<T, SpecError> {
+pub(super) fn with_json<T>(
+    keys: &Value,
+    read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,
+) -> Result<T, SpecError> {
     let malformed = |what| SpecError::new(SpecProblem::Malformed { what }, ErrorLocation::default());
     let node = YamlNode::deserialize(keys).map_err(|error| malformed(error.to_string()))?;
     read(&Field::root(&node, &SourceText::new("", "")))

@@ -15,8 +15,10 @@ const fn schema(known: &'static [&'static str]) -> MapSchema {
 
 const SCALE: MapSchema =
     schema(&["type", "min_instances", "max_instances", "target_utilization_percentage", "polling_interval"]);
-const REQUESTS: MapSchema = schema(&["request_timeout_ms", "max_concurrent_requests_per_instance", "max_queue_wait_ms"]);
-const PROBE: MapSchema = schema(&["initial_delay", "period", "timeout", "success_threshold", "failure_threshold"]);
+const REQUESTS: MapSchema =
+    schema(&["request_timeout_ms", "max_concurrent_requests_per_instance", "max_queue_wait_ms"]);
+const PROBE: MapSchema =
+    schema(&["initial_delay", "period", "timeout", "success_threshold", "failure_threshold"]);
 const RESOURCES: MapSchema = schema(&["cpus", "memory", "gpus", "requests", "limits"]);
 const AMOUNTS: MapSchema = schema(&["cpu", "memory", "nvidia.com/gpu", "gpu"]);
 const COLLECTOR: MapSchema = schema(&["collections", "sampling_rate", "rolling_rate", "request_logging"]);
@@ -66,7 +68,11 @@ pub struct CollectorSpec {
 }
 
 /// The number at a key of a map that may be absent.
-pub(super) fn number(map: Option<&Fields<'_>>, key: &str, (least, most): (i64, i64)) -> Result<Option<u64>, SpecError> {
+pub(super) fn number(
+    map: Option<&Fields<'_>>,
+    key: &str,
+    (least, most): (i64, i64),
+) -> Result<Option<u64>, SpecError> {
     map.and_then(|map| map.get(key)).map(|field| Ok(field.integer(least, most)? as u64)).transpose()
 }
 
@@ -109,10 +115,12 @@ pub(super) fn scale(
         }
         if kind == Some(true) || bound.is_some() {
             min = number(Some(settings), "min_instances", (0, MOST_INSTANCES))?.unwrap_or(1);
-            max = number(Some(settings), "max_instances", (min.max(1) as i64, MOST_INSTANCES))?.unwrap_or(min.max(1));
+            max = number(Some(settings), "max_instances", (min.max(1) as i64, MOST_INSTANCES))?
+                .unwrap_or(min.max(1));
             warnings.extend(without_effect(fields, &[("instance_count", "`scale_settings` decides")]));
         }
-        warnings.extend(without_effect(settings, &[("polling_interval", "the load is measured all the time")]));
+        warnings
+            .extend(without_effect(settings, &[("polling_interval", "the load is measured all the time")]));
     }
     let percent = number(settings.as_ref(), "target_utilization_percentage", (1, 100))?.unwrap_or(70);
     Ok(ScaleRules {
@@ -127,7 +135,9 @@ pub(super) fn scale(
 /// The defaults are Azure ML's.
 pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecError> {
     let settings = fields.read(key, |field| field.read_map(&PROBE))?;
-    let read = |key, least, usual| Ok::<_, SpecError>(number(settings.as_ref(), key, (least, 86_400))?.unwrap_or(usual));
+    let read = |key, least, usual| {
+        Ok::<_, SpecError>(number(settings.as_ref(), key, (least, 86_400))?.unwrap_or(usual))
+    };
     Ok(ProbeSpec {
         initial_delay: read("initial_delay", 0, 10)?,
         period: read("period", 1, 10)?,
@@ -145,7 +155,8 @@ pub(super) fn resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
             amounts.read_map(&AMOUNTS)?;
             for (key, amount) in amounts.entries()? {
                 let text = amount.text()?;
-                let (digits, scale) = text.strip_suffix('m').map_or((text.as_str(), 1.0), |digits| (digits, 1000.0));
+                let (digits, scale) =
+                    text.strip_suffix('m').map_or((text.as_str(), 1.0), |digits| (digits, 1000.0));
                 let count = digits.parse::<f64>().map(|count| json!((count / scale).ceil() as u32));
                 let count = count.map_err(|_| amount.invalid("a number, such as 2, 0.5 or 500m"));
                 match key {
@@ -155,7 +166,9 @@ pub(super) fn resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
                 };
             }
         }
-        all.extend(resources.map.object()?.into_iter().filter(|(key, _)| key != "requests" && key != "limits"));
+        all.extend(
+            resources.map.object()?.into_iter().filter(|(key, _)| key != "requests" && key != "limits"),
+        );
     }
     // This is the name that Azure ML's Kubernetes clusters have for no choice.
     if let Some(size) = fields.text("instance_type")?.filter(|size| size != "defaultinstancetype") {
@@ -198,11 +211,14 @@ pub(super) fn collector(
         match name {
             "request" | "model_inputs" => spec.requests |= is_enabled,
             "response" | "model_outputs" => spec.answers |= is_enabled,
-            _ => warnings.push(field.error(SpecProblem::NoEffect { why: "only `request` and `response` are collected" })),
+            _ => warnings.push(
+                field.error(SpecProblem::NoEffect { why: "only `request` and `response` are collected" }),
+            ),
         }
         if let Some(data) = collection.read("data", |field| field.read_map(&DATA))? {
             let why = "requests and answers are stored together, in the first data asset that is named";
-            let unused = if spec.data.is_some() { &["path", "version", "name"][..] } else { &["path", "version"] };
+            let unused =
+                if spec.data.is_some() { &["path", "version", "name"][..] } else { &["path", "version"] };
             warnings.extend(without_effect(&data, &unused.iter().map(|key| (*key, why)).collect::<Vec<_>>()));
             spec.data = spec.data.or(data.text("name")?);
         }

@@ -58,7 +58,11 @@ impl fmt::Display for ItemReport {
         let version = self
             .version
             .as_ref()
-            .filter(|_| self.kind != AssetKind::SCHEDULE.name)
+            .filter(|_| {
+                ![AssetKind::SCHEDULE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT]
+                    .iter()
+                    .any(|it| it.name == self.kind)
+            })
             .map(|version| format!(":{version}"))
             .unwrap_or_default();
         let result = match self.result {
@@ -103,6 +107,13 @@ impl ApplyItem {
                     // The job of a schedule lacks only what an earlier item will bring.
                     (Err(CliError::Refused(problem)), Some(job))
                         if earlier.iter().any(|it| it.provides(problem.word(), job)) =>
+                    {
+                        (ItemResult::Created, None)
+                    }
+                    // So does a deployment, such as its endpoint.
+                    (Err(CliError::Refused(problem)), None)
+                        if asset.kind == AssetKind::DEPLOYMENT
+                            && earlier.iter().any(|it| it.is_missed_in(&problem)) =>
                     {
                         (ItemResult::Created, None)
                     }
@@ -177,7 +188,11 @@ impl ApplyItem {
                 Ok(preview)
             }
             Content::Asset(name, asset) => {
-                Ok(ItemReport { version: Some(asset.send(name, client)?.version), ..preview })
+                let version = Some(asset.send(name, client)?.version);
+                if asset.kind == AssetKind::DEPLOYMENT {
+                    note(format_args!("`tidegate deployment wait {name}` waits until it serves"));
+                }
+                Ok(ItemReport { version, ..preview })
             }
             Content::Job(file) => {
                 let answer = file.submit(client)?;
@@ -190,6 +205,11 @@ impl ApplyItem {
 }
 
 impl ItemReport {
+    fn is_missed_in(&self, problem: &Problem) -> bool {
+        let is_named = self.name.as_ref().is_some_and(|name| problem.detail.contains(name.as_str()));
+        self.result != ItemResult::Unchanged && problem.word().starts_with("unknown-") && is_named
+    }
+
     /// Whether this item will remove the reason for which the server refuses a job now.
     fn provides(&self, problem: &str, file: &JobFile) -> bool {
         let (name, job) = (self.name.as_deref().unwrap_or_default(), &file.job);

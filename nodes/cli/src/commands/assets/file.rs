@@ -9,7 +9,9 @@ use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DataPath, PipelineDocument, ScheduleFile, read_keys};
+use tidegate_spec::{
+    CommandJob, DataPath, DeploymentSpec, EndpointSpec, PipelineDocument, ScheduleFile, read_keys,
+};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -26,6 +28,18 @@ impl AssetFile {
     pub(crate) fn read(kind: AssetKind, file: &Path) -> Result<AssetFile, CliError> {
         if kind == AssetKind::ENVIRONMENT {
             return read_environment(file);
+        }
+        if kind == AssetKind::DEPLOYMENT {
+            return AssetFile::of_deployment(
+                DeploymentSpec::from_file(file)?,
+                file.parent().unwrap_or(Path::new("")),
+            );
+        }
+        if kind == AssetKind::ENDPOINT {
+            EndpointSpec::from_file(file)?
+                .warnings
+                .iter()
+                .for_each(|warning| note(format_args!("warning: {warning}")));
         }
         if kind == AssetKind::SCHEDULE {
             let ScheduleFile { name, mut definition, job, warnings } = ScheduleFile::read(file)?;
@@ -90,6 +104,43 @@ impl AssetFile {
             kind: AssetKind::MODEL,
             name: None,
             put: AssetPut { version: None, definition },
+            upload,
+            job: None,
+        })
+    }
+
+    /// Model, code and environment are uploaded as those of a job are. Their paths start at `folder`.
+    pub(super) fn of_deployment(spec: DeploymentSpec, folder: &Path) -> Result<AssetFile, CliError> {
+        let DeploymentSpec { name, endpoint, mut job, mut keys, model, warnings, .. } = spec;
+        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        let Some((endpoint, name)) = endpoint.zip(name) else {
+            let why = "a deployment needs `name` and `endpoint_name`; `tidegate deployment apply` also takes `--name` and `--endpoint`";
+            return Err(CliError::Usage(why.to_owned()));
+        };
+        // A job goes on without this file, but a model would not load.
+        if let Some(missing) = job.include_conda_file(folder)? {
+            return Err(missing.into());
+        }
+        let (upload, _) = gather_files(&mut job, folder)?;
+        let mut job = json!(job);
+        if keys.get("environment").is_some() {
+            keys["environment"] = job["environment"].take();
+        }
+        if keys.get("code_configuration").is_some() {
+            keys["code_configuration"]["code"] = job["code"].take();
+        }
+        if let Some(name) = model.folder {
+            if !keys["model"].is_object() {
+                keys["model"] = json!({});
+            }
+            (keys["model"]["path"], keys["model"]["folder"]) =
+                (job["inputs"]["model"]["path"].take(), name.into());
+        }
+        let put = AssetPut { version: None, definition: keys };
+        Ok(AssetFile {
+            kind: AssetKind::DEPLOYMENT,
+            name: Some(format!("{endpoint}.{name}")),
+            put,
             upload,
             job: None,
         })

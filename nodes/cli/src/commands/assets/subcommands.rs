@@ -1,5 +1,6 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
+use super::endpoint::{self, EndpointSubcommand, deployment};
 use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, schedule, webhook};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
@@ -18,6 +19,8 @@ pub(crate) enum AssetSubcommand {
     BuildEnvironment(EnvironmentBuildArgs),
     Model(model::ModelSubcommand),
     Schedule(schedule::ScheduleSubcommand),
+    Endpoint(EndpointSubcommand),
+    Deployment(deployment::DeploymentSubcommand),
     TestWebhook(String),
     WebhookStatus(Option<String>),
 }
@@ -36,6 +39,8 @@ impl AssetSubcommand {
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
             AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Endpoint(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Deployment(command) => command.run(format, &global.client()?),
             AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
             AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),
         }
@@ -45,6 +50,12 @@ impl AssetSubcommand {
 fn command_of(kind: AssetKind) -> Command {
     if kind == AssetKind::SCHEDULE {
         return schedule::command();
+    }
+    if kind == AssetKind::ENDPOINT {
+        return endpoint::command();
+    }
+    if kind == AssetKind::DEPLOYMENT {
+        return deployment::command();
     }
     let (one, all) = (kind.with_article(), kind.plural);
     // `create` is the verb of the `az` command line.
@@ -101,6 +112,12 @@ impl FromArgMatches for AssetSubcommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<AssetSubcommand, clap::Error> {
         if let Some(args) = matches.subcommand_matches(AssetKind::SCHEDULE.name) {
             return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::Schedule);
+        }
+        if let Some(args) = matches.subcommand_matches(AssetKind::ENDPOINT.name) {
+            return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::Endpoint);
+        }
+        if let Some(args) = matches.subcommand_matches(AssetKind::DEPLOYMENT.name) {
+            return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::Deployment);
         }
         let chosen =
             matches.subcommand().and_then(|(name, rest)| Some((kind_named(name)?, rest.subcommand()?)));

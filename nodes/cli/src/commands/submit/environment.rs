@@ -13,7 +13,7 @@ use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 const ENDINGS: [&str; 6] = ["txt", "in", "yml", "yaml", "toml", "lock"];
 
 /// The environment that `--environment` names.
-pub(super) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
+pub(in crate::commands) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
     let path = written.strip_prefix("file:").unwrap_or(written);
     let is_file = Path::new(path)
         .extension()

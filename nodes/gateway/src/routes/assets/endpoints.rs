@@ -39,9 +39,11 @@ pub(crate) async fn set_traffic(
     wanted: JsonBody<TrafficChange>,
 ) -> ApiResult {
     let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
-    let spec = EndpointSpec::from_json(&json!(wanted.into_inner().0)).map_err(|error| bad_spec("", &[error]))?;
+    let spec =
+        EndpointSpec::from_json(&json!(wanted.into_inner().0)).map_err(|error| bad_spec("", &[error]))?;
     let labels = traffic_labels(&spec, &table, Some(&endpoint), true)?;
-    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels })).await?;
+    app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels }))
+        .await?;
     status::answer(&app, &scope, &name).await
 }
 
@@ -59,16 +61,22 @@ pub(crate) async fn create_key(
 ) -> ApiResult {
     let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
     if !endpoint.spec.takes_keys {
-        return Err(conflict(format!("endpoint {name} takes the tokens of users; apply it with `auth_mode: key` first")));
+        return Err(conflict(format!(
+            "endpoint {name} takes the tokens of users; apply it with `auth_mode: key` first"
+        )));
     }
     if endpoint.key_ids().count() >= MOST_KEYS {
-        return Err(conflict(format!("endpoint {name} has {MOST_KEYS} keys; `tidegate endpoint revoke {name} ID` makes room")));
+        return Err(conflict(format!(
+            "endpoint {name} has {MOST_KEYS} keys; `tidegate endpoint revoke {name} ID` makes room"
+        )));
     }
     let id = HEXLOWER.encode(&rand::random::<[u8; 4]>());
     let key = format!("{KEY_PREFIX}{id}_{}", HEXLOWER.encode(&rand::random::<[u8; 20]>()));
     let change = label(&format!("{KEY}{id}"), Some(Digest::of(key.as_bytes()).to_string()));
     // Without an idempotency key: a repeated request has another secret, which must be stored too.
-    app.controller.ask_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester())).await?;
+    app.controller
+        .ask_leader(None, command(endpoint.key.clone(), change).requested_by(caller.requester()))
+        .await?;
     app.serving.refresh(&app.controller).await?;
     Ok(HttpResponse::Created().json(EndpointKey { id, key }))
 }
@@ -89,7 +97,9 @@ pub(crate) async fn revoke_key(
     let (name, id) = path.into_inner();
     let (_, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
     if !endpoint.key_ids().any(|known| known == id) {
-        return Err(not_found(format!("endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them")));
+        return Err(not_found(format!(
+            "endpoint {name} has no key with this id; `tidegate endpoint show {name}` lists them"
+        )));
     }
     app.ask(&caller, key, command(endpoint.key.clone(), label(&format!("{KEY}{id}"), None))).await?;
     app.serving.refresh(&app.controller).await?;

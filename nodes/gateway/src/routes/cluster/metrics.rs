@@ -3,6 +3,7 @@
 use super::vitals;
 use crate::app::App;
 use crate::problem::ApiResult;
+use crate::routes::assets::endpoints;
 use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
 use tidegate_api::{ControllerRole, NodeState, SpendingView, VitalsView};
@@ -52,7 +53,7 @@ const FAMILIES: [(&str, &str); 30] = [
 ))]
 #[get("/metrics")]
 pub(crate) async fn metrics(app: web::Data<App>) -> ApiResult {
-    let text = render(&vitals::read(&app).await?);
+    let text = render(&vitals::read(&app).await?) + &endpoints::status::metrics(&app.serving.table());
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text))
 }
 

@@ -33,7 +33,11 @@ pub(crate) async fn apply(
     mut wanted: AssetPut,
 ) -> ApiResult<(PutEffect, String)> {
     if wanted.version.is_some() {
-        return Err(bad_request(format!("the server numbers the versions of {}; leave it out", asset.kind.plural)).at("version"));
+        return Err(bad_request(format!(
+            "the server numbers the versions of {}; leave it out",
+            asset.kind.plural
+        ))
+        .at("version"));
     }
     let purpose = if key.is_some() { SubmitPurpose::Run } else { SubmitPurpose::DryRun };
     let (of, labels) = if asset.kind == AssetKind::ENDPOINT {
@@ -63,7 +67,12 @@ pub(crate) async fn apply(
 }
 
 /// Takes the traffic out of a definition, and returns it as labels.
-async fn complete_endpoint(app: &App, caller: &Caller, asset: &AssetKey, keys: &mut Value) -> ApiResult<LabelChanges> {
+async fn complete_endpoint(
+    app: &App,
+    caller: &Caller,
+    asset: &AssetKey,
+    keys: &mut Value,
+) -> ApiResult<LabelChanges> {
     check_name(&asset.name)?;
     let spec = EndpointSpec::from_json(keys).map_err(|error| bad_spec("definition.", &[error]))?;
     let table = app.serving.refresh(&app.controller).await?;
@@ -86,13 +95,21 @@ pub(super) fn traffic_labels(
     let mut labels = LabelChanges::new();
     for (key, shares) in [(TRAFFIC, &wanted.traffic), (MIRROR, &wanted.mirror_traffic)] {
         let text = json!(shares).to_string();
-        let Some(shares) = shares.as_ref().filter(|_| known.and_then(|it| it.asset.labels().get(key)) != Some(&text)) else { continue };
+        let Some(shares) =
+            shares.as_ref().filter(|_| known.and_then(|it| it.asset.labels().get(key)) != Some(&text))
+        else {
+            continue;
+        };
         for (name, endpoint) in shares.keys().filter_map(|name| Some((name, known?))) {
             let of = &endpoint.key.name;
             match table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()) {
-                None if must_exist => return Err(Refusal::unknown_asset(&endpoint.deployment_key(name), None).into()),
+                None if must_exist => {
+                    return Err(Refusal::unknown_asset(&endpoint.deployment_key(name), None).into());
+                }
                 Some(it) if it.stored.is_broken() => {
-                    let why = format!("deployment {name} fails to start, so it gets no traffic; `tidegate endpoint logs {of} -d {name}` says why");
+                    let why = format!(
+                        "deployment {name} fails to start, so it gets no traffic; `tidegate endpoint logs {of} -d {name}` says why"
+                    );
                     return Err(conflict(why));
                 }
                 _ => {}
@@ -116,7 +133,9 @@ async fn complete_deployment(
     let (table, endpoint) = owned(app, caller, &asset.workspace, of).await?;
     let known = table.deployments.get(asset).map(|it| &it.stored);
     if known.is_some_and(|it| it.is_deleted()) {
-        return Err(conflict(format!("deployment {name} is being deleted; apply it again when its instances have stopped")));
+        return Err(conflict(format!(
+            "deployment {name} is being deleted; apply it again when its instances have stopped"
+        )));
     }
     if let Some(data) = spec.collector.as_ref().and_then(|it| it.data.as_ref()) {
         check_name(data).map_err(|problem| problem.at("definition.data_collector"))?;
@@ -127,15 +146,23 @@ async fn complete_deployment(
     }
     // No run has this name, so `@latest` means what is the latest now.
     let run = Some(format!("{of}-{name}-{:x}", rand::random::<u64>()));
-    let request = SubmitRequest { name: run, job, count: None, experiment: None, workspace: Some(asset.workspace.clone()) };
+    let request = SubmitRequest {
+        name: run,
+        job,
+        count: None,
+        experiment: None,
+        workspace: Some(asset.workspace.clone()),
+    };
     let admit = async {
         let request = pin_logged(app, caller, request).await?;
-        let job = Submissions::new(&app.admission, caller.user(), purpose).admit_instance(&spec, request).await?;
+        let job =
+            Submissions::new(&app.admission, caller.user(), purpose).admit_instance(&spec, request).await?;
         let pinned: Value = serde_json::from_slice(&job.submit.body).map_err(internal)?;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(|_| pinned)
     };
     let job = admit.await.map_err(|mut problem: ApiError| {
-        let renamed = |key: String| format!("definition.{}", DeploymentSpec::key_of(key.trim_start_matches("job.")));
+        let renamed =
+            |key: String| format!("definition.{}", DeploymentSpec::key_of(key.trim_start_matches("job.")));
         problem.0.key = problem.0.key.take().map(renamed);
         problem
     })?;
@@ -148,7 +175,9 @@ async fn complete_deployment(
     Ok(match known {
         Some(it) if it.ledger.failure.is_some() => (asset.clone(), one(CLEARED, json!(it.ledger.failed_at))),
         // The first deployment gets the requests, unless somebody has said otherwise.
-        None if !endpoint.asset.labels().contains_key(TRAFFIC) => (endpoint.key.clone(), one(TRAFFIC, json!({name: 100}))),
+        None if !endpoint.asset.labels().contains_key(TRAFFIC) => {
+            (endpoint.key.clone(), one(TRAFFIC, json!({name: 100})))
+        }
         _ => (asset.clone(), LabelChanges::new()),
     })
 }
@@ -159,7 +188,9 @@ async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
     let deployment = table.deployments.get(asset).map(|it| &it.stored);
     let kept = deployment.and_then(|it| it.version_of(it.ledger.proven)).map(|it| &it.version);
     let stored = deployment.map(|it| &it.asset).or(table.endpoints.get(asset).map(|it| &it.stored.asset));
-    for earlier in stored.iter().flat_map(|it| it.versions().iter().rev().skip(1)).filter(|it| Some(&it.version) != kept) {
+    for earlier in
+        stored.iter().flat_map(|it| it.versions().iter().rev().skip(1)).filter(|it| Some(&it.version) != kept)
+    {
         let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
         match app.controller.ask_leader(None, command(asset.clone(), change)).await {
             Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
@@ -170,9 +201,16 @@ async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
 }
 
 /// An endpoint that the caller may change, in a table that is up to date.
-pub(super) async fn owned(app: &App, caller: &Caller, workspace: &str, name: &str) -> ApiResult<(Arc<RoutingTable>, Arc<StoredEndpoint>)> {
-    let (table, key) = (app.serving.refresh(&app.controller).await?, AssetKey::new(workspace, AssetKind::ENDPOINT, name));
-    let endpoint = table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?.stored.clone();
+pub(super) async fn owned(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    name: &str,
+) -> ApiResult<(Arc<RoutingTable>, Arc<StoredEndpoint>)> {
+    let (table, key) =
+        (app.serving.refresh(&app.controller).await?, AssetKey::new(workspace, AssetKind::ENDPOINT, name));
+    let endpoint =
+        table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?.stored.clone();
     check_owner(app, caller, &endpoint).map(|()| (table, endpoint))
 }
 
@@ -182,18 +220,24 @@ fn check_owner(app: &App, caller: &Caller, endpoint: &StoredEndpoint) -> ApiResu
         return Ok(());
     }
     app.require(caller, AccessRole::Operator, &endpoint.key.workspace).map_err(|mut problem| {
-        problem.0.detail = format!("endpoint {} belongs to {}; {}", endpoint.key.name, endpoint.owner, problem.detail);
+        problem.0.detail =
+            format!("endpoint {} belongs to {}; {}", endpoint.key.name, endpoint.owner, problem.detail);
         problem
     })
 }
 
 pub(super) fn split(name: &str) -> ApiResult<(&str, &str)> {
-    let (of, own) = name.split_once('.').ok_or_else(|| bad_request("a deployment is named as `ENDPOINT.NAME`"))?;
+    let (of, own) =
+        name.split_once('.').ok_or_else(|| bad_request("a deployment is named as `ENDPOINT.NAME`"))?;
     check_name(of).and(check_name(own)).map(|()| (of, own))
 }
 
 fn check_name(name: &str) -> ApiResult<()> {
-    let why = || bad_request(format!("`{name:.100}` cannot be this name: it has up to 64 letters, digits, `-` and `_`"));
+    let why = || {
+        bad_request(format!(
+            "`{name:.100}` cannot be this name: it has up to 64 letters, digits, `-` and `_`"
+        ))
+    };
     is_serving_name(name).then_some(()).ok_or_else(why)
 }
 

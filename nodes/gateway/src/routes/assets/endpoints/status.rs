@@ -42,12 +42,19 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
     (status = 200, description = "The endpoint", body = EndpointStatus),
 ))]
 #[get("/api/v1/endpoints/{name}/status")]
-pub(crate) async fn show(app: web::Data<App>, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn show(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     answer(&app, &scope, &name).await
 }
 
 pub(super) async fn answer(app: &App, scope: &WorkspaceQuery, name: &str) -> ApiResult {
-    let (table, key) = (app.serving.refresh(&app.controller).await?, AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name));
+    let (table, key) = (
+        app.serving.refresh(&app.controller).await?,
+        AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name),
+    );
     let found = table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?;
     Ok(HttpResponse::Ok().json(endpoint(&table, &found.stored)))
 }
@@ -125,14 +132,24 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
         lines[family] += &format!("tidegate_endpoint_{}{suffix}{{{labels}}} {value}\n", FAMILIES[family].0);
     };
     let refused = table.endpoints.iter().map(|(key, it)| (labels(key, ""), &it.meter, None));
-    let served = table.deployments.values().map(|it| (labels(&it.stored.endpoint, &it.stored.name), &it.meter, Some(it)));
+    let served = table
+        .deployments
+        .values()
+        .map(|it| (labels(&it.stored.endpoint, &it.stored.name), &it.meter, Some(it)));
     for (labels, meter, deployment) in refused.chain(served) {
         let counts = meter.counts().clone();
         let RequestCounts { by_status, within, latency, cold, dropped_samples, .. } = &counts;
-        by_status.iter().for_each(|(status, count)| add(0, "", &format!("{labels},status=\"{status}\""), *count as f64));
+        by_status
+            .iter()
+            .for_each(|(status, count)| add(0, "", &format!("{labels},status=\"{status}\""), *count as f64));
         add(1, "", &labels, counts.errors() as f64);
         let Some(deployment) = deployment else { continue };
-        for (bound, count) in LATENCY_BOUNDS.iter().map(f64::to_string).zip(*within).chain([("+Inf".to_owned(), counts.total())]) {
+        for (bound, count) in LATENCY_BOUNDS
+            .iter()
+            .map(f64::to_string)
+            .zip(*within)
+            .chain([("+Inf".to_owned(), counts.total())])
+        {
             add(2, "_bucket", &format!("{labels},le=\"{bound}\""), count as f64);
         }
         for (family, sum, count) in [(2, *latency, counts.total()), (3, cold.1, cold.0)] {
@@ -145,6 +162,8 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
     }
     let families = FAMILIES.iter().zip(lines).filter(|(_, lines)| !lines.is_empty());
     families
-        .map(|((name, kind, help), lines)| format!("# HELP tidegate_endpoint_{name} {help}\n# TYPE tidegate_endpoint_{name} {kind}\n{lines}"))
+        .map(|((name, kind, help), lines)| {
+            format!("# HELP tidegate_endpoint_{name} {help}\n# TYPE tidegate_endpoint_{name} {kind}\n{lines}")
+        })
         .collect()
 }

@@ -1,0 +1,276 @@
+//! `tidegate endpoint`: online endpoints, their traffic and keys, and requests to them.
+
+pub(crate) mod deploy;
+pub(super) mod deployment;
+mod view;
+
+use super::AssetFile;
+use crate::error::CliError;
+use crate::log::{self, LogTarget};
+use crate::output::{self, OutputFormat, note};
+use anyhow::Context as _;
+use clap::{Args, Command, Subcommand};
+use std::io::{self, Read};
+use std::path::PathBuf;
+use tidegate_api::{Problem, TrafficChange};
+use tidegate_client::{Client, LogAttempts};
+use tidegate_scheduler::asset::AssetKind;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate deploy churn@champion                    an endpoint with one deployment, in one line
+  tidegate apply endpoint.yml blue.yml              the same from Azure ML's files
+  tidegate endpoint invoke churn --data '{\"input_data\": [[1, 2]]}'
+  tidegate endpoint traffic churn blue=90 green=10
+  tidegate endpoint logs churn -d green";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum EndpointSubcommand {
+    /// Create or change an endpoint from a file; its keys stay, and so does traffic that the file does not name
+    #[command(aliases = ["create", "update"])]
+    Apply {
+        /// YAML file with the endpoint
+        file: PathBuf,
+        /// Name of the endpoint; overrides the name in the file
+        #[arg(short, long)]
+        name: Option<String>,
+    },
+    /// List endpoints with their deployments
+    List,
+    /// Show the address, deployments and instances of an endpoint, and what they wait for
+    Show {
+        /// Name of the endpoint
+        name: String,
+    },
+    /// Send a request, and print the answer as it arrives
+    Invoke(InvokeArgs),
+    /// Print what the instances have printed
+    Logs(EndpointLogsArgs),
+    /// Divide the requests among deployments
+    Traffic {
+        /// Name of the endpoint
+        name: String,
+        /// Percent of the requests; together 100, or 0. Deployments that are not named get none
+        #[arg(value_name = "DEPLOYMENT=PERCENT", value_parser = share, required_unless_present = "mirror")]
+        shares: Vec<(String, u32)>,
+        /// Send copies of this percent of the requests, and drop their answers; 0 ends that
+        #[arg(long, value_name = "DEPLOYMENT=PERCENT", value_parser = share)]
+        mirror: Vec<(String, u32)>,
+    },
+    /// Make a key and print it; earlier keys go on working
+    Key {
+        /// Name of the endpoint
+        name: String,
+    },
+    /// Revoke a key
+    Revoke {
+        /// Name of the endpoint
+        name: String,
+        /// Id of the key, as `show` lists it
+        id: String,
+    },
+    /// Print the certificate of the cluster's CA, with which callers check HTTPS
+    Ca,
+    /// Delete endpoints with their keys and deployments
+    Delete {
+        /// Names of the endpoints
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InvokeArgs {
+    /// Name of the endpoint
+    name: String,
+    /// The body of the request
+    #[arg(long, value_name = "TEXT", required_unless_present = "request_file")]
+    data: Option<String>,
+    /// A file with the body; - for standard input
+    #[arg(short, long, value_name = "FILE", conflicts_with = "data")]
+    request_file: Option<PathBuf>,
+    /// The type of the body
+    #[arg(long, value_name = "TYPE", default_value = "application/json")]
+    content_type: String,
+    /// Ask this deployment, whatever its traffic
+    #[arg(short, long, alias = "deployment-name")]
+    deployment: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct EndpointLogsArgs {
+    /// Name of the endpoint
+    name: String,
+    /// Only the instances of this deployment
+    #[arg(short, long)]
+    deployment: Option<String>,
+    /// Keep printing, also for instances that start later
+    #[arg(short, long)]
+    follow: bool,
+    /// Only print the last lines of each output stream
+    #[arg(long, value_name = "N")]
+    tail: Option<usize>,
+}
+
+fn share(text: &str) -> Result<(String, u32), &'static str> {
+    let share =
+        text.split_once('=').and_then(|(name, percent)| Some((name.to_owned(), percent.parse().ok()?)));
+    share.ok_or("give a deployment and a whole number, such as blue=90")
+}
+
+pub(super) fn command() -> Command {
+    let command = EndpointSubcommand::augment_subcommands(Command::new(AssetKind::ENDPOINT.name));
+    command
+        .about("Answer requests with models")
+        .after_help(EXAMPLES)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+}
+
+impl EndpointSubcommand {
+    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        match self {
+            EndpointSubcommand::Apply { file: path, name } => {
+                let file = AssetFile::read(AssetKind::ENDPOINT, &path)?;
+                let nameless = || {
+                    CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
+                };
+                let name = name.or(file.name.clone()).ok_or_else(nameless)?;
+                file.send(&name, client)?;
+                view::show(&client.endpoint(&name)?, format, client)
+            }
+            EndpointSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
+            EndpointSubcommand::Show { name } => view::show(&client.endpoint(&name)?, format, client),
+            EndpointSubcommand::Invoke(invoke) => invoke.run(client),
+            EndpointSubcommand::Logs(logs) => logs.run(format, client),
+            EndpointSubcommand::Traffic { name, shares, mirror } => {
+                let given = |all: Vec<_>| (!all.is_empty()).then(|| all.into_iter().collect());
+                let change = TrafficChange { traffic: given(shares), mirror_traffic: given(mirror) };
+                format.print(&client.set_traffic(&name, &change)?, |it| view::list(std::slice::from_ref(it)))
+            }
+            EndpointSubcommand::Key { name } => {
+                let key = client.create_endpoint_key(&name)?;
+                note(format_args!(
+                    "this key is shown only now; `tidegate endpoint revoke {name} {}` ends it",
+                    key.id
+                ));
+                format.print(&key, |it| it.key.clone())
+            }
+            EndpointSubcommand::Revoke { name, id } => {
+                client.revoke_endpoint_key(&name, &id)?;
+                note(format_args!("key {id} of endpoint {name} is revoked"));
+                Ok(())
+            }
+            EndpointSubcommand::Ca => {
+                let status: serde_json::Value = client.get("/status", &[])?;
+                output::line(status["authority"]["certificate"].as_str().unwrap_or_default().trim_end())
+            }
+            EndpointSubcommand::Delete { names } => names.iter().try_for_each(|name| {
+                client.delete_endpoint(name)?;
+                note(format_args!(
+                    "endpoint {name} is deleted; its instances stop after their open requests"
+                ));
+                Ok(())
+            }),
+        }
+    }
+}
+
+impl InvokeArgs {
+    fn run(self, client: &Client) -> Result<(), CliError> {
+        let mut body = self.data.unwrap_or_default().into_bytes();
+        match &self.request_file {
+            Some(path) if path.as_os_str() == "-" => {
+                drop(io::stdin().read_to_end(&mut body).context("cannot read the request")?)
+            }
+            Some(path) => {
+                body = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?
+            }
+            None => {}
+        }
+        let endpoint = client.endpoint(&self.name)?;
+        if endpoint.deployments.iter().all(|it| it.instances.iter().all(|it| it.state != "Ready")) {
+            note("no instance is ready, so the request waits for one");
+        }
+        let broke =
+            |error| CliError::Unreachable(format!("the answer of endpoint {} broke off: {error}", self.name));
+        let (status, mut answer) = client
+            .invoke(&endpoint, self.deployment.as_deref(), (&self.content_type, &body))
+            .map_err(broke)?;
+        let (mut buffer, mut last) = (vec![0; 64 << 10], b'\n');
+        if status >= 400 {
+            buffer.clear();
+            answer.take(1 << 20).read_to_end(&mut buffer).map_err(broke)?;
+            let text =
+                format!("the model has answered with status {status}: {}", String::from_utf8_lossy(&buffer));
+            return Err(serde_json::from_slice::<Problem>(&buffer)
+                .map_or(CliError::Local(anyhow::anyhow!(text)), CliError::from));
+        }
+        while let count @ 1.. = answer.read(&mut buffer).map_err(broke)? {
+            output::bytes(&buffer[..count], &mut io::stdout().lock())?;
+            last = buffer[count - 1];
+        }
+        if last != b'\n' && io::IsTerminal::is_terminal(&io::stdout()) {
+            output::bytes(b"\n", &mut io::stdout())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl EndpointLogsArgs {
+    /// The instances that have begun. Where none has, or the last has failed, the one that ended.
+    fn runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
+        let mut deployments = client.endpoint(&self.name)?.deployments;
+        deployments.retain(|it| self.deployment.as_ref().is_none_or(|name| *name == it.name));
+        if let Some(name) = self.deployment.as_ref().filter(|_| deployments.is_empty()) {
+            return Err(CliError::Usage(format!("endpoint {} has no deployment {name}", self.name)));
+        }
+        let mut runs = Vec::new();
+        for it in deployments {
+            let begun: Vec<String> =
+                it.instances.into_iter().filter(|it| it.state != "Queued").map(|it| it.run).collect();
+            runs.extend(
+                it.failure.and_then(|failure| failure.run).or(it.last_run.filter(|_| begun.is_empty())),
+            );
+            runs.extend(begun);
+        }
+        Ok(runs)
+    }
+
+    fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        format.require_text("a log is printed as the instance has written it; leave this option out")?;
+        let (tail, follow, mut seen) = (self.tail, self.follow, Vec::new());
+        loop {
+            for name in self.runs(client)? {
+                if seen.contains(&name) {
+                    continue;
+                }
+                seen.push(name.clone());
+                let client = client.clone();
+                let print = move || {
+                    let attempts = LogAttempts::Latest;
+                    let target = LogTarget {
+                        name: &name,
+                        element: None,
+                        rank: None,
+                        attempts,
+                        tail,
+                        label: Some(&name),
+                    };
+                    log::print_both(&client, target, follow)
+                };
+                if follow {
+                    std::thread::spawn(move || print().unwrap_or_else(|error| error.print_in(None)));
+                } else {
+                    print()?;
+                }
+            }
+            if !follow {
+                seen.is_empty().then(|| note("no instance has started yet"));
+                return Ok(());
+            }
+            std::thread::sleep(std::time::Duration::from_secs(1));
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Endpoints as text for people.
+
+use crate::error::CliError;
+use crate::output::OutputFormat;
+use crate::table::table;
+use tidegate_api::{DeploymentStatus, EndpointStatus};
+use tidegate_client::Client;
+
+pub(super) fn list(all: &[EndpointStatus]) -> String {
+    let mut rows = Vec::new();
+    for endpoint in all {
+        if endpoint.deployments.is_empty() {
+            rows.push(std::array::from_fn(|at| if at == 0 { endpoint.name.clone() } else { String::new() }));
+        }
+        rows.extend(endpoint.deployments.iter().map(|it| row(endpoint, it)));
+    }
+    table(["ENDPOINT", "DEPLOYMENT", "STATE", "TRAFFIC", "READY", "SCALE", "MODEL", "OWNER"], rows)
+}
+
+fn row(endpoint: &EndpointStatus, it: &DeploymentStatus) -> [String; 8] {
+    let mirror = endpoint.mirror_traffic.get(&it.name).map(|share| format!(", {share}% mirrored"));
+    let (min, max) = (it.min_instances, it.max_instances);
+    [
+        endpoint.name.clone(),
+        it.name.clone(),
+        format!("{:?}", it.state),
+        format!("{}%{}", endpoint.traffic.get(&it.name).unwrap_or(&0), mirror.unwrap_or_default()),
+        it.instances.iter().filter(|it| it.state == "Ready").count().to_string(),
+        if min == max { min.to_string() } else { format!("{min}-{max}") },
+        it.model.clone().unwrap_or_default(),
+        endpoint.owner.clone(),
+    ]
+}
+
+pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    format.print(endpoint, |endpoint| {
+        let keys = match endpoint.keys.join(", ") {
+            _ if !endpoint.takes_keys => "only the tokens of users".to_owned(),
+            ids if ids.is_empty() => format!("none; `tidegate endpoint key {}` makes one", endpoint.name),
+            ids => ids,
+        };
+        let mut parts =
+            vec![format!("address  {}{}\nkeys     {keys}", client.server(), endpoint.scoring_path)];
+        parts.push(list(std::slice::from_ref(endpoint)));
+        let instances = endpoint.deployments.iter().flat_map(|it| &it.instances);
+        let rows = instances.map(|it| {
+            let remark = if it.latest { "" } else { "earlier version" };
+            [it.run.clone(), it.state.clone(), it.open_requests.to_string(), remark.to_owned()]
+        });
+        let rows: Vec<_> = rows.collect();
+        if !rows.is_empty() {
+            parts.push(table(["INSTANCE", "STATE", "REQUESTS", "NOTE"], rows));
+        }
+        for it in &endpoint.deployments {
+            let failure = it.failure.as_ref().map(|failure| {
+                let log = failure.run.as_ref().map(|run| format!("; see `tidegate run logs {run}`"));
+                format!("{}{}", failure.reason, log.unwrap_or_default())
+            });
+            let data =
+                it.collected_data.as_ref().map(|data| format!("collects into `azureml:{data}@latest`"));
+            let notes = failure.into_iter().chain(waiting(endpoint, it, client)).chain(data);
+            parts.extend(notes.map(|text| format!("{}: {text}", it.name)));
+        }
+        parts.join("\n\n")
+    })
+}
+
+/// Why an instance has no node, and which instances hold room that it may need.
+pub(super) fn waiting(endpoint: &EndpointStatus, it: &DeploymentStatus, client: &Client) -> Option<String> {
+    let queued = it.instances.iter().find(|it| it.state == "Queued")?;
+    let reasons: Vec<String> =
+        client.explain_run(&queued.run).ok()?.advice.reasons.into_iter().map(|it| it.text).collect();
+    let mut text = format!("an instance waits: {}", Some(reasons.join("; ")).filter(|it| !it.is_empty())?);
+    let holders = endpoint.deployments.iter().filter(|it| it.instances.iter().any(|it| it.state == "Ready"));
+    let holders: Vec<&str> = holders.map(|it| it.name.as_str()).collect();
+    if !holders.is_empty() {
+        text += &format!(". Instances of {} hold room meanwhile", holders.join(" and "));
+    }
+    if it.instances.iter().any(|it| !it.latest) {
+        text += "; `tidegate: {max_surge: 0}` replaces them in place, with a gap";
+    }
+    Some(text)
+}

@@ -1,0 +1,195 @@
+//! The decisions about instances, as single cases and in a seeded simulation.
+
+use tidegate_scheduler::serving::InstancePhase::{Queued, Ready, Starting, Stopping};
+use tidegate_scheduler::serving::{DeploymentFacts, InstanceFacts, InstancePhase, RecentNeed, ScaleRules};
+use tidegate_scheduler::time::Millis;
+
+const STEP: u64 = 500;
+const IDLE: Millis = Millis::seconds(10);
+
+fn deployment(min: u32, max: u32, surge: u32, instances: &[(u64, InstancePhase)]) -> DeploymentFacts {
+    let instance = |&(build, phase)| InstanceFacts { build, phase, must_move: false, load: 0 };
+    DeploymentFacts {
+        rules: ScaleRules { min, max, target_load: 700, idle: IDLE, surge },
+        latest: 2,
+        proven: Some(2),
+        is_rejected: false,
+        failures: (0, Millis(0)),
+        is_woken: false,
+        must_end: false,
+        instances: instances.iter().map(instance).collect(),
+    }
+}
+
+fn decided(facts: &DeploymentFacts) -> String {
+    let decision = facts.decide(Millis(0), &mut RecentNeed::default());
+    format!("start {} of build {}, stop {:?}", decision.start, decision.build, decision.stop)
+}
+
+#[test]
+fn an_old_instance_stops_after_its_successor_is_ready_unless_there_is_no_surge() {
+    assert_eq!(decided(&deployment(2, 2, 1, &[(1, Ready), (1, Ready)])), "start 1 of build 2, stop []");
+    assert_eq!(
+        decided(&deployment(2, 2, 1, &[(1, Ready), (1, Ready), (2, Starting)])),
+        "start 0 of build 2, stop []"
+    );
+    assert_eq!(
+        decided(&deployment(2, 2, 1, &[(1, Ready), (1, Ready), (2, Ready)])),
+        "start 1 of build 2, stop [1]"
+    );
+    assert_eq!(decided(&deployment(1, 1, 0, &[(1, Ready)])), "start 1 of build 2, stop [0]");
+}
+
+#[test]
+fn a_rejected_build_gives_way_and_repeated_failures_slow_down() {
+    let rejected = DeploymentFacts {
+        proven: Some(1),
+        is_rejected: true,
+        ..deployment(2, 2, 1, &[(1, Ready), (2, Queued)])
+    };
+    assert_eq!(decided(&rejected), "start 1 of build 1, stop [1]");
+    for (failures, ago, starts) in [(1, 0, 1), (2, 999, 0), (2, 1000, 1), (5, 7999, 0), (99, 600_000, 1)] {
+        let facts = DeploymentFacts { failures: (failures, Millis(ago)), ..deployment(1, 1, 1, &[]) };
+        assert_eq!(decided(&facts), format!("start {starts} of build 2, stop []"));
+    }
+}
+
+/// A deployment with its users, nodes and leaders. Builds that 3 divides do not start.
+struct ServedWorld {
+    facts: DeploymentFacts,
+    recent: RecentNeed,
+    now: Millis,
+    /// Open requests, in thousandths.
+    load: u64,
+    seed: u64,
+    random: u64,
+}
+
+impl ServedWorld {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random =
+            self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.random >> 33) % bound
+    }
+
+    fn disturb(&mut self) {
+        let some = self.below(self.facts.instances.len().max(1) as u64) as usize;
+        match (self.below(60), self.facts.instances.get(some).is_some()) {
+            (0, _) => (self.facts.latest, self.facts.is_rejected) = (self.facts.latest + 1, false),
+            (1 | 2, _) => self.load = self.below(3) * self.below(3000),
+            (3, _) => self.recent = RecentNeed::default(),
+            (4, true) => self.facts.instances[some].must_move = true,
+            (5, true) => self.facts.instances[some].phase = Queued,
+            (6, true) => self.fail(some),
+            _ => {}
+        }
+    }
+
+    fn fail(&mut self, at: usize) {
+        let facts = &mut self.facts;
+        facts.is_rejected |=
+            facts.instances.remove(at).build == facts.latest && facts.proven != Some(facts.latest);
+        facts.failures = (facts.failures.0.min(5) + 1, Millis(0));
+    }
+
+    /// Instances go on, and the load is spread over those that are ready.
+    fn pass_time(&mut self) {
+        (self.now, self.facts.failures.1) =
+            (self.now.after(Millis(STEP)), self.facts.failures.1.after(Millis(STEP)));
+        for at in (0..self.facts.instances.len()).rev() {
+            let InstanceFacts { build, phase, .. } = self.facts.instances[at];
+            match phase {
+                _ if self.below(4) > 0 => {}
+                Stopping => drop(self.facts.instances.remove(at)),
+                Queued => {
+                    (self.facts.instances[at].phase, self.facts.instances[at].must_move) = (Starting, false)
+                }
+                Starting if build % 3 == 0 => self.fail(at),
+                _ => self.facts.instances[at].phase = Ready,
+            }
+        }
+        let (facts, ready) = (&mut self.facts, |it: &InstanceFacts| it.phase == Ready);
+        if facts.instances.iter().any(|it| ready(it) && it.build == facts.latest) {
+            (facts.proven, facts.is_rejected) = (Some(facts.latest), false);
+        }
+        let count = facts.instances.iter().filter(|it| ready(it)).count() as u64;
+        facts
+            .instances
+            .iter_mut()
+            .for_each(|it| it.load = if ready(it) { self.load.div_ceil(count) } else { 0 });
+        facts.is_woken = self.load > 0 && count == 0;
+    }
+
+    /// Checks the decision, and carries out as much of it as a leader does that may end at any time.
+    fn lead(&mut self, is_reliable: bool) {
+        let (decision, rules) = (self.facts.decide(self.now, &mut self.recent), self.facts.rules);
+        let context = format!("seed {}: {decision:?} of {:?}", self.seed, self.facts);
+        assert_eq!(self.facts.decide(self.now, &mut self.recent), decision, "{context}");
+        let count = |facts: &DeploymentFacts, least| {
+            facts.instances.iter().filter(|it| it.phase >= least).count() as u32
+        };
+        let (ready, mut whole) = (count(&self.facts, Ready), self.facts.clone());
+        decision.stop.iter().for_each(|at| whole.instances[*at].phase = Stopping);
+        let needed = decision.wanted.saturating_sub((rules.surge == 0).into());
+        assert!(count(&whole, Ready) >= ready.min(needed), "a needed instance stops; {context}");
+        assert!(count(&whole, Queued) + decision.start <= rules.max + rules.surge, "too many; {context}");
+        assert!((rules.min..=rules.max).contains(&decision.wanted), "{context}");
+        assert!(decision.wanted > 0 || self.load == 0, "none for a request; {context}");
+        assert!(
+            decision.wanted > 0 || count(&self.facts, Queued) == 0 || ready > 0,
+            "a start counts as idle; {context}"
+        );
+        assert!(
+            !self.facts.is_rejected || self.facts.proven.is_none_or(|it| it == decision.build),
+            "{context}"
+        );
+        if is_reliable || self.below(4) > 0 {
+            self.facts = whole;
+            let started =
+                if is_reliable { decision.start.into() } else { self.below(u64::from(decision.start) + 1) };
+            let new = InstanceFacts { build: decision.build, phase: Queued, must_move: false, load: 0 };
+            self.facts.instances.extend((0..started).map(|_| new));
+        }
+    }
+
+    fn settle(&mut self) -> Vec<InstanceFacts> {
+        for _ in 0..400 {
+            self.pass_time();
+            self.lead(true);
+        }
+        self.facts.instances.clone()
+    }
+}
+
+#[test]
+fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
+    for seed in 0..200 {
+        let (min, surge) = (seed as u32 % 3, seed as u32 / 3 % 3);
+        let facts =
+            DeploymentFacts { proven: None, ..deployment(min, min.max(1) + seed as u32 / 9 % 4, surge, &[]) };
+        let (recent, now) = Default::default();
+        let mut world = ServedWorld { facts, recent, now, load: 0, seed, random: seed };
+        for _ in 0..300 {
+            world.disturb();
+            world.pass_time();
+            world.lead(false);
+        }
+        if world.facts.proven.is_none() || seed % 2 == 0 {
+            (world.facts.latest, world.facts.is_rejected) = (3001, false);
+        }
+        for (load, needed) in [(2000, 3), (0, 0)] {
+            world.load = load;
+            let (all, rules) = (world.settle(), world.facts.rules);
+            assert_eq!(
+                all.len() as u32,
+                needed.clamp(rules.min, rules.max),
+                "seed {seed}: {:?}",
+                world.facts
+            );
+            let is_right = |it: &InstanceFacts| {
+                it.phase == Ready && !it.must_move && Some(it.build) == world.facts.proven
+            };
+            assert!(all.iter().all(is_right), "seed {seed}: {:?}", world.facts);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Online endpoints, on real processes.
+
+mod azure_files;
+mod changes;
+mod rig;
+mod servers;
+
+use anyhow::Result;
+use rig::{EndpointCaller, deployment, served};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read};
+use std::process::Command;
+use tidegate_tests::{CommandResult, TestCluster, wait};
+
+#[test]
+fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let (home, said) = (cluster.home(), |line: &str| cluster.tidegate(line.split(' '))?.succeeded());
+    let script = "import os\ndef init(): pass\ndef run(text): return open(os.environ['AZUREML_MODEL_DIR'] + '/w.txt').read()";
+    let register =
+        |text| said(&format!("model register m {} --alias best", home.write("w.txt", text)?.display()));
+    register("one")?;
+    let deploy =
+        format!("deploy m@best --idle-time 1s --script {}", home.write("src/score.py", script)?.display());
+    let curl = said(&deploy)?.stdout;
+    let ask = |line: &str| {
+        CommandResult::run(Command::new("bash").args(["-c", &format!("{} -s --noproxy '*'", line.trim())]))
+    };
+    assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
+
+    let shown = || Ok(cluster.json(["endpoint", "show", "m"])?["deployments"][0].take());
+    let idle = wait::until_value("the instance to stop", shown, |it| {
+        it["instances"] == json!([]) && it["last_run"].is_string()
+    })?;
+    assert_eq!((&idle["state"], &idle["model"]), (&json!("Idle"), &json!("m:1")));
+    assert_eq!(cluster.state(idle["last_run"].as_str().unwrap_or_default())?, "Completed");
+    let wrong = ask(&curl.replace("tgk_", "tgk_0"))?.stdout;
+    assert!(wrong.contains("the key is wrong") && shown()?["instances"] == json!([]), "{wrong}");
+    // The alias moves, and a later instance still has the model that was deployed.
+    register("two")?;
+    assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
+    assert!(said("endpoint logs m")?.stderr.contains("the instance is ready"));
+
+    let again = said(&deploy)?.stdout;
+    assert_eq!([ask(&curl)?.stdout.trim(), ask(&again)?.stdout.trim()], ["\"two\""; 2]);
+    let id = curl.split("tgk_").nth(1).and_then(|rest| rest.split('_').next()).unwrap_or_default();
+    said(&format!("endpoint revoke m {id}"))?;
+    assert!(ask(&curl)?.stdout.contains("revoked"));
+    assert_eq!(said("endpoint invoke m --data {}")?.stdout.trim(), "\"two\"");
+    let metrics = cluster.caller()?.send("GET /metrics", b"")?.body;
+    for line in [
+        "deployment=\"default\",status=\"200\"} 5",
+        "deployment=\"\",status=\"401\"} 2",
+        "cold_start_seconds_count",
+    ] {
+        assert!(metrics.contains(line), "{line}: {metrics}");
+    }
+    said("endpoint delete m")?;
+    wait::until_value("all to be gone", || cluster.caller()?.list("/deployments"), Vec::is_empty)?;
+    assert_eq!(cluster.caller()?.list("/runs?state=Running")?, Vec::<Value>::new());
+    Ok(())
+}
+
+#[test]
+fn faults_get_a_clear_answer_and_the_old_version_serves_on() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let limits = "request_settings: {request_timeout_ms: 60000}\ntidegate: {max_queue: 1, max_body: 1Ki}";
+    let caller = served(&cluster, limits)?;
+    let apply = |name, colour, more| {
+        cluster.tidegate(["deployment", "apply", &deployment(cluster.home(), name, colour, more)?])
+    };
+    let first = caller.ask(json!({}))?;
+    assert_eq!((first.status, &first.deployment[..], &first.body["colour"]), (200, "blue", &json!("blue")));
+    assert_eq!(first.body["authorization"], Value::Null, "the model must not see the key");
+
+    let broken = apply("blue", "broken", limits)?.ended_with(1)?;
+    assert!(
+        broken.stderr.contains("ValueError: no such colour") && broken.stderr.contains("serves on"),
+        "{broken}"
+    );
+    apply("green", "broken", "")?.ended_with(1)?;
+    assert!(cluster.tidegate(["endpoint", "traffic", "e", "green=100"])?.stderr.contains("fails to start"));
+    assert!(cluster.tidegate(["endpoint", "traffic", "e", "blue=90"])?.stderr.contains("add up to 90"));
+    assert!(cluster.tidegate(["deployment", "delete", "e.blue"])?.stderr.contains("has traffic"));
+    cluster.tidegate(["deployment", "delete", "e.green"])?.succeeded()?;
+    // Applying the endpoint and the working version again changes neither keys, traffic nor instances.
+    cluster.tidegate(["endpoint", "apply", &cluster.job("{name: e, description: again}")?])?.succeeded()?;
+    apply("blue", "blue", limits)?.succeeded()?;
+    assert_eq!(caller.ask(json!({}))?.body["pid"], first.body["pid"]);
+
+    let large = caller.ask(json!("x".repeat(2000)))?;
+    assert!(large.status == 413 && large.body.to_string().contains("1024 bytes"), "{large:?}");
+    let gate = cluster.home().path().join("gate");
+    let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take());
+    std::thread::scope(|scope| {
+        let held = [(); 2].map(|()| scope.spawn(|| caller.ask(json!({"until": gate}))));
+        let full = wait::until_value("one to wait", shown, |it| {
+            it["waiting"] == 1 && it["instances"][0]["open_requests"] == 2
+        });
+        let refused = full.and_then(|_| caller.ask(json!({})));
+        std::fs::write(&gate, "")?;
+        let refused = refused?;
+        assert!(refused.status == 429 && refused.body.to_string().contains("full queue"), "{refused:?}");
+        for one in held {
+            assert_eq!(one.join().unwrap()?.status, 200);
+        }
+        anyhow::Ok(())
+    })?;
+
+    let reader = cluster.tidegate(["user", "create", "ann", "--role", "reader"])?.succeeded()?.stdout;
+    assert_eq!(EndpointCaller::new(cluster.address(), reader.trim()).ask(json!({}))?.status, 403);
+    Ok(())
+}
+
+#[test]
+fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let caller = served(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
+    let gate = cluster.home().path().join("gate");
+    assert_eq!([caller.ask(json!({"until": gate}))?.status, caller.ask(json!({}))?.status], [504, 429]);
+    std::fs::write(&gate, "")?;
+    let next = wait::until_value("the slot to be free", || caller.ask(json!({})), |it| it.status != 429)?;
+    assert_eq!(next.body["calls"], 2);
+    Ok(())
+}
+
+#[test]
+fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let collect = "data_collector: {collections: {request: {enabled: true}, response: {enabled: true}}}\n\
+        request_settings: {request_timeout_ms: 60000}\ntidegate: {collect_every: 1s}";
+    let caller = served(&cluster, collect)?;
+    let gate = cluster.home().path().join("gate");
+    let mut lines = BufReader::new(caller.send(&json!({"stream": gate}))?.into_body().into_reader());
+    let mut text = String::new();
+    // The script goes on only when its first line has arrived.
+    lines.read_line(&mut text)?;
+    std::fs::write(&gate, "")?;
+    lines.read_to_string(&mut text)?;
+    assert_eq!(text, "first\nlast\n");
+    assert!(caller.send(&json!({"stream": gate, "breaks": true}))?.into_body().read_to_string().is_err());
+
+    cluster
+        .tidegate(["deployment", "apply", &deployment(cluster.home(), "green", "green", "")?])?
+        .succeeded()?;
+    cluster.tidegate(["endpoint", "traffic", "e", "--mirror", "green=100"])?.succeeded()?;
+    assert_eq!(caller.ask(json!({"row": 7}))?.body["colour"], "blue");
+    let copies = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][1]["requests"].take());
+    wait::until_value("the copy to be answered", copies, |count| count == 1)?;
+    assert_eq!(cluster.json(["endpoint", "invoke", "e", "-d", "green", "--data", "{}"])?["calls"], 2);
+
+    let job = "command: find ${{inputs.d}}/ -name '*.jsonl' | sort | xargs cat\nresources: {cpus: 1}\n\
+        inputs: {d: {type: uri_folder, path: 'azureml:e-blue-requests@latest'}}";
+    let job = cluster.job(job)?;
+    let read = || Ok(cluster.tidegate(["submit", &job, "--stream"])?.stdout);
+    let all = wait::until_value("three records", read, |text| text.lines().count() == 3)?;
+    let records: Vec<Value> = all.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    assert_eq!((&records[0]["response"], &records[1]["status"]), (&json!("first\nlast\n"), &json!(502)));
+    assert_eq!(
+        (&records[2]["request"]["row"], &records[2]["response"]["colour"]),
+        (&json!(7), &json!("blue"))
+    );
+    Ok(())
+}
+
+#[test]
+fn instances_follow_the_load() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let caller = served(
+        &cluster,
+        "scale_settings: {min_instances: 1, max_instances: 2}\n\
+        request_settings: {request_timeout_ms: 60000}\ntidegate: {idle_time: 1s}",
+    )?;
+    let gate = cluster.home().path().join("gate");
+    let shown = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0]["instances"].take());
+    std::thread::scope(|scope| {
+        let held = scope.spawn(|| caller.ask(json!({"until": gate})));
+        // It first waits for the busy instance, and is taken by the new one.
+        let second = wait::until_value("a busy instance", shown, |all| all[0]["open_requests"] == 1)
+            .and_then(|_| caller.ask(json!({})));
+        std::fs::write(&gate, "")?;
+        assert_ne!(second?.body["pid"], held.join().unwrap()?.body["pid"]);
+        wait::until_value("one instance to stop", shown, |all| all.get(1).is_none()).map(drop)
+    })
+}

@@ -1,0 +1,74 @@
+//! Azure ML's public files of online endpoints and deployments are accepted, or refused by what they need.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use std::fs;
+use tidegate_spec::read_keys;
+use tidegate_tests::{TestCluster, shared_folder};
+
+/// What a refusal may name, with the files that it may be said of.
+const NEEDS: [(&str, &[&str]); 3] = [
+    ("Azure's managed identities", &["uai-create-endpoint", "endpoint-user-identity"]),
+    ("Azure's model catalogue", &["foundation-models", "nyc_taxi"]),
+    ("Azure's image for Triton", &["triton/single-model/create-managed-deployment"]),
+];
+
+/// Writes what a file names and the examples leave out.
+fn stand_in(cluster: &TestCluster, folder: &str, keys: &Value) -> Result<()> {
+    let write = |path: &Value, name: &str, text: &str| {
+        path.as_str().map(|path| cluster.home().write(&format!("{folder}/{path}{name}"), text)).transpose()
+    };
+    let (code, environment) = (&keys["code_configuration"], &keys["environment"]);
+    write(&keys["model"]["path"], "/MLmodel", "flavors: {}")?;
+    write(&code["code"], &format!("/{}", code["scoring_script"].as_str().unwrap_or_default()), "")?;
+    write(&environment["conda_file"], "", "dependencies: [python]")?;
+    write(&environment["build"]["path"], "/Dockerfile", "FROM scratch").map(drop)
+}
+
+#[test]
+fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
+    let Some(shared) = shared_folder("public_files_of_endpoints_are_accepted_or_refused_by_name", "azureml")
+    else {
+        return Ok(());
+    };
+    let (cluster, table) = (TestCluster::up()?, fs::read_to_string(shared.join("dev.tsv"))?);
+    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
+    for (name, version) in
+        [("my-model", "1"), ("my-model", "2"), ("azureml-infschema", "1"), ("basic-chat-model", "1")]
+    {
+        said(&format!("model register {name} {}", cluster.home().write("model", version)?.display()))?;
+    }
+    said(&format!("environment apply {}", cluster.job("{name: my-env, image: python}")?))?;
+    said(&format!("endpoint apply {}", cluster.job("name: e")?))?;
+    // No instance is to start.
+    said("drain")?;
+    let (mut accepted, mut refused) = (0, 0);
+    for (number, row) in table.lines().map(|line| line.split('\t').collect::<Vec<_>>()).enumerate() {
+        let Some((kind @ ("endpoint" | "deployment"), "online" | "kubernetes")) = row[1].split_once('.')
+        else {
+            continue;
+        };
+        let text =
+            fs::read_to_string(shared.join("examples").join(row[0]))?.replace("{insert random GUID}", "guid");
+        let folder = format!("files/{number}/a/b");
+        let file = cluster.home().write(&format!("{folder}/file.yml"), text)?;
+        stand_in(&cluster, &folder, &json!(read_keys(&file)?))?;
+        let (file, name) = (file.display().to_string(), format!("n{number}"));
+        let more = if kind == "deployment" { &["--endpoint", "e", "--no-wait"][..] } else { &[] };
+        let result = cluster.tidegate([&[kind, "apply", &file, "--name", &name], more].concat())?;
+        match NEEDS.iter().find(|(_, files)| files.iter().any(|part| row[0].contains(part))) {
+            Some((need, _)) => {
+                let words = result.stderr.replace('│', " ").split_whitespace().collect::<Vec<_>>().join(" ");
+                assert!(words.contains(need), "{}: {result}", row[0]);
+                refused += 1;
+            }
+            None => {
+                anyhow::Context::context(result.succeeded(), row[0].to_owned())?;
+                accepted += 1;
+            }
+        }
+    }
+    println!("{accepted} accepted, {refused} refused");
+    assert!(accepted > 30 && refused > 20, "{accepted} accepted, {refused} refused");
+    Ok(())
+}

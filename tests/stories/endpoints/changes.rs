@@ -1,0 +1,105 @@
+//! Under load, no change of the endpoint or of the cluster fails a request.
+
+use super::rig::{EndpointCaller, POOL, deployment, served};
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tidegate_tests::{Replicas, TestCluster, wait};
+
+const TWO: &str = "instance_count: 2\nrequest_settings: {request_timeout_ms: 60000}";
+
+#[test]
+fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leader() -> Result<()> {
+    let mut replicas = Replicas::found(3)?;
+    replicas.start_all()?;
+    let leader = replicas.leader()?.at;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let said = |replicas: &Replicas, line: &str| {
+        replicas.tidegate(others[0], &Vec::from_iter(line.split(' ')))?.succeeded()
+    };
+    let apply = |replicas: &Replicas, name, colour| {
+        said(replicas, &format!("deployment apply {}", deployment(replicas.home(), name, colour, TWO)?))
+    };
+    for (name, keys) in [("pool.yml", POOL), ("e.yml", "{name: e, auth_mode: key}")] {
+        said(&replicas, &format!("apply {}", replicas.home().write(name, keys)?.display()))?;
+    }
+    let key = said(&replicas, "endpoint key e")?.stdout;
+    apply(&replicas, "blue", "blue")?;
+    apply(&replicas, "green", "green")?;
+    let callers = others.map(|at| EndpointCaller::new(replicas.caller(at).address(), key.trim()));
+    let (is_over, last) = (AtomicBool::new(false), [(); 2].map(|()| Mutex::new(Value::Null)));
+    let load = |at: usize| {
+        while !is_over.load(Ordering::Relaxed) {
+            let answer = callers[at].ask(json!({}))?;
+            ensure!(answer.status == 200, "{answer:?}");
+            *last[at].lock().unwrap() = answer.body;
+            // Leaves the processor to other tests.
+            std::thread::park_timeout(std::time::Duration::from_millis(10));
+        }
+        Ok(())
+    };
+    // Waits for a new answer of each controller.
+    let answered = |colour: &str| {
+        last.iter().try_for_each(|last| {
+            last.lock().unwrap().take();
+            wait::until_value(colour, || Ok(last.lock().unwrap().clone()), |it| it["colour"] == colour)
+                .map(drop)
+        })
+    };
+    let mut story = || {
+        for (traffic, colour) in [("green=100", "green"), ("blue=50 green=50", "blue"), ("blue=100", "blue")]
+        {
+            said(&replicas, &format!("endpoint traffic e {traffic}"))?;
+            answered(colour)?;
+        }
+        said(&replicas, "deployment delete e.green")?;
+        apply(&replicas, "blue", "navy")?;
+        answered("navy")?;
+        let node = format!("n{}", callers[0].ask(json!({}))?.body["node"].as_str().unwrap_or_default());
+        said(&replicas, &format!("node drain {node}"))?;
+        let runs =
+            || Ok(replicas.caller(others[0]).get(&format!("/nodes/{node}"))?.json::<Value>()?["runs"].take());
+        wait::until_value("the node to be empty", runs, |runs| *runs == json!([]))?;
+        replicas.kill(leader)?;
+        answered("navy")?;
+        apply(&replicas, "blue", "teal")?;
+        answered("teal")?;
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let threads = [0, 0, 1, 1].map(|at| scope.spawn(move || load(at)));
+        let told = story();
+        is_over.store(true, Ordering::Relaxed);
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(told)
+    })?;
+    replicas.kill(others[0])?;
+    let alone = || Ok(replicas.caller(others[1]).send("GET /readyz", b"")?.status);
+    wait::until_value("the last controller to have no leader", alone, |status| *status == 503)?;
+    assert_eq!(callers[1].ask(json!({}))?.body["colour"], "teal");
+    Ok(())
+}
+
+#[test]
+fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let (caller, gate) = (served(&cluster, TWO)?, cluster.home().path().join("gate"));
+    std::thread::scope(|scope| {
+        let held = scope.spawn(|| caller.ask(json!({"until": gate})));
+        let pid = || {
+            Ok(std::fs::read_to_string(gate.with_extension("pid")).ok().and_then(|it| it.parse::<i32>().ok()))
+        };
+        let pid = wait::until("the request to arrive", pid)?;
+        // The free instance comes first.
+        (0..10).try_for_each(|_| caller.ask(json!({})).map(|answer| assert_eq!(answer.status, 200)))?;
+        cluster.run_processes()?.iter().filter(|it| it.pid == pid).try_for_each(|it| it.kill())?;
+        assert_eq!(held.join().unwrap()?.status, 502);
+        anyhow::Ok(())
+    })?;
+    let shown = || {
+        assert_eq!(caller.ask(json!({}))?.status, 200);
+        Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][0].take())
+    };
+    wait::until_value("a new instance", shown, |it| it["failure"].is_object() && it["state"] == "Ready")
+        .map(drop)
+}
