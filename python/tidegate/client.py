@@ -16,10 +16,11 @@ from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
 from ._submit import JobSource, SubmitOptions, command_line, opened
+from .endpoint import Endpoint
 from .errors import Refused
 from .run import Run
 from .tracking import TrackingCalls
-from .types import NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
+from .types import EndpointStatus, NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 
@@ -154,6 +155,22 @@ class Calls(TrackingCalls[Mode]):
     async def schedules(self) -> Table[ScheduleStatus]:
         """The schedules, with their coming and their last times. `command("schedule", "apply", FILE)` makes one."""
         return await self._link.table("/schedules:status", "name owner paused next_times")
+
+    @call
+    async def deploy(self, model: str | os.PathLike[str], *, folder: Folder = None, **options: object) -> Endpoint[Mode]:
+        """Serves a model, as `tidegate deploy` does in `folder`, and waits until it is ready. The keywords are its options."""
+        given = [f"--{key.replace('_', '-')}={value}" for key, value in options.items() if value is not None]
+        made = await self._link.program(["deploy", *given, "--", os.fspath(model)], folder=folder, has_keywords=True)
+        return Endpoint(self._mode, self._link, made["name"], made["key"])
+
+    def endpoint(self, name: str) -> Endpoint[Mode]:
+        """The handle of an online endpoint. It sends no request."""
+        return Endpoint(self._mode, self._link, name)
+
+    @call
+    async def endpoints(self) -> Table[EndpointStatus]:
+        """The online endpoints, with their deployments."""
+        return await self._link.table("/endpoints:status", "name owner traffic scoring_path")
 
     @call
     async def status(self) -> StatusView:

@@ -1,10 +1,10 @@
 //! The command line: all commands and how each is started.
 
-use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
+use crate::commands::access::{audit, context, login, secret, token, ui, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
-use crate::commands::internal::{contained, inside, keeper, ranks};
+use crate::commands::internal::{contained, inside, keeper, ranks, transfer};
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
@@ -59,6 +59,8 @@ pub(crate) enum CliCommand {
     Run(run::RunCommand),
     #[command(flatten)]
     ShortRun(run::ShortRunCommand),
+    /// Open the portal in a browser, signed in
+    Ui(ui::UiArgs),
     /// Let ssh, scp, rsync and editors into runs
     SshConfig(ssh::SshConfigArgs),
     /// Create, change, list, drain and delete pools
@@ -145,6 +147,9 @@ pub(crate) enum CliCommand {
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
     Keeper(keeper::KeeperArgs),
+    /// Answer a question of the portal's planner; started by servers
+    #[command(hide = true)]
+    PlanForServer,
     /// Connect ssh to a run; started by ssh
     #[command(hide = true)]
     SshProxy(ssh::SshProxyArgs),
@@ -157,6 +162,9 @@ pub(crate) enum CliCommand {
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
+    /// Move and mount the data of a run; started by nodes
+    #[command(hide = true)]
+    Transfer(transfer::TransferArgs),
 }
 
 impl Cli {
@@ -173,6 +181,7 @@ impl Cli {
             CliCommand::Deploy(deploy) => deploy.run(format, &client()?),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),
+            CliCommand::Ui(ui) => ui.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
             CliCommand::Top(top) => top.run(format, &client()?),
@@ -199,6 +208,7 @@ impl Cli {
             CliCommand::Resume => server_drain::resume(format, &client()?),
             CliCommand::Drill(drill) => drill.run(format, &client()?),
             CliCommand::Plan(plan) => plan.run(format, &global),
+            CliCommand::PlanForServer => plan::for_server::run(),
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Metric(metric) => return metric.run(format),
@@ -210,6 +220,7 @@ impl Cli {
             CliCommand::SshProxy(proxy) => proxy.run(&global),
             CliCommand::Inside(inside) => return inside.run(),
             CliCommand::Ranks(ranks) => ranks.run(),
+            CliCommand::Transfer(transfer) => transfer.run(),
             CliCommand::Contained(contained) => contained.run(),
         };
         done.map_err(|failure| other_servers::suggest(failure, &global))

@@ -181,7 +181,7 @@ impl InvokeArgs {
         let mut body = self.data.unwrap_or_default().into_bytes();
         match &self.request_file {
             Some(path) if path.as_os_str() == "-" => {
-                drop(io::stdin().read_to_end(&mut body).context("cannot read the request")?)
+                io::stdin().read_to_end(&mut body).context("cannot read the request")?;
             }
             Some(path) => {
                 body = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?
@@ -267,7 +267,9 @@ impl EndpointLogsArgs {
                 }
             }
             if !follow {
-                seen.is_empty().then(|| note("no instance has started yet"));
+                if seen.is_empty() {
+                    note("no instance has started yet");
+                }
                 return Ok(());
             }
             std::thread::sleep(std::time::Duration::from_secs(1));

@@ -1,0 +1,106 @@
+"""Prints the median microseconds of a direct request and of one to an endpoint, requests a second, the milliseconds of the script's
+own start and of a request at zero instances; then the median and the rate of Ray Serve.
+
+The arguments are the folder with the package `tidegate`, and the program. Both systems have one replica with as many slots as there
+are callers, and the same callers.
+"""
+
+import logging
+import os
+import re
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import urlsplit
+
+CALLERS, EACH, SINGLE, STARTS = 16, 300, 1000, 5
+SCRIPT = "def init(): pass\ndef run(text): return 'done'\n"
+
+
+def seconds(url, key, count):
+    """The time of each request on one connection. A library would cost more than what is measured."""
+    parts, times = urlsplit(url), []
+    request = f"POST {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nAuthorization: Bearer {key}\r\nContent-Length: 2\r\n\r\n{{}}"
+    with socket.create_connection((parts.hostname, parts.port)) as connection:
+        for _ in range(count):
+            began, answer = time.perf_counter(), b""
+            connection.sendall(request.encode())
+            while not answer.endswith((b'"done"', b"\r\n0\r\n\r\n")):
+                answer += connection.recv(4096)
+                assert answer.startswith(b"HTTP/1.1 200"), answer
+            times.append(time.perf_counter() - began)
+    return times
+
+
+def median(url, key=""):
+    return round(statistics.median(seconds(url, key, SINGLE)) * 1e6)
+
+
+def rate(url, key=""):
+    with ThreadPoolExecutor(CALLERS) as callers:
+        began = time.perf_counter()
+        list(callers.map(lambda _: seconds(url, key, EACH), range(CALLERS)))
+        return round(CALLERS * EACH / (time.perf_counter() - began))
+
+
+def direct():
+    """The same scoring server, without Tidegate."""
+    server = Path(sys.argv[1], "../nodes/admission/programs/tidegate_serve.py")
+    began = time.perf_counter()
+    with subprocess.Popen(["python3", "-u", server, "--script", "score.py"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        try:
+            url = "http://" + re.search(r"listening on (\S+)", process.stdout.readline().decode())[1] + "/score"
+            seconds(url, "", 1)
+            own_start = time.perf_counter() - began
+            return median(url), round(own_start * 1e3)
+        finally:
+            process.terminate()
+
+
+def by_tidegate():
+    sys.path.insert(0, sys.argv[1])
+    os.environ["TIDEGATE_BIN"] = sys.argv[2]
+    import tidegate
+
+    with tidegate.up() as client:
+        made = client.command("deploy", "score.py", "--script=score.py", "--name=e", f"--concurrency={CALLERS}", "--idle-time=1s")
+        url, key, starts = made["url"], made["key"], []
+        for _ in range(STARTS):
+            while client.endpoint("e").status()["deployments"][0]["instances"]:
+                time.sleep(0.1)
+            starts += seconds(url, key, 1)
+        return median(url, key), rate(url, key), round(statistics.median(starts) * 1e3)
+
+
+def by_ray():
+    import ray
+    from ray import serve
+
+    @serve.deployment(max_ongoing_requests=CALLERS, logging_config={"enable_access_log": False})
+    async def model(request):
+        await request.body()
+        return '"done"'
+
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+    ray.init(address="local", include_dashboard=False, logging_level=logging.ERROR, log_to_driver=False, _node_ip_address="127.0.0.1")
+    try:
+        serve.start(http_options={"host": "127.0.0.1", "port": port}, logging_config={"enable_access_log": False})
+        serve.run(model.bind())
+        url = f"http://127.0.0.1:{port}/"
+        return median(url), rate(url)
+    finally:
+        ray.shutdown()
+
+
+with tempfile.TemporaryDirectory() as folder:
+    os.chdir(folder)
+    Path("score.py").write_text(SCRIPT)
+    (straight, own_start), (one, many, cold) = direct(), by_tidegate()
+    print(straight, one, many, own_start, cold, *by_ray())
