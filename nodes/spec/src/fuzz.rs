@@ -23,6 +23,7 @@ pub fn fuzz_read(bytes: &[u8]) {
         let document = PipelineDocument::from_json(json.clone());
         drop(document.compile(&mut |_, version| Some((version.to_owned(), json.clone()))));
         drop((document.check_component(), document.parts()));
+        drop((crate::EndpointSpec::from_json(&json), crate::DeploymentSpec::from_json(&json, None)));
     }
     if let Ok(image) = ImageName::resolve(&String::from_utf8_lossy(bytes), &OutsideAccess::default()) {
         drop((image.is_valid(), image.is_on_loopback(), image.to_string()));

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tidegate_controller::Controller;
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::serving::InstancePhase;
 use tidegate_spec::RequestLimits;
 use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::{BlobData, MAX_DATA};
@@ -222,7 +223,7 @@ impl Exchange {
                 ),
             ));
         }
-        let is_coming = now.instances.iter().any(|it| it.phase().is_some());
+        let is_coming = now.instances.iter().any(|it| it.phase() > Some(InstancePhase::Stopping));
         let mut counts = now.meter.counts();
         if !is_coming && counts.woken.is_none_or(|last| last.elapsed() > Duration::from_secs(1)) {
             counts.woken = Some(Instant::now());

@@ -6,7 +6,10 @@ use std::{
     net::{Ipv4Addr, TcpListener},
     os::unix::{fs::symlink, net::UnixStream},
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -18,7 +21,7 @@ use tidegate_wire::{
     serve::{FromInstance, INSTANCE_FRAME_BYTES, InstanceSettings, ServerProbe, ServerRoute},
 };
 use tokio::process::{Child, Command};
-use ureq::http::Request;
+use ureq::http::{Request, Version};
 
 use super::{InstanceFailure, doing, slots::ComputedRequest};
 
@@ -32,6 +35,8 @@ pub(super) struct ModelServer {
     /// The port of the routes that name none.
     port: OnceLock<u16>,
     client: ureq::Agent,
+    /// The server speaks HTTP/1.0, and closes each connection without saying so.
+    closes: AtomicBool,
 }
 
 impl ModelServer {
@@ -72,7 +77,7 @@ impl ModelServer {
             .max_idle_connections(settings.concurrency as usize + 2)
             .max_idle_connections_per_host(settings.concurrency as usize + 2);
         Ok((
-            Self { settings, port, client: client.build().into() },
+            Self { settings, port, client: client.build().into(), closes: false.into() },
             child.map_err(doing("start the server"))?,
         ))
     }
@@ -97,7 +102,9 @@ impl ModelServer {
         // A server with one thread would stay with this connection.
         let request = request.header("connection", "close").config().http_status_as_error(true);
         let request = request.timeout_global(Some(Duration::from_secs(probe.timeout))).build();
-        tokio::task::spawn_blocking(move || request.call().map(drop)).await.map_err(io::Error::other)?
+        let version = tokio::task::spawn_blocking(move || request.call().map(|answer| answer.version()));
+        self.closes.store(version.await.map_err(io::Error::other)?? == Version::HTTP_10, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Sends a request to the server, and each piece of its answer to `socket` at once. Blocks.
@@ -160,6 +167,9 @@ impl ModelServer {
         let mut request = Request::builder().method(head.method.as_str()).uri(self.url(*port, &path)?);
         for (name, value) in head.headers {
             request = request.header(name, value.0);
+        }
+        if self.closes.load(Ordering::Relaxed) {
+            request = request.header("connection", "close");
         }
         if body.is_empty() && !["POST", "PUT", "PATCH"].contains(&head.method.as_str()) {
             self.client.run(request.body(())?)

@@ -1,5 +1,5 @@
 // Online endpoints, with their deployments, traffic and instances.
-import { Action, Badge, Card, Command, command, Empty, Facts, figure, link, Notice, Page, type Paged, RunLink, route, type Schema, Show, send, Table, Time, type Tone, useGet, visible, workspace } from "../parts";
+import { Action, Badge, Card, Command, command, Empty, Facts, figure, inWorkspace, link, Notice, Page, type Paged, RunLink, route, type Schema, Show, send, Table, Time, type Tone, useGet, visible, workspace } from "../parts";
 
 type Status = Schema<"EndpointStatus">;
 type Deployment = Schema<"DeploymentStatus">;
@@ -45,7 +45,7 @@ export function Endpoints() {
 export function Endpoint({ name }: { name: string }) {
   const status = useGet<Status>(route`/endpoints/${name}/status`, { workspace: workspace.value }, FRESH);
   return (
-    <Page title={name} above={<a href={link("/endpoints")}>Endpoints</a>}>
+    <Page title={name} above={[["Endpoints", "/endpoints"]]}>
       <Show of={status}>
         {(it) => (
           <div class="stack">
@@ -72,7 +72,7 @@ function Deployments({ of }: { of: Status }) {
   const mirrored = (name: string) => (of.mirror_traffic[name] ? `, ${of.mirror_traffic[name]}% mirrored` : "");
   const giveAll = ({ name }: Deployment) => of.traffic[name] !== 100 && (
     <Action label="Give all traffic" title={`Send all requests to ${name}`} workspace={of.workspace}
-      commands={[command(of.workspace, "endpoint", "traffic", of.name, `${name}=100`)]}
+      commands={[command("endpoint", "traffic", of.name, `${name}=100`, ...inWorkspace(of.workspace))]}
       run={() => send("POST", route`/endpoints/${of.name}/traffic`, { traffic: { [name]: 100 } }, { workspace: of.workspace })} />
   );
   return (
