@@ -11,9 +11,9 @@ pub const DEPLOYMENT_HEADER: &str = "azureml-model-deployment";
 /// An endpoint with its deployments, as the controller that answers sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointStatus {
-    /// Its name.
+    /// The name of the endpoint.
     pub name: String,
-    /// Its workspace.
+    /// The workspace that has it.
     pub workspace: String,
     /// The user who made it. Only this user and operators change it.
     pub owner: String,
@@ -102,9 +102,9 @@ pub struct DeploymentFailure {
     /// The run, whose log says more. Absent if it was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// What happened.
+    /// What happened, as text for people.
     pub reason: String,
-    /// When.
+    /// When it happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
 }

@@ -1,6 +1,6 @@
 //! One request to a deployment: its place in the queue, the search for a slot, and the answer.
 
-use super::instance::InstanceLink;
+use super::instance::WatchedInstance;
 use super::samples::RequestSample;
 use super::stored::WOKEN;
 use super::table::RoutedDeployment;
@@ -45,7 +45,7 @@ pub(super) struct Exchange {
 }
 
 /// Counts among this controller's requests at an instance.
-struct AskedInstance(Arc<InstanceLink>);
+struct AskedInstance(Arc<WatchedInstance>);
 
 impl Drop for AskedInstance {
     fn drop(&mut self) {

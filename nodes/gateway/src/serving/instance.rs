@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// An instance whose node has had no link for this time is replaced, long before the node counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
-pub(crate) struct InstanceLink {
+pub(crate) struct WatchedInstance {
     pub(super) node: NodeId,
     pub(super) fence: Fence,
     /// The requests of this controller that it computes, or that wait for it.
@@ -30,11 +30,11 @@ struct HeardOfInstance {
     unlinked_since: Option<Instant>,
 }
 
-impl InstanceLink {
+impl WatchedInstance {
     /// Watches the instance until the result is dropped.
-    pub(super) fn open(controller: &Controller, node: NodeId, fence: Fence) -> Arc<InstanceLink> {
+    pub(super) fn open(controller: &Controller, node: NodeId, fence: Fence) -> Arc<WatchedInstance> {
         let (own, heard, retire) = Default::default();
-        let link = Arc::new(InstanceLink { node, fence, own, heard, retire });
+        let link = Arc::new(WatchedInstance { node, fence, own, heard, retire });
         tokio::spawn(keep_watching(controller.clone(), Arc::downgrade(&link)));
         link
     }
@@ -63,7 +63,7 @@ impl InstanceLink {
     }
 }
 
-async fn keep_watching(controller: Controller, weak: Weak<InstanceLink>) {
+async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
     let began = Instant::now();
     while let Some((node, fence, retire)) =
         weak.upgrade().map(|it| (it.node, it.fence, it.retire.subscribe()))
@@ -85,7 +85,7 @@ async fn keep_watching(controller: Controller, weak: Weak<InstanceLink>) {
 }
 
 /// Returns when the stream or the link has ended.
-async fn watch(stream: BulkStream, weak: &Weak<InstanceLink>, mut retire: watch::Receiver<bool>) {
+async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: watch::Receiver<bool>) {
     let BulkStream { mut send, mut recv } = stream;
     let ordering = async {
         send.message(&ToInstance::Watch).await.ok()?;

@@ -1,7 +1,7 @@
 //! The routing table: endpoints, deployments and instances, as of this controller's own state. Requests read nothing else, so they
 //! need neither a leader nor the core's thread.
 
-use super::instance::InstanceLink;
+use super::instance::WatchedInstance;
 use super::meters::RequestMeter;
 use super::samples::SampleBuffers;
 use super::stored::{StoredDeployment, StoredEndpoint};
@@ -56,7 +56,7 @@ pub(crate) struct RoutedInstance {
     pub(crate) build: u64,
     /// `None` if there is no such run.
     pub(super) run: Option<InstanceRun>,
-    pub(crate) link: Option<Arc<InstanceLink>>,
+    pub(crate) link: Option<Arc<WatchedInstance>>,
 }
 
 #[derive(Clone, Copy)]
@@ -99,7 +99,7 @@ impl RoutedInstance {
 }
 
 impl RoutedDeployment {
-    pub(crate) fn ready(&self) -> impl Iterator<Item = &Arc<InstanceLink>> {
+    pub(crate) fn ready(&self) -> impl Iterator<Item = &Arc<WatchedInstance>> {
         self.instances.iter().filter(|it| it.phase() == Some(InstancePhase::Ready)).flat_map(|it| &it.link)
     }
 }
@@ -223,7 +223,7 @@ fn linked(
         let Some((node, fence)) = instance.run.and_then(|run| run.place) else { continue };
         let mut links = known.iter().flat_map(|it| &it.instances).flat_map(|it| &it.link);
         let link = links.find(|link| link.fence == fence).cloned();
-        instance.link = Some(link.unwrap_or_else(|| InstanceLink::open(controller, node, fence)));
+        instance.link = Some(link.unwrap_or_else(|| WatchedInstance::open(controller, node, fence)));
     }
     RoutedDeployment { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default(), instances }
 }

@@ -45,19 +45,19 @@ pub(crate) enum DeploymentSubcommand {
     },
     /// Wait until a deployment serves what was applied last; fail if that does not start
     Wait {
-        /// The deployment
+        /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
     /// Show the keys of a deployment, and the job of its instances
     Show {
-        /// The deployment
+        /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
     /// Delete a deployment that has no traffic, and wait until its instances have stopped
     Delete {
-        /// The deployment
+        /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },

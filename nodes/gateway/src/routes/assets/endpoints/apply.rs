@@ -174,7 +174,7 @@ async fn complete_deployment(
     let one = |key: &str, value: Value| [(key.to_owned(), Some(value.to_string()))].into();
     Ok(match known {
         Some(it) if it.ledger.failure.is_some() => (asset.clone(), one(CLEARED, json!(it.ledger.failed_at))),
-        // The first deployment gets the requests, unless somebody has said otherwise.
+        // The first deployment gets the requests, unless the traffic was set.
         None if !endpoint.asset.labels().contains_key(TRAFFIC) => {
             (endpoint.key.clone(), one(TRAFFIC, json!({name: 100})))
         }
