@@ -213,7 +213,9 @@ class Link:
         for left in reversed(range(len(self.servers))):
             server, http = self.servers[self._at % len(self.servers)], self._http()
             try:
-                response = await self._send_once(http, http.build_request("POST", server + path, content=body, headers=sent, timeout=timeout))
+                response = await self._send_once(
+                    http, http.build_request("POST", server + path, content=body, headers=sent, timeout=timeout)
+                )
                 async with aclosing(self._body(response)) as pieces:
                     if not response.is_success:
                         raise _refusal(server, response, b"".join([piece async for piece in pieces]))

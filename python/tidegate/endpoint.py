@@ -54,10 +54,14 @@ class Endpoint(HasCalls[Mode]):
         return await self._link.ask("GET", f"{self._path}/status")
 
     @call
-    async def set_traffic(self, traffic: Mapping[str, int] | None = None, *, mirror: Mapping[str, int] | None = None) -> EndpointStatus:
+    async def set_traffic(
+        self, traffic: Mapping[str, int] | None = None, *, mirror: Mapping[str, int] | None = None
+    ) -> EndpointStatus:
         """Percent of the requests by deployment, and of the copies. `None` leaves one as it is."""
         given = {"traffic": traffic, "mirror_traffic": mirror}
-        return await self._link.ask("POST", f"{self._path}/traffic", body={key: dict(it) for key, it in given.items() if it is not None})
+        return await self._link.ask(
+            "POST", f"{self._path}/traffic", body={key: dict(it) for key, it in given.items() if it is not None}
+        )
 
     @call
     async def create_key(self) -> str:
