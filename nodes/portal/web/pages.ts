@@ -2,6 +2,7 @@
 import type { ComponentType } from "preact";
 import { later } from "./frame/later";
 import { Compare } from "./pages/Compare";
+import { Endpoint, Endpoints } from "./pages/Endpoints";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
@@ -27,6 +28,8 @@ export const PAGES: Entry[] = [
   // Assets
   { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
   { path: "/models/:name", view: Model },
+  { path: "/endpoints", view: Endpoints, nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
+  { path: "/endpoints/:name", view: Endpoint },
   // Cluster
   { path: "/pools", view: later("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
   { path: "/pools/:name", view: later("PoolPage") },
