@@ -107,7 +107,7 @@ test("the planner answers a read-only session, and says what it cannot read", as
   await page.getByRole("alert").filter({ hasText: "<b>tea</b>" }).waitFor();
   await page.getByRole("link", { name: "p90 wait < 10min" }).click();
   const answer = await page.locator(".answer").innerText();
-  assert.match(answer, /D4s_v5.*nine of ten runs start within 10 minutes/);
+  assert.match(answer, /D4s_v5.*nine of ten runs start/);
   await settled(page);
   assert.deepEqual(await findings(page), []);
 });

@@ -223,7 +223,7 @@ function Usage({ months }: { months: string[] }) {
               months.length > 1 && { title: "Month", cell: (row) => row.month },
               { title: "Attempts", kind: "number", minor: true, cell: (row) => count(row.attempts) },
               { title: "vCPU-hours", kind: "number", cell: (row) => figure(row.vcpu_hours) },
-              { title: "GPU-hours", kind: "number", cell: (row) => figure(row.gpu_hours) },
+              { title: "GPU-hours", kind: "number", minor: true, cell: (row) => figure(row.gpu_hours) },
             ]}
           />
         )}
