@@ -7,6 +7,7 @@ import { NodePage, Nodes } from "./pages/cluster/Nodes";
 import { Planner } from "./pages/cluster/Planner";
 import { PoolPage, Pools } from "./pages/cluster/Pools";
 import { Quota } from "./pages/cluster/Quota";
+import { Endpoint, Endpoints } from "./pages/Endpoints";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
@@ -32,6 +33,8 @@ export const PAGES: Entry[] = [
   // Assets
   { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
   { path: "/models/:name", view: Model },
+  { path: "/endpoints", view: Endpoints, nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
+  { path: "/endpoints/:name", view: Endpoint },
   // Cluster
   { path: "/pools", view: Pools, nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
   { path: "/pools/:name", view: PoolPage },

@@ -12,6 +12,7 @@ mod cpu;
 mod cpu_cgroup;
 mod durable;
 mod embedded;
+mod endpoints;
 mod environments;
 mod failover;
 mod hyperqueue;
@@ -81,6 +82,7 @@ const MEASUREMENTS: [(&str, Measure); 33] = [
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("python_calls", python_calls::measure),
+    ("endpoints", endpoints::measure),
     ("ratios", report::ratios),
 ];
 
