@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use std::sync::mpsc;
 
 /// Routes about the controller that answers, or that answer with a stream.
-const OWN: [&str; 8] =
-    ["/vitals", "/metrics", "/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec"];
+const OWN: [&str; 9] =
+    ["/vitals", "/metrics", "/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec", "/series"];
 /// Keys whose values change from one moment to the next.
-const MOMENTARY: [&str; 6] = ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s"];
+const MOMENTARY: [&str; 7] = ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s", "since"];
 
 fn without_momentary(value: &mut Value) {
     match value {

@@ -18,7 +18,7 @@ fn session(server: &TestGateway, token: &str, read_only: bool) -> String {
 }
 
 fn status(server: &TestGateway, bearer: &str, method: &str, path: &str) -> u16 {
-    send(server, bearer, method, path, &json!({})).0
+    send(server, bearer, method, path, &if method == "GET" { Value::Null } else { json!({}) }).0
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_tok
     assert_eq!(status(leader, &format!("{key}A"), "GET", "/runs/r"), 401);
     assert_eq!(leader.post("/users/ann/token", &json!({})).status, 201);
     for server in [leader, follower] {
-        let (status, text) = send(server, &key, "GET", "/runs/r", &json!({}));
+        let (status, text) = send(server, &key, "GET", "/runs/r", &Value::Null);
         assert!(status == 401 && text.contains("tidegate ui"), "{text}");
     }
 }
