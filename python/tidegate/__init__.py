@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from ._submit import SubmitOptions as SubmitOptions
     from .client import AsyncClient as AsyncClient
     from .client import Client as Client
+    from .endpoint import Endpoint as Endpoint
     from .errors import CallFailed as CallFailed
     from .errors import Refused as Refused
     from .errors import RemoteError as RemoteError
@@ -55,6 +56,7 @@ else:
         "_program": "program",
         "_submit": "SubmitOptions",
         "client": "AsyncClient Client",
+        "endpoint": "Endpoint",
         "errors": "CallFailed Refused RemoteError RunFailed TidegateError Unreachable UsageError WaitTimeout",
         "functions.decorator": "Function function",
         "functions.durable": "Call CallMap",

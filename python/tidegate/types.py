@@ -4,6 +4,8 @@ from typing import Any, Literal
 
 from typing_extensions import NotRequired, TypedDict
 
+Timestamp = str
+
 RunState = Literal[
     "Queued",
     "Preparing",
@@ -20,8 +22,11 @@ RunState = Literal[
 
 class ElementView(TypedDict):
     element: int
+    ended_at: NotRequired[Timestamp | None]
+    exit_code: NotRequired[int | None]
     node: NotRequired[str | None]
     result: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
     state: RunState
 
 
@@ -70,9 +75,6 @@ class Explanation(AdviceView):
     notes: NotRequired[list[str]]
     state: RunState
     summary: str
-
-
-Timestamp = str
 
 
 class KeepAnswer(TypedDict):
@@ -282,6 +284,8 @@ class RunSummary(TypedDict):
     state: RunState
     steps: NotRequired[int | None]
     submitted_at: NotRequired[Timestamp | None]
+    total_cost: NotRequired[float | None]
+    wait_reason: NotRequired[str | None]
     waits_for: NotRequired[list[str]]
     workspace: str
 
@@ -563,6 +567,50 @@ class ScheduleStatus(TypedDict):
     owner: str
     paused: bool
     unusable: NotRequired[str | None]
+    workspace: str
+
+
+class DeploymentFailure(TypedDict):
+    at: NotRequired[Timestamp | None]
+    reason: str
+    run: NotRequired[str | None]
+
+
+class InstanceView(TypedDict):
+    latest: bool
+    open_requests: int
+    run: str
+    state: str
+
+
+DeploymentState = Literal["Starting", "Ready", "Updating", "Idle", "Failed", "Deleting"]
+
+
+class DeploymentStatus(TypedDict):
+    collected_data: NotRequired[str | None]
+    errors: int
+    failure: NotRequired[DeploymentFailure | None]
+    instances: list[InstanceView]
+    last_run: NotRequired[str | None]
+    max_instances: int
+    mean_latency_micros: int
+    min_instances: int
+    model: NotRequired[str | None]
+    name: str
+    requests: int
+    state: DeploymentState
+    waiting: int
+
+
+class EndpointStatus(TypedDict):
+    deployments: list[DeploymentStatus]
+    keys: list[str]
+    mirror_traffic: dict[str, int]
+    name: str
+    owner: str
+    scoring_path: str
+    takes_keys: bool
+    traffic: dict[str, int]
     workspace: str
 
 

@@ -2,6 +2,7 @@
 
 mod batch;
 mod component;
+mod endpoint;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
@@ -25,6 +26,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<WebhookDefinition>(),
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
+    AdmittedKind::of::<endpoint::OnlineEndpoint>(),
+    AdmittedKind::of::<endpoint::OnlineDeployment>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
     AdmittedKind::of::<tidegate_api::BatchEndpointDefinition>(),
     AdmittedKind::of::<tidegate_api::BatchDeploymentDefinition>(),

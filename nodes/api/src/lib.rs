@@ -37,6 +37,10 @@ mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
 pub use asset::batch::{BatchDefaults, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation};
+pub use asset::endpoint::{
+    DEPLOYMENT_HEADER, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey, EndpointStatus,
+    InstanceView, TrafficChange,
+};
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };
@@ -55,7 +59,9 @@ pub use join::{
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
 pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
-pub use node::capacity::{NodeGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder};
+pub use node::capacity::{
+    NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder,
+};
 pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;

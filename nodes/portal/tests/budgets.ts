@@ -59,10 +59,15 @@ async function map(page: Page) {
 async function log(page: Page) {
   await post("/runs", { name: "chatty", job: { command: CHATTY, compute: "azureml:default" } });
   await page.goto("/runs/chatty?tab=logs");
-  await page.getByText(/step \d+ loss/).first().waitFor();
+  await page
+    .getByText(/step \d+ loss/)
+    .first()
+    .waitFor();
   const watched = page.evaluate(async (seconds) => {
     const [frames, tasks] = [[] as number[], [0]];
-    new PerformanceObserver((list) => tasks.push(...list.getEntries().map((task) => task.duration))).observe({ type: "longtask" });
+    new PerformanceObserver((list) => tasks.push(...list.getEntries().map((task) => task.duration))).observe({
+      type: "longtask",
+    });
     for (let last = await new Promise<number>(requestAnimationFrame), end = last + seconds * 1000; last < end; ) {
       const now = await new Promise<number>(requestAnimationFrame);
       frames.push(now - last);
@@ -113,14 +118,14 @@ async function hidden(page: Page) {
   return { hidden_connections: open.size, hidden_timers: timers };
 }
 
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" });
+const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium-headless-shell" });
 try {
   const page = await browser.newPage({ baseURL: url, viewport: { width: 1360, height: 860 } });
   page.setDefaultTimeout(120_000);
   await page.goto(`/#code=${(await post("/sessions:code", {})).code}`);
   await page.locator("main .stats").first().waitFor();
   const figures = {
-    first_page: await kilobytes(["portal.js", "portal.css"]),
+    first_page: await kilobytes(["portal.js", "chunk.js", "portal.css"]),
     all_files: await kilobytes(await readdir("dist")),
     first_row_p95: await firstRow(page, 1),
     first_row_slow_cpu_p95: await firstRow(page, 4),

@@ -1,6 +1,8 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
+import { later } from "./frame/later";
 import { Compare } from "./pages/Compare";
+import { Endpoint, Endpoints } from "./pages/Endpoints";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
@@ -26,5 +28,15 @@ export const PAGES: Entry[] = [
   // Assets
   { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
   { path: "/models/:name", view: Model },
+  { path: "/endpoints", view: Endpoints, nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
+  { path: "/endpoints/:name", view: Endpoint },
   // Cluster
+  { path: "/pools", view: later("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
+  { path: "/pools/:name", view: later("PoolPage") },
+  { path: "/nodes", view: later("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
+  { path: "/nodes/:name", view: later("NodePage") },
+  { path: "/quota", view: later("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
+  { path: "/interruptions", view: later("Interruptions"), nav: { title: "Taken away", group: "Cluster", icon: "bolt" } },
+  { path: "/cost", view: later("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
+  { path: "/planner", view: later("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
 ];

@@ -1,6 +1,7 @@
 //! `tidegate KIND apply|list|show|delete`, for every kind of asset.
 
 mod batch;
+pub(crate) mod endpoint;
 mod environment;
 mod file;
 pub(super) mod model;

@@ -21,6 +21,7 @@ use after::AfterArg;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use environment::named as named_environment;
 pub(super) use git_commit::commit_of;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
@@ -265,10 +266,7 @@ impl SubmitArgs {
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
-        // A child is submitted at a port of its parent's node, which has no portal.
-        if format == OutputFormat::Table && job.parent_job_name.is_none() {
-            note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
-        }
+        note_page(format, client, name, job);
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);
@@ -332,6 +330,13 @@ struct CheckedJob {
     job: CommandJob,
     /// Warnings about keys that have no effect, unless the server's nodes make environments.
     without_effect: Vec<SpecError>,
+}
+
+/// A child may be submitted at a port of its parent's node, which has no portal.
+fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob) {
+    if format == OutputFormat::Table && job.parent_job_name.is_none() {
+        note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));
+    }
 }
 
 fn client_for(job: Option<&CommandJob>, global: &GlobalOptions) -> Result<Client, CliError> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 mod document;
+pub(crate) mod endpoints;
 pub(crate) mod models;
 mod route;
 pub(crate) mod schedules;
@@ -62,6 +63,13 @@ async fn put(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    if endpoints::apply::is_served(asset.kind) {
+        let (effect, version) =
+            endpoints::apply::apply(&app, &caller, Some(key), (&kind, &asset), wanted).await?;
+        let mut response =
+            if effect == PutEffect::Created { HttpResponse::Created() } else { HttpResponse::Ok() };
+        return Ok(response.json(app.read(move |core| find(core.state(), &asset, &version)).await??));
+    }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
@@ -90,6 +98,10 @@ async fn dry_run(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    if endpoints::apply::is_served(asset.kind) {
+        let (effect, version) = endpoints::apply::apply(&app, &caller, None, (&kind, &asset), wanted).await?;
+        return Ok(HttpResponse::Ok().json(PutPreview { effect, version: Some(version) }));
+    }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
@@ -116,6 +128,13 @@ async fn delete(
 ) -> ApiResult {
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
+    if endpoints::apply::is_served(asset.kind) {
+        let why = format!(
+            "the server deletes their versions; `DELETE /api/v1/{}/NAME` deletes a whole one",
+            asset.kind.plural
+        );
+        return Err(endpoints::apply::conflict(why));
+    }
     schedules::check_owner(&app, &caller, &asset).await?;
     batch::before_delete(&app, &caller, key, &asset).await?;
     let change = AssetChange::Delete { version: Some(version) };
