@@ -77,15 +77,6 @@ impl BatchDeploymentFile {
         Ok(file)
     }
 
-    /// The environment of a deployment that names none, from the text of its MLflow model's `conda.yaml`.
-    ///
-    /// # Errors
-    /// When that is no map in YAML.
-    pub fn environment_of(conda: &str) -> Result<Value, SpecError> {
-        let source = SourceText::new("conda.yaml", conda);
-        Ok(json!({"conda_file": Field::root(&parse_yaml(&source)?, &source).object()?}))
-    }
-
     /// Gives an error at a key of the job its line in the file.
     pub fn locate(&self, error: SpecError) -> SpecError {
         let is_placed = error.place().file.as_ref().is_some_and(|file| !file.is_empty());

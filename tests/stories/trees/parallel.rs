@@ -119,7 +119,7 @@ fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() ->
     said("model apply lab/m.yml")?;
     said("batch-deployment apply lab/d.yml --name two")?;
     said("batch-deployment apply p.yml")?;
-    said("batch-endpoint invoke e --input in --run-name first")?;
+    said("endpoint invoke e --input in --run-name first")?;
     said("batch-endpoint invoke e --deployment steps --input in/a --input n=7 --run-name third")?;
     refused("batch-endpoint invoke e --deployment steps --input in/a --input m=7", "it has: d, n")?;
     refused("batch-endpoint default e none", "it has: one, steps, two")?;

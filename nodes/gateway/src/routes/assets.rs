@@ -108,6 +108,7 @@ async fn dry_run(
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
     let replaces = !known && schedules::check_owner(&app, &caller, &asset).await?.is_some();
+    let replaces = replaces || !known && batch::exists(&app, &asset).await?;
     let effect = if !known && !replaces {
         PutEffect::Created
     } else if replaces || differ(&app, &asset, &version, &labels).await? {

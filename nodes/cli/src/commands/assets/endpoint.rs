@@ -5,7 +5,9 @@ pub(super) mod deployment;
 mod view;
 
 use super::AssetFile;
+use crate::commands::submit::BatchInvokeOptions;
 use crate::error::CliError;
+use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use anyhow::Context as _;
@@ -84,7 +86,7 @@ pub(crate) struct InvokeArgs {
     /// Name of the endpoint
     name: String,
     /// The body of the request
-    #[arg(long, value_name = "TEXT", required_unless_present = "request_file")]
+    #[arg(long, value_name = "TEXT", required_unless_present_any = ["request_file", "input", "file"])]
     data: Option<String>,
     /// A file with the body; - for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "data")]
@@ -95,6 +97,8 @@ pub(crate) struct InvokeArgs {
     /// Ask this deployment, whatever its traffic
     #[arg(short, long, alias = "deployment-name")]
     deployment: Option<String>,
+    #[command(flatten, next_help_heading = "For a batch endpoint")]
+    batch: Box<BatchInvokeOptions>,
 }
 
 #[derive(Debug, Args)]
@@ -128,7 +132,8 @@ pub(super) fn command() -> Command {
 }
 
 impl EndpointSubcommand {
-    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
         match self {
             EndpointSubcommand::Apply { file: path, name } => {
                 let file = AssetFile::read(AssetKind::ENDPOINT, &path)?;
@@ -141,6 +146,12 @@ impl EndpointSubcommand {
             }
             EndpointSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
             EndpointSubcommand::Show { name } => view::show(&client.endpoint(&name)?, format, client),
+            EndpointSubcommand::Invoke(it) if it.data.is_none() && it.request_file.is_none() => {
+                it.batch.run((&it.name, it.deployment), format, global)
+            }
+            EndpointSubcommand::Invoke(it) if *it.batch != BatchInvokeOptions::default() => Err(CliError::Usage(
+                "--data and --request-file are for an online endpoint, and the other options for a batch endpoint".to_owned(),
+            )),
             EndpointSubcommand::Invoke(invoke) => invoke.run(client),
             EndpointSubcommand::Logs(logs) => logs.run(format, client),
             EndpointSubcommand::Traffic { name, shares, mirror } => {

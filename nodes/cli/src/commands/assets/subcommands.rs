@@ -44,7 +44,7 @@ impl AssetSubcommand {
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
             AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
-            AssetSubcommand::Endpoint(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Endpoint(command) => command.run(format, global),
             AssetSubcommand::Deployment(command) => command.run(format, &global.client()?),
             AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
             AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),

@@ -14,17 +14,17 @@ use tidegate_spec::{DataPath, PipelineDocument, read_keys};
 const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];
 
 /// The options of an invocation of a batch endpoint.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct BatchInvokeOptions {
     /// File, folder or address to score; for a pipeline also NAME=VALUE, which can be repeated
     #[arg(long, value_name = "[NAME=]PATH")]
-    pub(crate) input: Vec<String>,
+    input: Vec<String>,
     /// Type of the data, if it is not a local file or folder [default: uri_folder]
     #[arg(long, value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
     input_type: Option<String>,
     /// YAML file with `inputs` and `outputs`, as a job has them
     #[arg(short, long, value_name = "FILE")]
-    pub(crate) file: Option<PathBuf>,
+    file: Option<PathBuf>,
     /// Name of the run [default: a random name]
     #[arg(long, value_name = "NAME", alias = "job-name")]
     run_name: Option<String>,

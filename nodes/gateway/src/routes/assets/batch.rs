@@ -16,7 +16,7 @@ use tidegate_api::{AssetPut, BatchInvocation, SubmitAnswer, SubmitRequest};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;
-use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SHARDS};
+use tidegate_spec::{PipelineDocument, SHARDS, read_conda_text};
 use tidegate_store::Digest;
 
 const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
@@ -225,10 +225,18 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
         && may_read(digest).await?
     {
         let text = app.controller.blobs().get(digest).await?.unwrap_or_default();
-        let environment = BatchDeploymentFile::environment_of(&String::from_utf8_lossy(&text));
-        job["task"]["environment"] = environment.map_err(|error| bad_request(error.to_string()))?;
+        let conda = read_conda_text("conda.yaml", &String::from_utf8_lossy(&text));
+        job["task"]["environment"] =
+            json!({"conda_file": conda.map_err(|error| bad_request(error.to_string()))?});
     }
     Ok(())
+}
+
+/// Whether this is a batch endpoint or deployment that a new definition would replace.
+pub(super) async fn exists(app: &App, asset: &AssetKey) -> ApiResult<bool> {
+    let key = asset.clone();
+    let is_stored = app.read(move |core| core.state().assets().find(&key).is_some()).await?;
+    Ok(is_stored && [ENDPOINT, DEPLOYMENT].contains(&asset.kind))
 }
 
 /// Makes a deployment the default of an endpoint that has none.
