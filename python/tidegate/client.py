@@ -157,7 +157,7 @@ class Calls(TrackingCalls[Mode]):
         return await self._link.table("/schedules:status", "name owner paused next_times")
 
     @call
-    async def deploy(self, model: str | os.PathLike[str], *, folder: Folder = None, **options: object) -> Endpoint[Mode]:
+    async def deploy(self, /, model: str | os.PathLike[str], *, folder: Folder = None, **options: object) -> Endpoint[Mode]:
         """Serves a model, as `tidegate deploy` does in `folder`, and waits until it is ready. The keywords are its options."""
         given = [f"--{key.replace('_', '-')}={value}" for key, value in options.items() if value is not None]
         made = await self._link.program(["deploy", *given, "--", os.fspath(model)], folder=folder, has_keywords=True)
