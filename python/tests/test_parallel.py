@@ -1,6 +1,7 @@
 """Parallel jobs: tables, scripts that fail, Azure ML's public pipelines, and batch endpoints from Python."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -21,15 +22,16 @@ def score(client: tidegate.LocalServer, script: str, data: dict[str, str], **key
     task = {"code": "src", "entry_script": "score.py", "append_row_to": "${{outputs.o}}/rows", **keys.pop("task", {})}
     job = {"type": "parallel", "inputs": {"d": data}, "input_data": "${{inputs.d}}", "outputs": {"o": {}}, "task": task, **keys}
     name = client.submit(job).name
-    said = typed("run", "wait", name) + typed("logs", name)
-    typed("run", "download", f"{name}-merge", "--all")
+    said = typed(client, "run", "wait", name) + typed(client, "logs", f"{name}-shards", "--all")
+    typed(client, "run", "download", f"{name}-merge", "--all")
     return said, Path(f"{name}-merge")
 
 
-def typed(*words: str) -> str:
-    return subprocess.run(
-        [tidegate.program(), *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
-    ).stdout
+def typed(client: tidegate.LocalServer, *words: str) -> str:
+    """What a command prints for this server."""
+    variables = {**os.environ, "TIDEGATE_SERVER": client.servers[0], "TIDEGATE_TOKEN": (client.data / "token").read_text().strip()}
+    ended = subprocess.run([tidegate.program(), *words], env=variables, capture_output=True, text=True, check=False)
+    return ended.stdout + ended.stderr
 
 
 @pytest.fixture
@@ -151,7 +153,7 @@ def public(client: tidegate.LocalServer) -> Iterator[Path]:
         skipped(f"{jobs} is missing")
     client.put_pool("cpu-cluster", size="Standard_D2s_v3", max_instances=4)
     yield jobs
-    typed("pool", "delete", "cpu-cluster")
+    typed(client, "pool", "delete", "cpu-cluster")
 
 
 def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Path) -> None:
@@ -164,8 +166,8 @@ def test_public_pipelines_run_unchanged(client: tidegate.LocalServer, public: Pa
         variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
         runs[end] = client.submit(Path(folder, "pipeline.yml"), env=variables).name
     for end, name in runs.items():
-        said = typed("run", "wait", name)
-        assert "Completed" in said and end in said, typed("logs", name)
+        said = typed(client, "run", "wait", name)
+        assert "Completed" in said and end in said, typed(client, "logs", name)
 
 
 def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tidegate.LocalServer) -> None:
@@ -177,8 +179,10 @@ def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tideg
     deployment = {"endpoint_name": "e", "name": "d", "model": {"path": "model"}, "environment_variables": variables}
     # The packages of this machine, in place of those of the model's conda.yaml.
     Path("d.yml").write_text(json.dumps({**deployment, "environment": "azureml:any"}))
-    assert "created" in typed("batch-endpoint", "apply", "--name", "e") and "created" in typed("batch-deployment", "apply", "d.yml")
+    assert "created" in typed(client, "batch-endpoint", "apply", "--name", "e") and "created" in typed(
+        client, "batch-deployment", "apply", "d.yml"
+    )
     run = client.invoke_batch("e", "new.csv", name="no-code")
     run.wait()
-    typed("run", "download", run.name)
+    typed(client, "run", "download", run.name)
     assert Path("no-code/named/score/predictions.csv").read_text() == "yes,new.csv\nno,new.csv\n"
