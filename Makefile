@@ -26,6 +26,10 @@ INFERENCE_SERVER := $(TOOLS)/inference/installed
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
 
+# rclone and SeaweedFS from conda-forge; Debian's rclone is too old. For `make soak` also Azurite, and Debian's programs for NFS.
+STORES := $(TOOLS)/bin/weed
+SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
+
 # Where `make install` puts the program, and which one.
 PREFIX ?= /usr/local
 PROGRAM ?= $(TARGET)/release/tidegate
@@ -57,7 +61,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
+test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
 	.ci/phases test-build test-clients-run test-python lint-embedded
 
@@ -180,7 +184,7 @@ deb: $(PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
 
-bench: $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
@@ -188,7 +192,7 @@ bench: $(SERVERS) ## Measure a real server; results also go to target/bench/NAME
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
-soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
+soak: build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
 	.ci/needs test clients soak
 	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY) optuna==5.1.0
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
@@ -269,6 +273,23 @@ $(SERVERS):
 	else \
 		echo "Debian's $(@F) cannot be fetched; tests that need it are skipped" >&2; \
 	fi
+
+$(STORES):
+	mkdir -p $(TOOLS)/bin
+	micromamba create --quiet --yes --prefix $(TOOLS)/stores --override-channels --channel conda-forge rclone=1.73 seaweedfs=4.18 && \
+		ln -sf ../stores/bin/rclone ../stores/bin/weed $(TOOLS)/bin || \
+		echo "rclone and SeaweedFS cannot be installed by micromamba; tests that need them are skipped" >&2
+
+$(TOOLS)/azurite/installed:
+	.ci/needs node
+	npm install --silent --prefix $(@D) azurite@3.35.0 && ln -sfn node_modules/.bin $(@D)/bin && touch $@ || \
+		echo "Azurite cannot be installed; its test is skipped" >&2
+
+$(TOOLS)/nfs/installed:
+	mkdir -p $(@D)
+	cd $(@D) && apt-get download -qq nfs-common nfs-kernel-server libnfsidmap1 libwrap0 && \
+		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/sbin bin && touch $@ || \
+		echo "Debian's programs for NFS cannot be fetched; their test is skipped" >&2
 
 $(TOOLS)/deny:
 	mkdir -p $(TOOLS)

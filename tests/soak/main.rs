@@ -5,6 +5,7 @@
 //! `SOAK_MINUTES` sets the duration (20 by default), and `TIDEGATE_SEED` repeats a sequence of faults.
 
 mod azure_jobs;
+mod datastores;
 mod fault;
 mod language_model;
 mod large_data;

@@ -67,6 +67,9 @@ impl Seaweed {
         let all = ["Admin", "Read", "Write", "List"];
         let users = [user("one", &all), user("two", &all), user("reader", &["Read", "List"])];
         fs::write(folder.path().join("s3.json"), json!({"identities": users}).to_string())?;
+        // An empty volume of format 3. The server makes none in its first 15 seconds.
+        fs::write(folder.path().join("lab_1.dat"), [3, 0, 0, 0, 0, 0, 0, 0])?;
+        fs::write(folder.path().join("lab_1.idx"), [])?;
         let mut command = Command::new("weed");
         command.args([
             "server",
@@ -81,7 +84,7 @@ impl Seaweed {
             "-s3.config=s3.json",
             "-s3.port.iceberg=0",
             "-master.peers=none",
-            "-master.volumeSizeLimitMB=1024",
+            "-master.volumeSizeLimitMB=30000",
         ]);
         command.arg(format!("-s3.port={port}"));
         for part in [

@@ -178,6 +178,7 @@ pages! {
     ec2: "docs/ec2.md",
     machines: "docs/machines.md",
     models: "docs/models.md",
+    mounts: "docs/mounts.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",

@@ -58,7 +58,9 @@ impl FolderStore {
     pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<Listing, RemoteFault> {
         let (_, real) = self.resolve()?;
         let _acting = self.access.act().map_err(RemoteFault::at(&real))?;
-        let mut listing = scan(&real, depth, on_moved, &mut |special| Err(RemoteFault::Name(special)))?;
+        // Only a copy of the folder would lack a socket or a device.
+        let mut refuse = |name| if depth == ListDepth::All { Err(RemoteFault::Name(name)) } else { Ok(()) };
+        let mut listing = scan(&real, depth, on_moved, &mut refuse)?;
         if let (true, Some(name)) = (listing.is_file, self.place().file_name()) {
             listing.entries[0].path = name.to_string_lossy().into_owned();
         }

@@ -102,6 +102,7 @@ impl WebFile {
         let (mut pauses, mut most) = (PAUSES.iter(), 0);
         while let Err(fault) = self.continue_download(listed, &mut file, on_moved) {
             let have = file.metadata().map_err(&at)?.len();
+            on_moved(Moved { bytes: have, files: 0 });
             if have > most {
                 (pauses, most) = (PAUSES.iter(), have);
             }
@@ -122,6 +123,7 @@ impl WebFile {
         let continues = bytes > 0 && bytes < listed.size && !version.is_empty();
         let response =
             self.get(&[("range", range.as_str()), ("if-range", version)][..if continues { 2 } else { 0 }])?;
+        on_moved(Moved { bytes, files: 0 });
         if !header(&response, "content-range").starts_with(&format!("bytes {bytes}-")) {
             file.set_len(0).map_err(RemoteFault::failed)?;
             bytes = 0;

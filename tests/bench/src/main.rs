@@ -10,6 +10,7 @@ mod cluster_simulations;
 mod connection;
 mod cpu;
 mod cpu_cgroup;
+mod datastores;
 mod durable;
 mod embedded;
 mod environments;
@@ -48,7 +49,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 31] = [
+const MEASUREMENTS: [(&str, Measure); 32] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -79,6 +80,7 @@ const MEASUREMENTS: [(&str, Measure); 31] = [
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
+    ("datastores", datastores::measure),
     ("python_calls", python_calls::measure),
     ("ratios", report::ratios),
 ];

@@ -41,6 +41,9 @@ const FILLED_IN: [(&str, &str); 4] = [
     ("tidegate", "code_times"),
 ];
 
+/// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/mounts.md shows them.
+const OF_DATASTORES: [&str; 2] = ["mounts", "data_timeout"];
+
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
     let probe = JOB_PLACES.iter().find(|(name, _)| *name == place).map_or("PROBE: 1", |(_, probe)| probe);
@@ -77,6 +80,7 @@ fn the_examples_use_every_key_of_jobs() {
         for key in of_jobs(place) {
             if !refused::is_refused(place, &key)
                 && !used.contains(&key)
+                && !OF_DATASTORES.contains(&key.as_str())
                 && !FILLED_IN.contains(&(place, key.as_str()))
             {
                 missing.push(format!("{place}.{key}"));
@@ -97,6 +101,9 @@ fn the_examples_use_every_key_of_pools() {
     assert!(missing.is_empty(), "no pool file in examples/ uses {missing:?}");
     // Of the map `tidegate`, only the pool's own keys are checked; the others belong to the provider.
     let used = self::used(&documents(true), "tidegate");
-    let missing: Vec<&str> = POOL_SETTINGS.into_iter().filter(|key| !used.contains(*key)).collect();
+    let missing: Vec<&str> = POOL_SETTINGS
+        .into_iter()
+        .filter(|key| !used.contains(*key) && !OF_DATASTORES.contains(key))
+        .collect();
     assert!(missing.is_empty(), "no pool file in examples/ uses tidegate.{missing:?}");
 }

@@ -2,7 +2,8 @@
 
 use std::{
     fs::File,
-    io::Write,
+    io::{Read, Write},
+    os::unix::fs::OpenOptionsExt,
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -19,6 +20,7 @@ pub(super) struct TransferActivity {
     pub(super) plan: TransferPlan,
     pub(super) folder: TransferFolder,
     status: Mutex<TransferStatus>,
+    patience: Mutex<Duration>,
     /// The step under way, and until when it must show a sign of life.
     step: Mutex<Option<(String, Instant)>>,
 }
@@ -29,8 +31,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl TransferActivity {
     pub(super) fn read(folder: TransferFolder) -> std::io::Result<Self> {
+        let plan = folder.plan()?;
         Ok(Self {
-            plan: folder.plan()?,
+            patience: Mutex::new(Duration::from_secs(plan.patience_seconds)),
+            plan,
             status: Mutex::new(folder.status()?),
             step: Mutex::default(),
             folder,
@@ -69,10 +73,31 @@ impl TransferActivity {
         self.change(|status| status.notes.push(text));
     }
 
-    /// Begins a step, which may be silent for `patience` times as long as a store.
-    pub(super) fn begin(&self, what: String, patience: u32) {
+    /// Whether the command was told to stop. The notice of an eviction may come long before that.
+    pub(super) fn is_stopped(&self) -> bool {
+        // The file is in the run's own folder.
+        let file = File::options()
+            .read(true)
+            .custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW)
+            .open(&self.plan.notice);
+        file.and_then(|file| std::io::read_to_string(file.take(1000)))
+            .is_ok_and(|text| !text.contains("evicted"))
+    }
+
+    /// How long a store may be silent.
+    pub(super) fn patience(&self) -> Duration {
+        *lock(&self.patience)
+    }
+
+    pub(super) fn limit_patience(&self, most: Duration) {
+        let least = self.patience().min(most);
+        *lock(&self.patience) = least;
+    }
+
+    /// Begins a step, which may be silent for `times` as long as a store.
+    pub(super) fn begin(&self, what: String, times: u32) {
         // The store's own limit comes first, and has the better message.
-        let limit = Duration::from_secs(self.plan.patience_seconds) * patience * 2 + Duration::from_secs(10);
+        let limit = self.patience() * times + Duration::from_secs(10);
         *lock(&self.step) = Some((what, Instant::now() + limit));
     }
 

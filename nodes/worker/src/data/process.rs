@@ -76,7 +76,7 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
         }
         activity.rest();
         // A process that waits for a mount cannot be killed until that mount answers or ends.
-        noticed = noticed.or_else(|| activity.plan.notice.symlink_metadata().ok().map(|_| Instant::now()));
+        noticed = noticed.or_else(|| activity.is_stopped().then(Instant::now));
         if noticed.is_some_and(|at| at.elapsed() > Duration::from_millis(activity.plan.grace_ms) + TICK * 10)
         {
             staging.end_mounts();

@@ -51,7 +51,7 @@ impl<'a> DataStaging<'a> {
             allowed: plan.allowed.clone(),
             secrets: StoreSecrets::new(),
             rclone: plan.rclone.clone(),
-            patience: Duration::from_secs(plan.patience_seconds),
+            patience: activity.patience(),
             user: plan.user.clone(),
         };
         Self { activity, access, by_rclone: Vec::new(), by_command: Vec::new() }
@@ -81,7 +81,7 @@ impl<'a> DataStaging<'a> {
             mounts::open_to_user(folder, &activity.plan)?;
         }
         for item in &activity.plan.items {
-            activity.begin(format!("{}: {}", item.title(), item.source.address), 1);
+            activity.begin(format!("{}: {}", item.title(), item.source.address), 2);
             let path = self.stage(item, &mounts).map_err(|failure| failure.of(item))?;
             let (key, path) = match item.role {
                 ItemRole::Input => (item.name.clone(), path),

@@ -15,10 +15,17 @@ use crate::data::{
     mounts::{self, is_mounted},
 };
 
+/// Who cancels a run whose store hangs does not want to wait for that store.
+const STOPPED_PATIENCE: Duration = Duration::from_secs(5);
+
 impl DataStaging<'_> {
     /// Without `secrets`, another attempt may be writing to the same paths, so nothing is sent.
     pub(in crate::data) fn finish(&mut self, secrets: Option<StoreSecrets>) {
         let activity = self.activity;
+        if activity.is_stopped() {
+            activity.limit_patience(STOPPED_PATIENCE);
+            self.access.patience = activity.patience();
+        }
         let broken = self.check_mounts().err();
         activity.change(|status| {
             status.failure = status.failure.take().or(broken);
@@ -68,18 +75,20 @@ impl DataStaging<'_> {
             left_out.into_iter().for_each(|note| activity.note(format!("{}: {note}", item.title())));
             return Ok(());
         }
-        // The kernel tells nothing of its progress.
-        activity.begin(what, 5);
+        activity.begin(what.clone(), 1);
         let is_command = matches!(item.source.store, RemoteStore::Command { .. });
         let folder = match is_command {
             true if is_mounted(&point) => point.clone(),
             true => return Err(TransferFailure::passing("it is no longer mounted")),
             false => self.open(item)?.on_this_machine()?.map_or(point.clone(), |(_, real)| real),
         };
-        let synced = self
-            .access
-            .act()
-            .and_then(|_acting| rustix::fs::syncfs(File::open(&folder)?).map_err(io::Error::from));
+        let synced = self.access.act().and_then(|_acting| {
+            // This asks the server. Once it has answered it gets more time, since the kernel tells nothing of its progress.
+            let folder = File::open(&folder)?;
+            rustix::fs::fstatvfs(&folder)?;
+            activity.begin(what, 10);
+            rustix::fs::syncfs(folder).map_err(io::Error::from)
+        });
         synced
             .map_err(|error| TransferFailure::passing(format!("its files have not all arrived: {error}")))?;
         if is_command { mounts::end_command_mount(&activity.plan, item, &point) } else { Ok(()) }

@@ -1,0 +1,105 @@
+//! Datastores on Azurite, and on the NFS server of a User-Mode Linux guest.
+
+use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt, process::Command};
+
+use anyhow::{Context, Result, ensure};
+use tidegate_tests::{
+    CommandResult, TestCluster, TestHome, has_programs, stores::StoreServer, tidegate_binary, tool_in,
+};
+
+/// Any text in base64.
+const KEY: &str = "a2V5IG9mIHRoZSB0ZXN0";
+
+#[test]
+fn a_container_of_azurite_has_all_modes() -> Result<()> {
+    const TEST: &str = "a_container_of_azurite_has_all_modes";
+    let Some(azurite) = tool_in("azurite", TEST, "azurite-blob")? else { return Ok(()) };
+    let (home, port) = (TestHome::new()?, TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
+    let mut command = Command::new(azurite);
+    command.args([
+        "--inMemoryPersistence",
+        "--silent",
+        "--disableTelemetry",
+        "--skipApiVersionCheck",
+        "--blobHost=127.0.0.1",
+    ]);
+    command.arg(format!("--blobPort={port}")).env("AZURITE_ACCOUNTS", format!("lab:{KEY}"));
+    let _server = StoreServer::start(&mut command, port, tempfile::tempdir()?)?;
+    let endpoint = format!("http://127.0.0.1:{port}/lab");
+    let rclone = |words: &[&str]| {
+        let mut command = Command::new("rclone");
+        command.args([
+            "--config=",
+            "--azureblob-account=lab",
+            "--azureblob-key",
+            KEY,
+            "--azureblob-endpoint",
+            &endpoint,
+        ]);
+        Ok::<_, anyhow::Error>(CommandResult::run(command.args(words))?.succeeded()?.stdout)
+    };
+    rclone(&["copy", &home.write("a", "first\n")?.display().to_string(), ":azureblob:box/set"])?;
+    let config = home.write("server.toml", "[[data.allow]]\nhosts = ['127.0.0.1']")?;
+    let cluster = TestCluster::options().argument("--config").argument(config).up()?;
+    for (name, key) in [("blobs", KEY), ("wrong", "d3Jvbmc=")] {
+        cluster.apply(&format!(
+            "{{name: {name}, type: azure_blob, account_name: lab, container_name: box, endpoint: '{endpoint}', credentials: {{account_key: '{key}'}}}}"
+        ))?;
+    }
+    let run = |name: &str, from: &str, modes: [&str; 2]| {
+        let job = cluster.job(&format!(
+            "command: cp ${{{{inputs.set}}}}/a ${{{{outputs.out}}}}\n\
+             inputs: {{set: {{path: 'azureml://datastores/{from}', mode: {}}}}}\n\
+             outputs: {{out: {{path: 'azureml://datastores/blobs/paths/{name}', mode: {}}}}}",
+            modes[0], modes[1]
+        ))?;
+        cluster.tidegate(["submit", &job, "--name", name, "--stream"])
+    };
+    for (name, modes) in [("mounted", ["ro_mount", "rw_mount"]), ("copied", ["download", "upload"])] {
+        run(name, "blobs/paths/set", modes)?.succeeded()?;
+        assert_eq!(rclone(&["cat", &format!(":azureblob:box/{name}")])?, "first\n");
+    }
+    for (name, from, says) in
+        [("typo", "blobs/paths/sett", "nothing is there"), ("key", "wrong/paths/set", "refuses the key")]
+    {
+        let failed = run(name, from, ["ro_mount", "upload"])?.ended_with(1)?;
+        ensure!(failed.stderr.contains(says), "{failed}");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<()> {
+    const TEST: &str = "an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run";
+    let Some(exportfs) = tool_in("nfs", TEST, "exportfs")?
+        .filter(|_| has_programs(TEST, &["linux.uml"], "user-mode-linux").unwrap_or(false))
+    else {
+        return Ok(());
+    };
+    let home = TestHome::new()?;
+    let init = home.write("init", include_str!("datastores/nfs.sh"))?;
+    fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;
+    let (tools, program) =
+        (exportfs.ancestors().nth(2).context("the tools have no folder")?, tidegate_binary()?);
+    let mut guest = Command::new("timeout");
+    guest.args([
+        "--signal=KILL",
+        "600",
+        "setsid",
+        "--wait",
+        "linux.uml",
+        "mem=1G",
+        "root=/dev/root",
+        "rootfstype=hostfs",
+        "rootflags=/",
+        "ro",
+    ]);
+    guest.args(["con=null", "con0=null,fd:1", "quiet", "panic=1"]);
+    for (name, path) in [("init", &*init), ("uml_dir", home.path()), ("TOOLS", tools), ("PROGRAM", &program)]
+    {
+        guest.arg(format!("{name}={}", path.display()));
+    }
+    let said = String::from_utf8_lossy(&guest.output()?.stdout).into_owned();
+    ensure!(said.lines().any(|line| line.trim() == "all is well"), "{said}");
+    Ok(())
+}
