@@ -42,7 +42,7 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
     let config = home.write("server.toml", "[[data.allow]]\nhosts = ['127.0.0.1']")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     for (name, key) in [("blobs", KEY), ("wrong", "d3Jvbmc=")] {
-        cluster.apply(&format!(
+        cluster.apply_datastore(&format!(
             "{{name: {name}, type: azure_blob, account_name: lab, container_name: box, endpoint: '{endpoint}', credentials: {{account_key: '{key}'}}}}"
         ))?;
     }

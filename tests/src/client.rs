@@ -49,9 +49,18 @@ impl TestCluster {
 
     /// Creates or changes a pool.
     pub fn apply(&self, yaml: &str) -> Result<()> {
-        let file = self.new_folder("pool")?.join("pool.yml");
+        self.apply_as("pool", yaml)
+    }
+
+    /// Applies the file of a datastore.
+    pub fn apply_datastore(&self, yaml: &str) -> Result<()> {
+        self.apply_as("datastore", yaml)
+    }
+
+    fn apply_as(&self, kind: &str, yaml: &str) -> Result<()> {
+        let file = self.new_folder(kind)?.join(format!("{kind}.yml"));
         fs::write(&file, yaml)?;
-        self.tidegate(["pool".into(), "apply".into(), file.into_os_string()])?.succeeded()?;
+        self.tidegate([kind.into(), "apply".into(), file.into_os_string()])?.succeeded()?;
         Ok(())
     }
 

@@ -47,15 +47,15 @@ fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
 impl Rclone {
     pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<Listing, RemoteFault> {
         let mut report = RcloneReport::default();
-        let command = |how: &[&str]| {
-            let words = [&["lsjson", "--no-mimetype", "--hash"], how, &["--", &self.target]].concat();
+        let command = |how: &[&str], path: &str| {
+            let words = [&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat();
             self.command(&words, None)
         };
         // Nothing else is listed for a file. A key for one prefix may not be allowed to ask that about a folder.
         let read = |printed: &mut dyn Read| {
             Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
         };
-        match self.run(command(&["--stat"])?, &mut RcloneReport::default(), on_moved, read) {
+        match self.run(command(&["--stat"], &self.target)?, &mut RcloneReport::default(), on_moved, read) {
             Ok(Some(file)) if !file.is_dir => {
                 return Listing { is_file: true, entries: vec![file.into()] }.checked();
             }
@@ -71,7 +71,7 @@ impl Rclone {
             Ok(listing)
         };
         let how: &[&str] = if depth == ListDepth::All { &["--recursive", "--fast-list"] } else { &[] };
-        let listing = self.run(command(how)?, &mut report, on_moved, read)?;
+        let listing = self.run(command(how, &self.folder)?, &mut report, on_moved, read)?;
         // rclone skips what it cannot name, and succeeds.
         report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))
     }
@@ -83,12 +83,12 @@ impl Rclone {
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
-        let (verb, to) = match &listing.entries[..] {
-            [file] if listing.is_file => ("copyto", to.join(&file.path)),
-            _ => ("copy", to.to_owned()),
+        let (verb, from, to) = match &listing.entries[..] {
+            [file] if listing.is_file => ("copyto", &self.target, to.join(&file.path)),
+            _ => ("copy", &self.folder, to.to_owned()),
         };
         let to = to.to_string_lossy();
-        let words = [&[verb, "--ignore-existing"], &COPY[..], &["--", &self.target, &to]].concat();
+        let words = [&[verb, "--ignore-existing"], &COPY[..], &["--", from, &to]].concat();
         self.with_retries(on_moved, |on_moved| {
             self.run(self.command(&words, None)?, &mut RcloneReport::default(), on_moved, discard)
         })
@@ -114,7 +114,7 @@ impl Rclone {
     ) -> Result<(), RemoteFault> {
         let from = from.to_string_lossy();
         let words = ["copy", "-v", "--no-check-dest", "--files-from-raw=-"];
-        let words = [&words[..], &COPY[..], &["--", &from, &self.target]].concat();
+        let words = [&words[..], &COPY[..], &["--", &from, &self.folder]].concat();
         let sent = self.with_retries(on_moved, |on_moved| {
             let mut command = self.command(&words, self.access.user.clone().filter(|_| as_user))?;
             command.stdin(in_memory(&files.join("\n"))?);
@@ -129,8 +129,7 @@ impl Rclone {
     /// Writes a small file below the path, or beside it, and deletes that file again. Returns its name if it stays.
     pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
         let name = format!(".tidegate-check-{:016x}", rand::random::<u64>());
-        let slash = if is_file || self.target.ends_with(['/', ':']) { "" } else { "/" };
-        let probe = format!("{}{slash}{name}", self.target);
+        let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {
             let mut command = self.command(&[verb, "--", &probe], None)?;
             command.stdin(in_memory("Tidegate checks that it may write here.\n")?);

@@ -64,7 +64,7 @@ impl RcloneMount {
             command.args(["--allow-other", "--default-permissions"]);
             command.args([format!("--uid={}", user.user), format!("--gid={}", user.group)]);
         }
-        let (child, log) = rclone.spawn(command.args(["--", &rclone.target]).arg(&places.point))?;
+        let (child, log) = rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point))?;
         Ok(Self { child, rclone, log, socket: places.socket.clone() })
     }
 
@@ -97,7 +97,7 @@ impl RcloneMount {
                 "a mount of this kind of store keeps the keys with which it began".to_owned(),
             ));
         }
-        let body = json!({"command": "set", "fs": self.rclone.target, "opt": keys}).to_string();
+        let body = json!({"command": "set", "fs": self.rclone.folder, "opt": keys}).to_string();
         let head = format!(
             "POST /backend/command HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}",
             body.len()

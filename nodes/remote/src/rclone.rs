@@ -68,6 +68,8 @@ pub(crate) struct Rclone {
     pub(crate) options: Vec<(&'static str, String)>,
     /// The path in rclone's words.
     pub(crate) target: String,
+    /// The same as a folder. Without a slash rclone asks whether it is a file, which a key for this prefix alone may not ask.
+    pub(crate) folder: String,
     /// The line that pins the key of an SFTP server.
     known_host: Option<String>,
     /// Names and values.
@@ -131,12 +133,13 @@ impl Rclone {
         }
         let slash = if root.is_empty() || root.ends_with('/') || path.path.is_empty() { "" } else { "/" };
         let target = format!("{REMOTE}:{root}{slash}{}", path.path);
+        let folder = format!("{target}{}", if target.ends_with(['/', ':']) { "" } else { "/" });
         let value = |name: String| {
             Some((name.clone(), access.secrets.get(&name)?.trim().trim_start_matches('?').to_owned()))
         };
         let secrets = path.store.secrets().into_iter().filter_map(value).collect();
         let mut rclone =
-            Self { program, options, target, known_host, secrets, proxy, access: access.clone() };
+            Self { program, options, target, folder, known_host, secrets, proxy, access: access.clone() };
         if let Some(at) = rclone.options.iter().position(|(key, _)| *key == "pass") {
             rclone.options[at].1 = rclone.obscure(&rclone.options[at].1).map_err(RemoteFault::failed)?;
         }

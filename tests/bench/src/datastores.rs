@@ -30,7 +30,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     cluster.apply(
         "{name: other, type: amlcompute, size: Standard_D2s_v3, min_instances: 1, max_instances: 1}",
     )?;
-    cluster.apply(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
     cluster.wait_for_nodes("two", 2).and_then(|()| cluster.wait_for_nodes("other", 1))?;
     let mut figures = Vec::new();
     for (set, files, kilobytes) in [("many", 100_000 / divisor, 4), ("large", 1, 5_000_000 / divisor)] {

@@ -30,7 +30,8 @@ tidegate up --config server.toml >up.log 2>&1 &
 until grep -q 'http://' up.log; do kill -0 $!; sleep 0.2; done
 echo '{name: share, type: nfs, server: 127.0.0.1, path: /}' >share.yml
 echo '{name: two, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}' >pool.yml
-tidegate apply share.yml pool.yml
+tidegate datastore apply share.yml
+tidegate pool apply pool.yml
 
 # job NAME INPUT_MODE OUTPUT_MODE COMMAND
 job() {

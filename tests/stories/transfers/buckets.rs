@@ -25,7 +25,7 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
         return Ok(());
     };
     let (lab, relay) = (DataLab::up(TestCluster::options(), "")?, StoreRelay::to(store.0.port)?);
-    lab.cluster.apply(&Seaweed::datastore("s3", relay.port, "one"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "one"))?;
     store.put("set/large", &"x".repeat(LARGE as usize))?;
     store.put("set/deep/a b.txt", "first\n")?;
 
@@ -73,11 +73,11 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
     assert_eq!(store.get("made/one.txt")?, "s3://lab/set\n");
 
     lab.fails("typo", &input("s3/paths/sett", ""), &["input `in`", "s3/paths/sett", "nothing is there"])?;
-    lab.cluster.apply(&Seaweed::datastore("wrong", relay.port, "nobody"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("wrong", relay.port, "nobody"))?;
     let told =
         lab.fails("key", &input("wrong/paths/set", ""), &["refuses the key in the secret datastore.wrong."])?;
     ensure!(!format!("{told}{}", lab.cluster.log()).contains(&Seaweed::key("nobody")), "{told}");
-    lab.cluster.apply(&Seaweed::datastore("reader", relay.port, "reader"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("reader", relay.port, "reader"))?;
     lab.fails("rights", &output("reader/paths/made", "mode: upload"), &["output `out`", "refuses the key"])?;
     Ok(())
 }
@@ -103,7 +103,7 @@ fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> 
     for folder in [lab.cluster.home().path(), lab.cluster.data()] {
         fs::set_permissions(folder, fs::Permissions::from_mode(0o711))?;
     }
-    lab.cluster.apply(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
     let command = "id -un | cat /marker - <in>/a > <out>/b; touch <in>/new || true; ! echo changed > <in>/a";
     for (name, modes) in [("mounted", ["", ""]), ("copied", ["mode: download", "mode: upload"])] {
         let data = input("s3/paths/set", modes[0]) + &output("s3/paths/${{name}}", modes[1]);
@@ -112,7 +112,7 @@ fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> 
     }
 
     let lab = DataLab::up(TestCluster::options().with_own_devices("true"), "")?;
-    lab.cluster.apply(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
     let says = ["is downloaded, since this node cannot mount: /dev/fuse", "is uploaded after the command"];
     lab.run("plain", "cp <in>/a <out>", &(input("s3/paths/set", "") + &output("s3/paths/plain", "")), &says)?;
     assert_eq!(store.get("plain/a")?, "first\n");

@@ -16,7 +16,7 @@ const LARGE: u64 = 1 << 20;
 fn lab(test: &str) -> Result<Option<(DataLab, Seaweed, StoreRelay)>> {
     let Some(store) = Seaweed::start(test)? else { return Ok(None) };
     let (lab, relay) = (DataLab::up(TestCluster::options(), "")?, StoreRelay::to(store.0.port)?);
-    lab.cluster.apply(&Seaweed::datastore("s3", relay.port, "one"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "one"))?;
     for set in ["a", "b", "c"] {
         store.put(&format!("{set}/large"), &set.repeat(LARGE as usize))?;
     }
@@ -95,7 +95,7 @@ fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
         &output("s3/paths/b", ""),
     )?;
     lab.line("renewed")?;
-    lab.cluster.apply(&Seaweed::datastore("s3", relay.port, "two"))?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "two"))?;
     lab.home.write("set", "")?;
     lab.expect("renewed", "Completed", &["output `out` has its new secret"])?;
     assert_eq!([store.files("a")?.join(" "), store.files("b")?.join(" ")], ["large", "large model"]);

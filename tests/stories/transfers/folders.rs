@@ -10,8 +10,10 @@ use super::{DataLab, input, output, wait_until_unmounted};
 fn lab(config: &str) -> Result<DataLab> {
     let lab = DataLab::up(TestCluster::options(), config)?;
     lab.home.write("allowed/set/a", "first\n")?;
-    lab.cluster
-        .apply(&format!("{{name: share, type: folder, path: {}/allowed}}", lab.home.path().display()))?;
+    lab.cluster.apply_datastore(&format!(
+        "{{name: share, type: folder, path: {}/allowed}}",
+        lab.home.path().display()
+    ))?;
     Ok(lab)
 }
 

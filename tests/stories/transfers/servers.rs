@@ -25,7 +25,7 @@ fn an_sftp_server_must_show_its_key() -> Result<()> {
     ];
     for (name, key, password) in stores {
         let port = sftp.server.port;
-        lab.cluster.apply(&format!(
+        lab.cluster.apply_datastore(&format!(
             "{{name: {name}, type: sftp, host: 127.0.0.1, port: {port}, user: ann, host_key: {key}, credentials: {{password: {password}}}}}"
         ))?;
     }
@@ -98,8 +98,9 @@ fn a_download_continues_and_a_redirect_is_checked() -> Result<()> {
     lab.fails("away", &from("away"), &["may not be reached"])?;
     if tidegate_tests::has_programs("a_download_continues_and_a_redirect_is_checked", &["rclone"], "rclone")?
     {
-        lab.cluster
-            .apply(&format!("{{name: moved, type: s3, bucket: away, endpoint: 'http://{address}'}}"))?;
+        lab.cluster.apply_datastore(&format!(
+            "{{name: moved, type: s3, bucket: away, endpoint: 'http://{address}'}}"
+        ))?;
         lab.fails("bucket", &input("moved/paths/set", ""), &["127.0.0.2 may not be reached"])?;
     }
     unlisted.set_nonblocking(true)?;
