@@ -8,11 +8,14 @@ await build({
   entryPoints: { portal: "web/main.tsx" },
   outdir: folder,
   bundle: true,
+  // The program embeds files by their names: later.js, and chunk.js with what that shares with portal.js.
+  splitting: true,
+  chunkNames: "[name]",
   minify: true,
   format: "esm",
   target: ["chrome123", "firefox120", "safari17.5"],
   external: ["/assets/*"],
-  banner: { js: "/*! Contains Preact, its signals, and Anser (MIT). The font is Inter (OFL-1.1). See nodes/portal/NOTICE. */" },
+  banner: { js: "/*! Contains Preact and its signals (MIT). The font is Inter (OFL-1.1). See nodes/portal/NOTICE. */" },
   logLevel: "warning",
 });
 await copyFile("web/index.html", `${folder}/index.html`);

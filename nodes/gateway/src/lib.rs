@@ -41,6 +41,7 @@ mod routes;
 mod run_watch;
 mod schedules;
 mod server;
+mod serving;
 mod sse;
 mod startup_responder;
 mod trees;
@@ -51,4 +52,5 @@ mod websocket;
 
 pub use config::{BodyLimits, GatewayConfig, HttpsConfig, ListenError};
 pub use https::machine_addresses;
+pub use routes::portal::files::{PortalFiles, set_portal};
 pub use server::{Gateway, GatewaySocket, local_url, openapi, url_for_others};

@@ -39,6 +39,10 @@ names! {
     TIDEGATE_ATTEMPT, TIDEGATE_FENCE;
     /// Set for an element of an array: its index, its value, and the number of elements.
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
+    /// Internal: the settings of an instance of a deployment, and the start program of a run's image, as JSON.
+    TIDEGATE_INSTANCE, TIDEGATE_IMAGE_COMMAND;
+    /// Set for the server of a deployment: the port to listen on, the model's folder, the code's folder, the scoring script.
+    TIDEGATE_PORT, AZUREML_MODEL_DIR, AML_APP_ROOT, AZUREML_ENTRY_SCRIPT;
     /// Set for a run: a folder for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
     /// Set for a run with mounts: the folder that has each by its name. Batch AI had the last two.
@@ -81,6 +85,10 @@ names! {
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// `json` makes servers and agents write each line of their logs as an object.
     TIDEGATE_LOG_FORMAT;
+    /// A folder from which a server reads the portal's files in place of its own, for work on the portal.
+    TIDEGATE_PORTAL_FILES;
+    /// Read by `tidegate ui`: the program that opens a page, and whether there is a display for it.
+    BROWSER, DISPLAY, WAYLAND_DISPLAY;
     /// Turns colours off.
     NO_COLOR;
     /// What is logged, and whether panics print a backtrace. Passed on to local agents.

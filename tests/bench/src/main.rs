@@ -13,6 +13,7 @@ mod cpu_cgroup;
 mod datastores;
 mod durable;
 mod embedded;
+mod endpoints;
 mod environments;
 mod failover;
 mod hyperqueue;
@@ -49,7 +50,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 32] = [
+const MEASUREMENTS: [(&str, Measure); 35] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -76,12 +77,14 @@ const MEASUREMENTS: [(&str, Measure); 32] = [
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
+    ("portal", run_lists::portal::measure),
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("datastores", datastores::measure),
     ("python_calls", python_calls::measure),
+    ("endpoints", endpoints::measure),
     ("ratios", report::ratios),
 ];
 

@@ -41,7 +41,7 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
     lab.cluster.agents()?.iter().try_for_each(|agent| agent.kill())?;
     lab.run("other", "true", "", &[])?;
     relay.set(RelayMode::Open);
-    lab.expect("waits", "Completed", &["1048576"])?;
+    lab.expect("waits", "Completed", &["0 of 1 files", "1048576"])?;
     ensure!(relay.bytes() < LARGE * 5 / 4, "{} bytes were fetched", relay.bytes());
 
     for (name, mode) in [("download", "mode: download"), ("mount", "")] {

@@ -127,5 +127,6 @@ fn clean_up(folder: &TransferFolder) -> io::Result<()> {
         return remove_folder(if fs::rename(&folder.0, &old).is_ok() { &old } else { &folder.0 });
     }
     remove_folder(&folder.inputs())?;
+    let _was_on_another_disk = fs::remove_file(folder.log());
     fs::remove_file(folder.orders())
 }
