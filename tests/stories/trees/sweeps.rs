@@ -117,6 +117,11 @@ fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> 
         tidegate metric loss=7 --step 1; echo 2 > $c; tidegate metric loss=0 --step 2; exec sleep 600; fi";
     let mut job = grid(command, &[1, 2]);
     job["limits"] = json!({"max_concurrent_trials": 1, "target": 5});
+    let preview: Value = cluster.caller()?.post("/runs:dry-run", &json!({"job": job}))?.json()?;
+    assert!(
+        preview["pool"] == "four" && preview["warnings"].to_string().contains("2 whole trials"),
+        "{preview}"
+    );
     submit(&cluster, "s", &job)?;
     let best = || Ok(cluster.caller()?.get("/runs/s/trials")?.json::<Value>()?["best"].take());
     wait::until_value("two reports", best, |best| best["reports"] == 2)?;

@@ -358,8 +358,10 @@ fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>)
     resolve_name(client, &mut name, NameUse::Read)?;
     let run = client.run(&name, None)?;
     if PipelineDocument::is_pipeline(&run.job) {
+        let (kind, parts) =
+            if PipelineDocument::is_sweep(&run.job) { ("sweep", "trials") } else { ("pipeline", "steps") };
         return Err(CliError::Usage(format!(
-            "run {name} is a pipeline; submit its file again, which reuses the steps that have not changed"
+            "run {name} is a {kind}; submit its file again, which reuses the {parts} that have not changed"
         )));
     }
     let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;

@@ -57,6 +57,36 @@ pub(crate) async fn preview(
     Ok(Preview { pool: String::new(), known, stops, price, steps, ends_in_ms, warnings, advice })
 }
 
+/// The trials of a sweep as one array, whose forecast is theirs if none is stopped or reused. `None` for a pipeline, for trials
+/// on several nodes, and for a sweep that was submitted before.
+pub(crate) async fn as_array(
+    app: &App,
+    submissions: &Submissions<'_>,
+    (parent, plan): (&Job, &PipelinePlan),
+    warnings: &mut Vec<String>,
+) -> ApiResult<Option<Box<Job>>> {
+    let Some((sweep, trial)) = plan.sweep() else { return Ok(None) };
+    let Submit { workspace, name, .. } = parent.submit.clone();
+    let mut job = step::admit_below(submissions, &parent.submit, (&name, trial.job.clone())).await?;
+    if job.submit.count > 1
+        || app.read(move |core| core.state().find_run(&workspace, &name).is_some()).await?
+    {
+        return Ok(None);
+    }
+    let (own, of_parent) = (&mut job.submit, &parent.submit);
+    (own.count, own.scheduling.max_concurrent) = (sweep.rules.trials, Some(sweep.rules.concurrent));
+    own.priority = of_parent.priority;
+    own.scheduling.team.clone_from(&of_parent.scheduling.team);
+    own.scheduling.after.clone_from(&of_parent.scheduling.after);
+    (job.settings.tree.parent, job.settings.starts_held) =
+        (parent.settings.tree.parent.clone(), parent.settings.starts_held);
+    warnings.push(format!(
+        "this counts {} whole trials, each with its `tidegate.expected_time` or `limits.trial_timeout`; stopping and reuse make it less",
+        own.count
+    ));
+    Ok(Some(job))
+}
+
 /// Does for each step what the leader would do, as far as the outputs that it reads are known.
 async fn admit_steps(
     app: &App,

@@ -10,9 +10,11 @@ use tidegate_api::{ChildView, RunState, RunSummary};
 pub(super) fn progress(run: &RunSummary) -> Option<String> {
     let counts = run.children?;
     let over = counts.completed + counts.failed + counts.canceled;
+    // Of the parents with steps, only a sweep has a command.
+    let kind = if run.command.is_some() { "trials" } else { "steps" };
     let all = run
         .steps
-        .map_or(format!("{} children", over + counts.queued + counts.running), |all| format!("{all} steps"));
+        .map_or(format!("{} children", over + counts.queued + counts.running), |all| format!("{all} {kind}"));
     let failed = (counts.failed > 0).then(|| format!(" ({} failed)", counts.failed));
     Some(format!("{over}/{all}{}", failed.unwrap_or_default()))
 }

@@ -33,11 +33,13 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let request = pin_logged(&app, &caller, scope.of_run(request.into_inner().0)).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    let AdmittedJob { job, warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
+    let AdmittedJob { mut job, mut warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
     if let Some(plan) = plan {
-        return Ok(
-            HttpResponse::Ok().json(preview::preview(&app, &submissions, (*job, &plan), warnings).await?)
-        );
+        let Some(trials) = preview::as_array(&app, &submissions, (&job, &plan), &mut warnings).await? else {
+            let preview = preview::preview(&app, &submissions, (*job, &plan), warnings).await?;
+            return Ok(HttpResponse::Ok().json(preview));
+        };
+        job = trials;
     }
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
