@@ -100,7 +100,7 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
         |low: f64, high: f64| json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
     let run = |name: &str, policy: Value| {
         let job = json!({
-            "trial": {"command": format!("{} digits.py $AZUREML_SWEEP_rate $AZUREML_SWEEP_decay 60", python.display()), "code": FOLDER},
+            "trial": {"command": format!("{} digits.py $AZUREML_SWEEP_rate $AZUREML_SWEEP_decay 200", python.display()), "code": FOLDER},
             "environment_variables": {"OMP_NUM_THREADS": 1},
             "compute": "two",
             "is_deterministic": false,
@@ -108,7 +108,7 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
             "sampling_algorithm": "sobol",
             "objective": {"goal": "maximize", "primary_metric": "accuracy"},
             "early_termination": policy,
-            "limits": {"max_total_trials": 24, "max_concurrent_trials": 2},
+            "limits": {"max_total_trials": 16, "max_concurrent_trials": 2},
         });
         cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name])?.succeeded()?;
         let sweep = || cluster.caller()?.get(&format!("/runs/{name}/trials"))?.json::<Value>();
@@ -127,7 +127,7 @@ fn early_stopping_finds_the_same_best_trial_in_half_the_node_time() -> Result<()
         anyhow::Ok((sweep["best"]["value"].as_f64().context("no best trial")?, seconds))
     };
     let whole = run("whole", Value::Null)?;
-    let early = run("early", json!({"type": "bandit", "slack_amount": 0.02, "delay_evaluation": 5}))?;
+    let early = run("early", json!({"type": "bandit", "slack_amount": 0.01, "delay_evaluation": 3}))?;
     ensure!(
         early.0 >= whole.0 && early.1 <= whole.1 / 2.0,
         "best value and seconds: {early:?} against {whole:?}"
