@@ -12,6 +12,7 @@ mod cpu;
 mod cpu_cgroup;
 mod durable;
 mod embedded;
+mod endpoints;
 mod environments;
 mod failover;
 mod hyperqueue;
@@ -48,7 +49,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 32] = [
+const MEASUREMENTS: [(&str, Measure); 34] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -81,6 +82,7 @@ const MEASUREMENTS: [(&str, Measure); 32] = [
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("python_calls", python_calls::measure),
+    ("endpoints", endpoints::measure),
     ("ratios", report::ratios),
 ];
 

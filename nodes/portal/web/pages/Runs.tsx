@@ -6,6 +6,7 @@ import {
   Chips,
   Choice,
   changed,
+  clock,
   command,
   count,
   Empty,
@@ -39,8 +40,6 @@ import { keyOf, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, sta
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
 const GROUPS = { All: "", Waiting: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 const MOST_COMPARED = 20;
-
-type Changed = { runs: number; elements: number; refused?: { name: string; detail: string }[] };
 
 /** Rows keep their places: one that no longer fits stays, and new ones wait until they are asked for. */
 function useSteadyRows(query: Query) {
@@ -83,6 +82,8 @@ export function Runs() {
       0,
     );
   const added = list.data?.added ?? 0;
+  // A screen reader hears the number at most every ten seconds.
+  const said = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
   const news = added > 0 && `${added === 100 ? "100 or more new runs" : plural(added, "new run")}: show`;
   return (
     <Page
@@ -95,6 +96,9 @@ export function Runs() {
         )
       }
     >
+      <p class="unseen" role="status">
+        {said}
+      </p>
       <Chips
         name="state"
         label="States"
@@ -226,7 +230,7 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
       const refusals: string[] = [];
       const refused = new Set<string>();
       for (const place of all ? [""] : places) {
-        const answer = await send<Changed>(
+        const answer = await send<Schema<"TouchedRuns">>(
           "POST",
           `/runs:${verb}`,
           all ? { expected: all } : { names: names(place) },

@@ -1,0 +1,74 @@
+"""Online endpoints: their requests, traffic and keys."""
+
+import json
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Any
+
+from ._link import Link, segment
+from ._modes import HasCalls, Mode, call, stream
+from .types import EndpointStatus
+
+
+class Endpoint(HasCalls[Mode]):
+    """The handle of an endpoint, from `client.deploy` or `client.endpoint`."""
+
+    def __init__(self, mode: Mode, link: Link, name: str, key: str | None = None) -> None:
+        self._mode, self._link, self._path, self._scoring_path = mode, link, f"/endpoints/{segment(name)}", ""
+        self.name = name
+        #: The key that `client.deploy` has made for other callers. This handle uses the client's token.
+        self.key = key
+
+    def __repr__(self) -> str:
+        return f"<tidegate.Endpoint {self.name}>"
+
+    async def _pieces(self, request: object, deployment: str | None) -> AsyncGenerator[bytes, None]:
+        if not self._scoring_path:
+            self._scoring_path = (await self._link.ask("GET", f"{self._path}/status"))["scoring_path"]
+        headers = {"Content-Type": "application/octet-stream" if isinstance(request, bytes) else "application/json"}
+        headers |= {"azureml-model-deployment": deployment} if deployment else {}
+        body = request if isinstance(request, bytes) else json.dumps(request).encode()
+        async with aclosing(self._link.invoke(self._scoring_path, body, headers)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    @call
+    async def invoke(self, request: object, *, deployment: str | None = None) -> Any:
+        """Sends bytes as they are, and anything else as JSON. Returns the JSON of the answer, or its bytes if it is none."""
+        answer = b"".join([piece async for piece in self._pieces(request, deployment)])
+        try:
+            return json.loads(answer)
+        except ValueError:
+            return answer
+
+    @stream
+    async def stream(self, request: object, *, deployment: str | None = None) -> AsyncGenerator[bytes, None]:
+        """The same, with the pieces of the answer as they arrive."""
+        async with aclosing(self._pieces(request, deployment)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    @call
+    async def status(self) -> EndpointStatus:
+        """Its traffic, deployments and instances."""
+        return await self._link.ask("GET", f"{self._path}/status")
+
+    @call
+    async def set_traffic(
+        self, traffic: Mapping[str, int] | None = None, *, mirror: Mapping[str, int] | None = None
+    ) -> EndpointStatus:
+        """Percent of the requests by deployment, and of the copies. `None` leaves one as it is."""
+        given = {"traffic": traffic, "mirror_traffic": mirror}
+        return await self._link.ask(
+            "POST", f"{self._path}/traffic", body={key: dict(it) for key, it in given.items() if it is not None}
+        )
+
+    @call
+    async def create_key(self) -> str:
+        """A new key. The server cannot show it again."""
+        return (await self._link.ask("POST", f"{self._path}/keys"))["key"]
+
+    @call
+    async def delete(self) -> None:
+        """Deletes it with its keys and deployments."""
+        await self._link.ask("DELETE", self._path)
