@@ -46,7 +46,7 @@ fn stored_types() -> Registry {
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange);
     trace!(NodeChange, Outcome, Refusal, RunSetting, Admits, RentalCommand);
-    trace!(ConfigCommand, WebhookCommand, TreeCommand);
+    trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {
