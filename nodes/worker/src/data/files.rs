@@ -157,6 +157,11 @@ impl TransferFolder {
         self.0.join("orders")
     }
 
+    /// A second name of the attempt's standard output.
+    pub(super) fn log(&self) -> PathBuf {
+        self.0.join("log")
+    }
+
     /// Exists while the process cleans up.
     pub(super) fn released(&self) -> PathBuf {
         self.0.join("released")
