@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import shutil
 import sys
 import tempfile
 import traceback
@@ -39,7 +40,9 @@ def offer_model(path: str, name: str | None) -> None:
     elif name and not os.path.lexists(os.path.join(path, name)):
         links = tempfile.mkdtemp(prefix="model-")
         for entry in os.listdir(path):
-            os.symlink(os.path.join(path, entry), os.path.join(links, entry))
+            # MLflow refuses this file if it leads out of its folder.
+            place = shutil.copyfile if entry == "MLmodel" else os.symlink
+            place(os.path.join(path, entry), os.path.join(links, entry))
         os.symlink(path, os.path.join(links, name))
         path = links
     os.environ["AZUREML_MODEL_DIR"] = path
