@@ -39,11 +39,14 @@ def offer_model(path: str, name: str | None) -> None:
         path = os.path.dirname(path)
     elif name and not os.path.lexists(os.path.join(path, name)):
         links = tempfile.mkdtemp(prefix="model-")
-        for entry in os.listdir(path):
-            # MLflow refuses this file if it leads out of its folder.
-            place = shutil.copyfile if entry == "MLmodel" else os.symlink
-            place(os.path.join(path, entry), os.path.join(links, entry))
-        os.symlink(path, os.path.join(links, name))
+        for folder in [links, os.path.join(links, name)]:
+            for parent, _, files in os.walk(path):
+                target = os.path.join(folder, os.path.relpath(parent, path))
+                os.makedirs(target, exist_ok=True)
+                for file in files:
+                    # MLflow refuses this file if it leads out of its folder.
+                    place = shutil.copyfile if file == "MLmodel" else os.symlink
+                    place(os.path.join(parent, file), os.path.join(target, file))
         path = links
     os.environ["AZUREML_MODEL_DIR"] = path
 
