@@ -1,0 +1,48 @@
+"""One trial of an AutoML job: tunes a learner, logs its scores, and saves its best model."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import logging
+import os
+import sys
+from pathlib import Path
+
+from tidegate_mltable import TableError, read_table
+
+TABLES = ("training_data", "validation_data", "test_data")
+NO_PACKAGES = """AutoML cannot start with {python}: {error}.
+To have nodes install what it needs, set `conda = true` under `[preparation]` in the server's configuration.
+Or install these in a virtual environment, and name it there under `[environments]` as `automl = {{ venv = "PATH" }}`:
+pip install {packages}"""
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--learner", required=True)
+    parser.add_argument("--seed", type=int, default=0)
+    for name in ("model", *TABLES):
+        parser.add_argument(f"--{name}", type=Path)
+    given, settings = parser.parse_args(), json.loads(os.environ["AUTOML_SETTINGS"])
+    # MLflow would tell its makers of each trial.
+    os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
+    try:
+        import tidegate_automl_search as search
+        from tidegate_automl_model import UnusableRows
+    except ImportError as error:
+        packages = " ".join(f"'{it}'" for it in settings["packages"])
+        sys.exit(NO_PACKAGES.format(python=sys.executable, error=error, packages=packages))
+    except OSError as error:
+        sys.exit(f"AutoML cannot start: {error}. LightGBM needs OpenMP on the node: `apt-get install libgomp1`")
+    for library in ("flaml", "mlflow"):
+        logging.getLogger(library).setLevel(logging.ERROR)
+    try:
+        tables = {name: read_table(getattr(given, name)) for name in TABLES if getattr(given, name)}
+        search.run(settings, tables, given.learner, given.seed, given.model)
+    except (TableError, UnusableRows) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()

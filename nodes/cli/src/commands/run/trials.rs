@@ -1,0 +1,86 @@
+//! `tidegate run trials` lists the trials of a sweep, and `tidegate run best` fetches the best one.
+
+use super::download::RunDownloadArgs;
+use crate::error::CliError;
+use crate::follow::trials::{best, exact, table};
+use crate::output::{OutputFormat, note};
+use crate::printable::one_line;
+use crate::table::pairs;
+use clap::Args;
+use std::path::PathBuf;
+use tidegate_api::{TrialState, TrialView, TrialsQuery};
+use tidegate_client::Client;
+use tidegate_spec::short_number;
+
+const PAGE: usize = 1000;
+
+#[derive(Debug, Args)]
+pub(crate) struct RunTrialsArgs {
+    /// Name of the sweep or AutoML run
+    pub(super) name: String,
+}
+
+impl RunTrialsArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let mut sweep = best(client, &self.name, PAGE)?;
+        while let cursor @ Some(_) = sweep.next_cursor.take() {
+            let page = client.trials(&self.name, &TrialsQuery { limit: Some(PAGE), cursor, ..TrialsQuery::default() })?;
+            sweep.items.extend(page.items);
+            sweep.next_cursor = page.next_cursor;
+        }
+        format.print(&sweep, table)
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "A trial counts by the best value that it has logged, not by its last one.")]
+pub(crate) struct RunBestArgs {
+    /// Name of the sweep or AutoML run
+    pub(super) name: String,
+    /// Folder for the trial's outputs [default: a new folder with the name of the trial]
+    #[arg(short, long, value_name = "FOLDER")]
+    path: Option<PathBuf>,
+    /// Only print the values
+    #[arg(long, conflicts_with = "path")]
+    no_download: bool,
+}
+
+impl RunBestArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let (sweep, name) = (best(client, &self.name, 1)?, &self.name);
+        let Some(metric) = &sweep.metric else {
+            let advice = "submit it with an `objective`, or with --minimize or --maximize";
+            return Err(CliError::Usage(format!("sweep {name} has no metric by which a trial could be best; {advice}")));
+        };
+        let Some(trial) = &sweep.best else {
+            note(format_args!("no trial of {name} has a value of `{metric}`{}", if sweep.state.is_over() { "" } else { " yet" }));
+            sweep.notes.iter().for_each(note);
+            return Err(CliError::RunFailed);
+        };
+        if !sweep.state.is_over() {
+            note(format_args!("{name} has not ended; this is its best trial so far"));
+        }
+        format.print(trial, |trial| page(trial, metric))?;
+        if self.no_download {
+            return Ok(());
+        }
+        if matches!(trial.state, TrialState::Queued | TrialState::Running) {
+            note(format_args!("{} has no outputs until it ends", trial.name));
+            return Ok(());
+        }
+        let folder = self.path.clone().unwrap_or_else(|| trial.name.clone().into());
+        let places = RunDownloadArgs::fetch_all(client, &trial.name, &folder)?;
+        if places.is_empty() {
+            note(format_args!("{} has no outputs; let the command save its model in `outputs/`", trial.name));
+        }
+        places.iter().for_each(|place| note(format_args!("fetched {}", place.display())));
+        Ok(())
+    }
+}
+
+fn page(trial: &TrialView, metric: &str) -> String {
+    let state = (trial.state != TrialState::Completed).then(|| trial.state.to_string());
+    let value = trial.value.zip(trial.step).map(|(value, step)| format!("{} at step {step}", short_number(value)));
+    let values = trial.values.iter().map(|(name, value)| (name.as_str(), Some(one_line(&exact(value)).into_owned())));
+    pairs([("trial", Some(trial.name.clone())), ("state", state), (metric, value)].into_iter().chain(values))
+}

@@ -1,0 +1,151 @@
+//! Finds the search space in the words of a typed command: `{a,b}`, `{1..8}`, `{0.1..0.9}`, `{log:1e-5..1e-1}`.
+
+use crate::error::CliError;
+use serde_json::{Map, Value, json};
+use tidegate_spec::TRIAL_LIMIT;
+
+const FORMS: &str = "write {a,b,c}, {1..8}, {0.1..0.9}, {0..100..10} or {log:1e-5..1e-1}";
+
+/// The parameters of a command.
+#[derive(Default)]
+pub(super) struct TypedSpace {
+    /// As `search_space` in a file.
+    pub(super) parameters: Map<String, Value>,
+    /// How each was understood, for people.
+    pub(super) meanings: Vec<String>,
+    /// The number of values of each; `None` for one that has all numbers between its bounds.
+    sizes: Vec<Option<u64>>,
+}
+
+impl TypedSpace {
+    /// Also returns the words with an expression in place of each parameter.
+    pub(super) fn find(words: &[String]) -> Result<(TypedSpace, Vec<String>), CliError> {
+        let (mut space, mut before, mut new_words) = (TypedSpace::default(), String::new(), Vec::new());
+        for word in words {
+            let (mut new, mut rest) = (String::new(), word.as_str());
+            while let Some(end) = rest.find('}') {
+                // `${NAME}` and `${{inputs.x}}` are for the shell and for the run.
+                let start = rest[..end].rfind('{').filter(|at| !rest[..*at].trim_end_matches('{').ends_with('$'));
+                let (head, inner) = start.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..end]));
+                match space.add(inner, &format!("{before} {new}{head}"))? {
+                    Some(name) => new.push_str(&format!("{head}${{{{search_space.{name}}}}}")),
+                    None => new.push_str(&rest[..=end]),
+                }
+                rest = &rest[end + 1..];
+            }
+            new_words.push(new + rest);
+            before.clone_from(word);
+        }
+        Ok((space, new_words))
+    }
+
+    /// The number of points, if it is finite.
+    pub(super) fn size(&self) -> Option<u64> {
+        self.sizes.iter().try_fold(1u64, |all, size| Some(all.saturating_mul((*size)?)))
+    }
+
+    /// The name of the parameter that a text between braces is. `None` if it is something else, such as JSON or a part of awk.
+    fn add(&mut self, inner: &str, before: &str) -> Result<Option<String>, CliError> {
+        if self.parameters.contains_key(inner) {
+            return Ok(Some(inner.to_owned()));
+        }
+        let refuse = |what: &str| CliError::Usage(format!("{{{inner}}}: {what}"));
+        let (name, written) = match inner.split_once('=') {
+            Some((name, written)) if !name.is_empty() && name.chars().all(is_in_name) => (Some(name), written),
+            _ => (None, inner),
+        };
+        let tight = written.replace(", ", ",");
+        if tight.contains(|letter: char| letter.is_whitespace() || "\"'$;".contains(letter)) {
+            return Ok(None);
+        }
+        let (distribution, size, meaning) = if tight.contains(',') {
+            let values: Vec<Value> = tight.split(',').map(value_of).collect();
+            let count = values.len() as u64;
+            (json!({"type": "choice", "values": values}), Some(count), format!("one of {}", tight.replace(',', ", ")))
+        } else if tight.contains("..") || tight.starts_with("log:") {
+            range(&tight).map_err(refuse)?
+        } else {
+            return Ok(None);
+        };
+        let name = match name {
+            Some(name) if self.parameters.contains_key(name) => {
+                return Err(refuse(&format!("there is a `{name}` already; write {{{name}}} to use its value again")));
+            }
+            Some(name) => name.to_owned(),
+            None => self.unused(option_before(before)),
+        };
+        self.meanings.push(format!("{name}: {meaning}"));
+        self.sizes.push(size);
+        self.parameters.insert(name.clone(), distribution);
+        Ok(Some(name))
+    }
+
+    fn unused(&self, option: Option<String>) -> String {
+        let base = option.unwrap_or_else(|| "x".to_owned());
+        let numbered = (2..=self.parameters.len() + 2).map(|number| format!("{base}{number}"));
+        std::iter::once(base.clone()).chain(numbered).find(|name| !self.parameters.contains_key(name)).unwrap_or_default()
+    }
+}
+
+fn is_in_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
+}
+
+/// `batch_size` after `--batch-size`, and `model_lr` after `model.lr=`.
+fn option_before(text: &str) -> Option<String> {
+    let word = text.split_whitespace().next_back()?;
+    let option = word.strip_suffix('=').or_else(|| (word.starts_with('-') && !word.contains('=')).then_some(word))?;
+    let name = option.trim_start_matches(['-', '+']).replace(['-', '.'], "_");
+    (name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.chars().all(is_in_name)).then_some(name)
+}
+
+/// A number only if the command would get it as it was typed: `007` and `1.10` stay text.
+fn value_of(text: &str) -> Value {
+    let number = serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);
+    number.map_or_else(|| json!(text), Value::Number)
+}
+
+fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
+    let (is_log, bounds) = written.strip_prefix("log:").map_or((false, written), |bounds| (true, bounds));
+    let texts: Vec<&str> = bounds.split("..").collect();
+    if texts.iter().any(|text| text.is_empty() || text.parse::<f64>().is_ok_and(|number| !number.is_finite())) {
+        return Err("a range needs both of its ends, such as {1..100} or {log:1e-5..1e-1}");
+    }
+    let numbers = texts.iter().map(|text| text.parse::<f64>().map_err(|_| FORMS)).collect::<Result<Vec<_>, _>>()?;
+    let is_whole = texts.iter().all(|text| text.parse::<i64>().is_ok());
+    let (low, high, step) = match numbers[..] {
+        [low, high] => (low, high, None),
+        [low, high, step] if !is_log => (low, high, Some(step)),
+        _ => return Err(FORMS),
+    };
+    let between = format!("from {} to {}", texts[0], texts[1]);
+    match (is_log, step) {
+        _ if high <= low => Err("the second bound must be above the first"),
+        (true, _) if low <= 0.0 => Err("these bounds are values, not exponents, so they must be above 0: {log:1e-5..1e-1}"),
+        (true, _) => {
+            let mut distribution = json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
+            if is_whole {
+                (distribution["type"], distribution["q"]) = (json!("qloguniform"), json!(1));
+            }
+            let kind = if is_whole { "whole numbers" } else { "numbers" };
+            Ok((distribution, None, format!("{kind} {between}, on a log scale")))
+        }
+        (false, None) if is_whole => {
+            let distribution = json!({"type": "quniform", "min_value": low, "max_value": high, "q": 1});
+            Ok((distribution, Some(((high - low) as u64).saturating_add(1)), format!("whole numbers {between}")))
+        }
+        (false, None) => Ok((json!({"type": "uniform", "min_value": low, "max_value": high}), None, format!("numbers {between}"))),
+        (false, Some(step)) => {
+            let count = ((high - low) / step + 1e-9).floor() + 1.0;
+            if !(2.0..=f64::from(TRIAL_LIMIT.min(10_000))).contains(&count) {
+                return Err("the step must give 2 to 10000 values");
+            }
+            // 0.1 + 0.2 is to be 0.3.
+            let rounded = |value: f64| format!("{value:.12e}").parse().unwrap_or(value);
+            let values = (0..count as u32).map(|at| rounded(rounded(f64::from(at) * step) + low));
+            let values: Value = values.map(|value| if is_whole { json!(value as i64) } else { json!(value) }).collect();
+            let meaning = format!("{count} numbers {between}");
+            Ok((json!({"type": "choice", "values": values}), Some(count as u64), meaning))
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Shows the trials of a sweep: as a table, and live while a command waits for it.
+
+use crate::commands::capacity::cost::of_run;
+use crate::error::CliError;
+use crate::log::{LogTarget, print_log};
+use crate::output::note;
+use crate::printable;
+use crate::table::{between, wide_table};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::Value;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use tidegate_api::{RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
+use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
+use tidegate_spec::{PipelineDocument, short_number};
+
+/// The pause between two looks at the trials.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The rows of a table that is printed once.
+pub(crate) const ROWS: usize = 20;
+/// So much is shown of the errors of the first trial that fails.
+const LAST_LINES: usize = 10;
+
+/// The commands that ask go on with a request that reports an unknown run or a silent server.
+pub(crate) fn is_sweep(client: &Client, name: &str) -> bool {
+    client.clone().notifying(drop).run(name, None).is_ok_and(|run| PipelineDocument::is_sweep(&run.job))
+}
+
+/// A sweep with its best trials.
+pub(crate) fn best(client: &Client, name: &str, rows: usize) -> Result<SweepView, ClientError> {
+    client.trials(name, &TrialsQuery { limit: Some(rows), ..TrialsQuery::default() })
+}
+
+fn in_state(client: &Client, name: &str, state: TrialState, rows: usize) -> Vec<TrialView> {
+    let query = TrialsQuery { state: Some(state), limit: Some(rows), ..TrialsQuery::default() };
+    client.trials(name, &query).map(|sweep| sweep.items).unwrap_or_default()
+}
+
+/// Waits until a sweep has ended. A terminal shows its table meanwhile; a log gets a line when more trials have ended.
+pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
+    // It is not joined, so that an error in printing ends the command.
+    let ((sender, ended), waiting) = (mpsc::channel(), (client.clone(), name.to_owned()));
+    let screen = ProgressBar::no_length().with_style(ProgressStyle::with_template("{msg}").map_err(anyhow::Error::from)?);
+    let notes = screen.clone();
+    std::thread::spawn(move || {
+        let (client, name) = waiting;
+        sender.send(client.wait(&name, |text| notes.suspend(|| note(format_args!("run {name}: {text}")))))
+    });
+    let quiet = client.clone().without_retries().notifying(drop);
+    let (mut told, mut has_told_failure, mut status) = (0, false, None);
+    loop {
+        let height = terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, rows)| usize::from(rows.0));
+        let rows = height.saturating_sub(8).clamp(2, 50);
+        // The thread that waits reports a server that does not answer.
+        if let Ok(mut sweep) = best(&quiet, name, rows) {
+            if sweep.counts.failed > 0 && !std::mem::replace(&mut has_told_failure, true) {
+                screen.suspend(|| tell_failure(&quiet, name))?;
+            }
+            if !screen.is_hidden() {
+                // Those that run are shown although they are not among the best.
+                let mut running = in_state(&quiet, name, TrialState::Running, rows / 2);
+                running.retain(|trial| sweep.items.iter().take(rows - rows / 2).all(|it| it.number != trial.number));
+                sweep.items.retain(|it| running.iter().all(|trial| it.number != trial.number));
+                sweep.items.truncate(rows - running.len());
+                sweep.items.extend(running);
+                screen.set_message(printable::lines(&table(&sweep)).into_owned());
+            } else if status.is_none() && std::mem::replace(&mut told, ended_trials(&sweep)) != told {
+                note(summary(&sweep));
+            }
+        }
+        if let Some(status) = status {
+            screen.finish_and_clear();
+            return Ok(status?);
+        }
+        status = match ended.recv_timeout(PAUSE) {
+            Err(RecvTimeoutError::Timeout) => None,
+            status => Some(status.map_err(anyhow::Error::from)?),
+        };
+    }
+}
+
+/// Trials often fail for one reason, which the first of them shows.
+fn tell_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
+    let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return Ok(()) };
+    let (name, workspace) = (&trial.name, client.workspace_option());
+    let result = trial.result.as_ref().map(|result| format!(" ({result})")).unwrap_or_default();
+    note(format_args!("trial {} failed{result}; see `tidegate run logs {name}{workspace}`", trial.number));
+    let (attempts, tail) = (LogAttempts::All, Some(LAST_LINES));
+    let target = LogTarget { name, element: None, rank: None, attempts, tail, label: Some(name) };
+    match print_log(client, target, RunOutputStream::Stderr, false) {
+        Err(CliError::OutputClosed) => Err(CliError::OutputClosed),
+        // The sweep goes on, and the line above says how to try again.
+        _ => Ok(()),
+    }
+}
+
+fn ended_trials(sweep: &SweepView) -> u32 {
+    let counts = &sweep.counts;
+    counts.completed + counts.stopped + counts.failed + counts.canceled
+}
+
+/// Such as `12 of 40 trials ended (3 stopped), 4 running; best loss 0.031 in trial 7`.
+fn summary(sweep: &SweepView) -> String {
+    let some = |parts: &[(u32, &str)]| {
+        Vec::from_iter(parts.iter().filter(|(count, _)| *count > 0).map(|(count, how)| format!("{count} {how}"))).join(", ")
+    };
+    let counts = &sweep.counts;
+    let ended = some(&[
+        (counts.stopped, "stopped"),
+        (counts.failed, "failed"),
+        (counts.canceled, "cancelled"),
+        (counts.reused, "reused"),
+    ]);
+    let open = some(&[(counts.running, "running"), (counts.queued, "queued")]);
+    let best = sweep.best.as_ref().and_then(|best| {
+        Some(format!("; best {} {} in trial {}", sweep.metric.as_ref()?, short_number(best.value?), best.number))
+    });
+    let parts = [
+        Some(format!("{} of {} trials ended", ended_trials(sweep), sweep.planned)),
+        (!ended.is_empty()).then(|| format!(" ({ended})")),
+        (!open.is_empty()).then(|| format!(", {open}")),
+        best,
+        sweep.cost.as_ref().map(|cost| format!("; {}", of_run(cost))),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+/// A value of a parameter as its command gets it.
+pub(crate) fn exact(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The trials of the page, and then the sweep's summary and notes.
+pub(crate) fn table(sweep: &SweepView) -> String {
+    let rows: Vec<Vec<Option<String>>> = sweep.items.iter().map(|trial| row(sweep, trial)).collect();
+    let named = |names: &[&str]| Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
+    let metric = sweep.metric.as_deref().unwrap_or_default();
+    let headings = [named(&["TRIAL", "STATE", metric, "STEP"]), sweep.parameters.clone(), named(&["DURATION", "NOTE"])].concat();
+    let shown = Vec::from_iter((0..headings.len()).filter(|at| rows.iter().any(|row| row[*at].is_some())));
+    let cells = |row: &Vec<Option<String>>| shown.iter().map(|at| row[*at].clone().unwrap_or_else(|| "-".to_owned())).collect();
+    let table = (!rows.is_empty()).then(|| wide_table(shown.iter().map(|at| headings[*at].clone()).collect(), rows.iter().map(cells)));
+    let more = sweep.next_cursor.as_ref().map(|_| format!("... `tidegate run trials {}` lists all", sweep.name));
+    table.into_iter().chain(more).chain([summary(sweep)]).chain(sweep.notes.iter().cloned()).collect::<Vec<_>>().join("\n")
+}
+
+fn row(sweep: &SweepView, trial: &TrialView) -> Vec<Option<String>> {
+    let value = |name: &String| {
+        trial.values.get(name).map(|value| value.as_f64().filter(|_| value.is_f64()).map_or_else(|| exact(value), short_number))
+    };
+    let started = trial.started_at.as_ref().filter(|_| trial.reused_from.is_none());
+    let is_best = sweep.best.as_ref().is_some_and(|best| best.number == trial.number);
+    let reused = trial.reused_from.as_ref().map(|run| format!("reused from {run}"));
+    let result = trial.result.clone().filter(|_| trial.state != TrialState::Completed);
+    let notes: Vec<String> = is_best.then(|| "best".to_owned()).into_iter().chain(reused).chain(result).collect();
+    let has_steps = trial.reports > 1 || trial.step != Some(0);
+    let step = trial.step.filter(|_| has_steps).map(|step| step.to_string());
+    let first = [Some(trial.name.clone()), Some(trial.state.to_string()), trial.value.map(short_number), step];
+    let last = [started.map(|from| between(Some(from), trial.ended_at.as_ref())), (!notes.is_empty()).then(|| notes.join("; "))];
+    first.into_iter().chain(sweep.parameters.iter().map(value)).chain(last).collect()
+}

@@ -1,0 +1,235 @@
+//! Compiles an AutoML job or step to a sweep over learners, whose trials run a program that Tidegate ships.
+
+mod learners;
+mod settings;
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::compile::{PipelineDraft, PlanCompiler};
+use super::expression::InputValues;
+use super::search_space::number;
+use super::{entries_of, not_yet, present};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::malformed;
+use crate::nearest::nearest;
+use crate::tree::{YamlNode, shorten};
+use learners::TableTask;
+
+/// The keys that name data. They become inputs of the trials.
+pub(super) const TABLES: [&str; 3] = ["training_data", "validation_data", "test_data"];
+const MODEL: &str = "best_model";
+
+/// The keys that mean the same in a sweep.
+const OF_SWEEP: &[&str] = &[
+    "$schema",
+    "name",
+    "display_name",
+    "description",
+    "experiment_name",
+    "parent_job_name",
+    "tags",
+    "properties",
+    "services",
+    "identity",
+    "compute",
+    "resources",
+    "queue_settings",
+    "environment",
+    "environment_variables",
+    "outputs",
+    "tidegate",
+    "comment",
+    "depends_on",
+    "is_deterministic",
+    "id",
+    "status",
+    "creation_context",
+    "log_files",
+];
+
+const LIMITS: MapSchema = MapSchema {
+    known: &[
+        "max_trials",
+        "max_concurrent_trials",
+        "max_cores_per_trial",
+        "max_nodes",
+        "timeout_minutes",
+        "trial_timeout_minutes",
+        "enable_early_termination",
+        "exit_score",
+        "budget",
+        "max_cost",
+    ],
+    read_only: &[],
+};
+
+/// What the trials import.
+const PACKAGES: &str = include_str!("automl/requirements.txt");
+/// A trial also starts, reads its data and trains its last model, so it searches for only this part of its time.
+const SEARCHING: f64 = 0.6;
+
+pub(super) fn is_automl(job: &Value) -> bool {
+    job["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("automl"))
+}
+
+/// The key in a document for a key of the sweep that an AutoML job has become.
+pub(super) fn written_key(document: &Value, key: &str) -> String {
+    let written = TABLES.iter().find_map(|table| {
+        let (before, after) = key.split_once(&format!("inputs.{table}"))?;
+        let job = before.split_terminator('.').fold(document, |map, key| &map[key]);
+        is_automl(job).then(|| format!("{before}{table}{after}"))
+    });
+    written.unwrap_or_else(|| key.to_owned())
+}
+
+/// Calls `read` with JSON that stands in place of a field.
+fn in_place_of<T>(
+    field: &Field<'_>,
+    json: &Value,
+    read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,
+) -> Result<T, SpecError> {
+    let node = YamlNode::deserialize(json).map_err(malformed)?;
+    let mut root = Field::root(&node, field.source());
+    root.key.clone_from(&field.key);
+    read(&root)
+}
+
+impl PlanCompiler<'_> {
+    pub(super) fn automl_step(
+        &mut self,
+        name: &str,
+        step: &Field<'_>,
+        pipeline: &PipelineDraft,
+    ) -> Result<[InputValues; 2], SpecError> {
+        let fields = Fields::of(step)?;
+        let task = TableTask::read(&fields.required("task")?)?;
+        let (mut sweep, mut own) = (Map::new(), Map::new());
+        for (key, field) in step.entries()?.into_iter().filter(|(key, _)| present(&fields, key).is_some()) {
+            if OF_SWEEP.contains(&key) {
+                sweep.insert(key.to_owned(), field.node.to_json());
+            } else if settings::KEYS.contains(&key) {
+                own.extend(pipeline.values.setting(&field, None)?.map(|value| (key.to_owned(), value)));
+            } else if key == "environment_id" {
+                return Err(not_yet(&field, "an environment by its id", "name it as `environment`"));
+            } else if !TABLES.contains(&key) && !["type", "task"].contains(&key) {
+                let known = [&["type", "task"], &TABLES[..], settings::KEYS, OF_SWEEP].concat();
+                let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
+                return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+            }
+        }
+        let mut sweep = Value::Object(sweep);
+        in_place_of(step, &own.into(), |own| {
+            let mut warnings = Vec::new();
+            let (own, has) = (Fields::of(own)?, |table: &str| present(&fields, table).is_some());
+            let mut settings = settings::read(&own, task, &has, &mut warnings)?;
+            add_search(&own, task, (&mut sweep, &mut settings), &mut warnings)?;
+            warnings.into_iter().for_each(|warning| self.warn(warning));
+            add_trial(&fields, &mut sweep, settings)
+        })?;
+        in_place_of(step, &sweep, |sweep| self.step(name, sweep, pipeline))
+    }
+}
+
+/// Chooses the trials, and the time for which each searches.
+fn add_search(
+    own: &Fields<'_>,
+    task: TableTask,
+    (sweep, settings): (&mut Value, &mut Value),
+    warnings: &mut Vec<SpecError>,
+) -> Result<(), SpecError> {
+    let limits = own.read("limits", |limits| limits.read_map(&LIMITS))?;
+    let limit = |key: &str| limits.as_ref().and_then(|limits| present(limits, key));
+    let count = |key: &str| limit(key).map(|field| field.count(1)).transpose();
+    let stops_early = limit("enable_early_termination").map_or(Ok(true), |field| field.boolean())?;
+    let most = count("max_trials")?;
+    let learners = learners::chosen(own, task, most, warnings)?;
+    // A search that ends by itself has found what it can. Otherwise more trials begin again, with other seeds.
+    let seeds = most.filter(|_| !stops_early).map_or(1, |most| most.min(1000) / learners.len() as u32);
+    let trials = learners.len() as u32 * seeds;
+    sweep["search_space"] = json!({"learner": {"type": "choice", "values": learners}});
+    if seeds > 1 {
+        sweep["search_space"]["seed"] = json!({"type": "randint", "upper": seeds});
+    }
+    let at_once = [count("max_concurrent_trials")?, count("max_nodes")?].into_iter().flatten().min().unwrap_or(1);
+    let seconds = |key, default| Ok::<_, SpecError>(u64::from(count(key)?.unwrap_or(default)) * 60);
+    let budget = limit("budget").map(|field| field.duration(1)).transpose()?;
+    let of_budget = budget.map(|all| all as f64 / f64::from(trials));
+    // Azure's defaults, unless they would cut a budget short.
+    let room = |minutes: u32, by: u32| minutes.max(of_budget.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32));
+    let whole = seconds("timeout_minutes", room(360, trials))?;
+    let each = seconds("trial_timeout_minutes", room(30, 1))?;
+    let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
+    settings["seconds"] = json!(of_budget.map_or(share, |budget| budget.min(share)));
+    settings["early_termination"] = json!(stops_early);
+    sweep["limits"] = json!({
+        "max_total_trials": trials, "max_concurrent_trials": at_once.min(trials), "timeout": whole, "trial_timeout": each,
+    });
+    if let Some(score) = limit("exit_score").as_ref().map(number).transpose()? {
+        (settings["exit_score"], sweep["limits"]["target"]) = (json!(score), json!(score));
+    }
+    if let Some(cost) = limit("max_cost") {
+        sweep["limits"]["max_cost"] = cost.node.to_json();
+    }
+    // -1 means all.
+    let cores = limit("max_cores_per_trial").map(|field| field.integer(-1, 4096)).transpose()?;
+    if let Some(cores) = cores.filter(|cores| *cores > 0) {
+        insert(sweep, "resources", "cpus", json!(cores));
+    }
+    // Azure spreads the trials over so many nodes. Each trial here has one.
+    if let Some(Value::Object(resources)) = sweep.get_mut("resources")
+        && let Some(nodes) = resources.shift_remove("instance_count")
+        && limit("max_concurrent_trials").is_none()
+    {
+        sweep["limits"]["max_concurrent_trials"] = nodes;
+    }
+    Ok(())
+}
+
+fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result<(), SpecError> {
+    job.required(TABLES[0])?;
+    if let Some((name, other)) = entries_of(job, "outputs")?.into_iter().find(|(name, _)| *name != MODEL) {
+        return Err(other.contradiction(format!("AutoML has no output `{}`; rename it to `{MODEL}`", shorten(name))));
+    }
+    let mut command = "python3 ${{inputs.tidegate_programs}}/tidegate_automl.py".to_owned();
+    let mut pass = |option: &str, value: &str| command.push_str(&format!(" --{option} ${{{{{value}}}}}"));
+    for name in sweep["search_space"].as_object().into_iter().flat_map(Map::keys) {
+        pass(name, &format!("search_space.{name}"));
+    }
+    pass("model", &format!("outputs.{MODEL}"));
+    sweep["inputs"] = json!({"tidegate_programs": "tidegate:programs"});
+    for (name, table) in TABLES.iter().filter_map(|name| Some((*name, present(job, name)?))) {
+        let mut data = table.node.to_json();
+        if !data.is_object() && !data.as_str().is_some_and(super::is_expression) {
+            return Err(table.invalid("a map such as `{type: mltable, path: ./folder}` or `{type: uri_file, path: rows.csv}`"));
+        }
+        // The trial evaluates the table itself.
+        if let Some(mode) = data["mode"].as_str().filter(|mode| mode.starts_with("eval_") || *mode == "direct") {
+            data["mode"] = json!(if mode == "eval_mount" { "ro_mount" } else { "download" });
+        }
+        pass(name, &format!("inputs.{name}"));
+        sweep["inputs"][name] = data;
+    }
+    insert(sweep, "outputs", MODEL, json!({"type": "mlflow_model"}));
+    let metric = &settings["primary_metric"];
+    let is_error = metric.as_str().is_some_and(|metric| metric.ends_with("_error"));
+    sweep["objective"] = json!({"goal": if is_error { "minimize" } else { "maximize" }, "primary_metric": metric});
+    settings["packages"] = PACKAGES.lines().collect();
+    let dependencies = json!(["python>=3.10", "pip", {"pip": settings["packages"]}]);
+    sweep["trial"] = json!({
+        "command": command,
+        "environment": {"name": "automl", "conda_file": {"dependencies": dependencies}},
+        // No text in the settings is an expression.
+        "environment_variables": {"AUTOML_SETTINGS": settings.to_string().replace('$', "\\u0024")},
+    });
+    (sweep["type"], sweep["sampling_algorithm"]) = (json!("sweep"), json!("grid"));
+    Ok(())
+}
+
+/// Adds a key that is absent. What is no map stays as it is, and is refused later.
+fn insert(sweep: &mut Value, map: &str, key: &str, value: Value) {
+    if (sweep[map].is_object() || sweep[map].is_null()) && sweep[map][key].is_null() {
+        sweep[map][key] = value;
+    }
+}

@@ -1,0 +1,189 @@
+"""The programs of an AutoML trial, without a cluster. `tests/soak/automl.rs` runs this with their packages."""
+
+import json
+
+import mlflow
+import numpy
+import pandas
+import pytest
+import tidegate_automl_search as search
+from sklearn import datasets, metrics
+from tidegate_automl_model import UnusableRows
+from tidegate_automl_scores import Judge
+from tidegate_automl_task import Task
+from tidegate_mltable import TableError, read_table, table_files
+
+TREES = ["light_gbm", "random_forest", "extreme_random_trees", "gradient_boosting", "decision_tree", "knn", "sgd"]
+CLASSIFIERS = [
+    "logistic_regression",
+    "xg_boost_classifier",
+    "svm",
+    "linear_svm",
+    "bernoulli_naive_bayes",
+    "multinomial_naive_bayes",
+]
+REGRESSORS = ["elastic_net", "lasso_lars", "xg_boost_regressor"]
+METRICS = {"classification": "accuracy", "regression": "r2_score", "forecasting": "normalized_root_mean_squared_error"}
+
+
+@pytest.fixture
+def trial(tmp_path, monkeypatch):
+    """Runs a trial, and gives the last value of each metric, and the model as MLflow loads it."""
+    logged = {}
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TIDEGATE_CHECKPOINT_DIR", str(tmp_path))
+    monkeypatch.setattr(mlflow, "log_metric", lambda name, value, step: logged.update({name: value, "step": step}))
+    monkeypatch.setattr(mlflow, "log_metrics", logged.update)
+    monkeypatch.setattr(mlflow, "log_params", logged.update)
+
+    def run(task, learner, rows, test=None, **more):
+        tables = {"training_data": rows} if test is None else {"training_data": rows, "test_data": test}
+        search.run(settings(task, **more), tables, learner, 0, tmp_path / "model")
+        return logged, mlflow.pyfunc.load_model(str(tmp_path / "model"))
+
+    return run
+
+
+def settings(task, **more):
+    return dict(task=task, target_column_name="y", primary_metric=METRICS[task], seconds=0.4, early_termination=True) | more
+
+
+def customers(count):
+    """Columns of each kind, with gaps. `y` follows from `age` and `plan`."""
+    random = numpy.random.default_rng(count)
+    age, plan = random.uniform(20, 70, count), random.choice(["None", "small", "large"], count)
+    rows = pandas.DataFrame({"id": [f"c{it}" for it in range(count)], "age": age, "plan": plan, "noise": random.normal(size=count)})
+    rows["since"] = pandas.date_range("2020-01-01", periods=count).strftime("%d.%m.%Y")
+    rows["note"] = [" ".join(random.choice(["called", "about", "the", "bill", "late", "again"], 6)) for _ in range(count)]
+    rows.loc[::9, ["noise", "note"]] = None
+    return rows.assign(y=age + 40 * (plan == "large"))
+
+
+def sales():
+    """Two shops that grow, with a week's cycle and a missing day."""
+    day = numpy.arange(140)
+    shop = lambda name, size: {
+        "shop": name,
+        "day": pandas.date_range("2024-01-01", periods=140),
+        "y": size * (50 + day / 5 + 9 * (day % 7)),
+    }  # noqa: E731
+    rows = pandas.concat([pandas.DataFrame(shop("a", 1)), pandas.DataFrame(shop("b", 100))]).drop(index=30)
+    return rows[rows.index < 133], rows[rows.index >= 133]
+
+
+@pytest.mark.parametrize("learner", TREES + CLASSIFIERS)
+def test_each_classifier_learns_from_columns_of_each_kind(trial, learner):
+    rows, test = (it.assign(y=numpy.where(it.y > 72, "stays", "None")) for it in (customers(300), customers(100)))
+    rows.loc[0, "y"] = "rare"
+    logged, model = trial("classification", learner, rows, test, positive_label="stays")
+    assert (model.predict(test.drop(columns="y")) == test.y).mean() == logged["test_accuracy"] > 0.7
+
+
+@pytest.mark.parametrize("learner", TREES + REGRESSORS)
+def test_each_regressor_learns_from_columns_of_each_kind(trial, learner):
+    logged, model = trial("regression", learner, customers(300), test := customers(100), explain=True)
+    assert metrics.r2_score(test.y, model.predict(test)) == pytest.approx(logged["test_r2_score"])
+    assert logged["test_r2_score"] > 0.2
+    assert set(pandas.read_csv("outputs/importances.csv").column[:2]) == {"plan", "age"}
+
+
+@pytest.mark.parametrize(
+    ("learner", "most"),
+    dict(light_gbm=0.25, elastic_net=0.03, exponential_smoothing=0.03, seasonal_naive=0.03, auto_arima=0.3, naive=0.5).items(),
+)
+def test_forecasts_continue_each_series(trial, learner, most):
+    rows, test = sales()
+    given = dict(
+        time_column_name="day", time_series_id_column_names="shop", forecast_horizon=7, country_or_region_for_holidays="US"
+    )
+    logged, model = trial("forecasting", learner, rows, test, forecasting=given)
+    assert logged["test_normalized_root_mean_squared_error"] < most
+    asked = test[["shop", "day"]].astype(str)
+    assert model.predict(asked[::-3]) == pytest.approx(model.predict(asked)[::-3])
+    with pytest.raises(ValueError, match="forecasts steps of D after 2024-05-12"):
+        model.predict(rows[["shop", "day"]])
+
+
+def test_no_fold_of_a_forecast_sees_its_future():
+    given = dict(time_column_name="day", time_series_id_column_names="shop", forecast_horizon=7)
+    folds = Task(settings("forecasting", forecasting=given), {"training_data": sales()[0]}).folds()
+    assert [(len(held), (held.day.min() - learnt.day.max()).days) for learnt, held in folds] == [(14, 1)] * 3
+
+
+def test_a_later_attempt_goes_on_from_the_best_settings(trial, tmp_path):
+    (tmp_path / "search.json").write_text(json.dumps({"seconds": 60, "step": 17, "config": {"alpha": 0.0123}}))
+    logged, _ = trial("regression", "lasso_lars", customers(100))
+    assert (logged["step"], logged["alpha"]) == (18, 0.0123)
+
+
+def test_many_rows_are_sampled_at_first_and_all_used_at_last(trial):
+    features, target = datasets.make_classification(60_000, 4, n_redundant=0, random_state=0)
+    logged, model = trial("classification", "decision_tree", pandas.DataFrame(features).assign(y=target))
+    assert model.get_raw_model().estimator.tree_.n_node_samples[0] == 60_000
+    assert (model.predict(features) == target).mean() == pytest.approx(logged["accuracy"], abs=0.05)
+
+
+def test_scores_are_those_of_scikit_learn():
+    random = numpy.random.default_rng(0)
+    rows = pandas.DataFrame({"x": range(90), "y": random.integers(3, size=90), "w": random.uniform(size=90)})
+    chances, weighted = random.dirichlet([1, 1, 1], 90), {"sample_weight": rows.w}
+    scores = Judge(Task(settings("classification", weight_column_name="w"), {"training_data": rows}), rows).scores(chances)
+    area = metrics.roc_auc_score(rows.y, chances, multi_class="ovr", average="weighted", **weighted)
+    assert (scores["AUC_weighted"], scores["log_loss"]) == pytest.approx((area, metrics.log_loss(rows.y, chances, **weighted)))
+    scores = Judge(Task(settings("regression"), {"training_data": rows}), rows).scores(chances[:, 0])
+    assert scores["normalized_root_mean_squared_error"] == pytest.approx(metrics.root_mean_squared_error(rows.y, chances[:, 0]) / 2)
+
+
+@pytest.mark.parametrize(
+    ("task", "more", "said"),
+    [
+        ("regression", {"target_column_name": "Age"}, "no column `Age`. The columns are id, age, .* did you mean `age`"),
+        ("regression", {"target_column_name": "plan"}, "the task is classification"),
+        ("classification", {}, "the task is regression"),
+        ("regression", {"featurization": {"mode": "off"}}, "set `featurization.mode: auto`"),
+        ("forecasting", {"forecasting": {"time_column_name": "plan"}}, "`plan` must have times"),
+        ("forecasting", {"forecasting": {"time_column_name": "since", "frequency": "W"}}, "target_aggregate_function"),
+    ],
+)
+def test_rows_that_cannot_be_learnt_say_what_to_do(task, more, said):
+    with pytest.raises((UnusableRows, TableError), match=said):
+        Task(settings(task, **more), {"training_data": customers(50)})
+
+
+def table(folder, **files):
+    for name, text in files.items():
+        (folder / name.replace("_", ".")).write_text(text)
+    return read_table(folder).astype(object).fillna("gap").to_dict("list")
+
+
+def test_semicolons_and_decimal_commas_are_understood(tmp_path):
+    found = table(tmp_path, a_csv="\ufeffPreis;Land;n\n1.234,5;NA;1,250\nn/a;DE;2\n")
+    assert found == {"Preis": [1234.5, "gap"], "Land": ["NA", "DE"], "n": [1.25, 2]}
+    assert table(tmp_path, a_csv='a,b\n"1,250","0,5"\n3,"1,25"\n') == {"a": [1250, 3], "b": [0.5, 1.25]}
+
+
+def test_an_mltable_is_followed(tmp_path):
+    steps = "[read_delimited: {header: from_first_file}, convert_column_types: [{columns: zip, column_type: string}], drop_columns: b, skip: 1]"
+    found = table(
+        tmp_path, a_csv="zip,b\n01,1\n02,2\n", b_csv="03,3\n", MLTable=f"paths: [pattern: '*.csv']\ntransformations: {steps}"
+    )
+    assert found == {"zip": ["02", "03"]}
+    assert [file.name for file in table_files(tmp_path)] == ["a.csv", "b.csv"]
+    pandas.DataFrame({"a": [1, 2]}).to_parquet(tmp_path / "rows")
+    assert table(tmp_path, MLTable="paths: [file: rows]\ntransformations: [read_parquet, take: 1]") == {"a": [1]}
+
+
+@pytest.mark.parametrize(
+    ("path", "steps", "said"),
+    [
+        ("a.csv", "read_delimited: {delimiter: ','}", "has ';' between its columns"),
+        ("a.csv", "read_delimited, filter: x", "`filter` is not supported"),
+        ("a.csv", "read_delimited, convert_column_types: [{columns: b, column_type: int}]", "row 1 of `b` has 'x'"),
+        ("a.csv", "read_parquet", "a.csv cannot be read as a table"),
+        ("b.csv", "", "no file at `b.csv`"),
+        ("../a.csv", "", "outside of its folder"),
+    ],
+)
+def test_a_wrong_mltable_says_what_to_do(tmp_path, path, steps, said):
+    with pytest.raises(TableError, match=said):
+        table(tmp_path, a_csv="a;b\n1;x\n", MLTable=f"paths: [file: {path}]\ntransformations: [{steps}]")
