@@ -4,6 +4,7 @@
 //!
 //! `SOAK_MINUTES` sets the duration (20 by default), and `TIDEGATE_SEED` repeats a sequence of faults.
 
+mod automl;
 mod azure_jobs;
 mod fault;
 mod language_model;

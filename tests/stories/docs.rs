@@ -172,6 +172,7 @@ macro_rules! pages {
 }
 
 pages! {
+    automl: "docs/automl.md",
     azure: "docs/azure.md",
     backup: "docs/backup.md",
     clouds: "docs/clouds.md",

@@ -33,6 +33,7 @@ mod schedules;
 mod secrets;
 mod support;
 mod trees;
+mod typed_sweeps;
 mod unequal;
 mod unix_users;
 mod usage;

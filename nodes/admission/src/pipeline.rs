@@ -214,7 +214,7 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
     if is_sweep {
         let keys = document.json.as_object().into_iter().flatten();
         let own: serde_json::Map<_, _> = keys
-            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()))
+            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()) || PipelineDocument::is_automl_key(key))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         whole[1] = own.clone().into();

@@ -18,8 +18,15 @@ macro_rules! files {
 /// They stand first in `sys.path`, so their names must not hide a user's modules.
 #[rustfmt::skip]
 const FILES: &[(&str, &str)] = files![
+    "tidegate_automl.py",
+    "tidegate_automl_learners.py",
+    "tidegate_automl_model.py",
+    "tidegate_automl_scores.py",
+    "tidegate_automl_search.py",
+    "tidegate_automl_task.py",
     "tidegate_http.py",
     "tidegate_mlflow.py",
+    "tidegate_mltable.py",
     "tidegate_script.py",
     "tidegate_serve.py",
 ];

@@ -50,6 +50,10 @@ pub(crate) enum CliCommand {
     Spec(spec::SpecArgs),
     /// Submit a run
     Submit(Box<submit::SubmitArgs>),
+    /// Run a command with many values, and find the best ones
+    Sweep(Box<submit::SweepArgs>),
+    /// Find a good model for a table
+    Automl(Box<submit::AutoMlArgs>),
     /// Apply files of pools, environments and jobs, or folders of them
     Apply(apply::ApplyArgs),
     /// List, show, follow, hold, change, cancel and retry runs
@@ -167,6 +171,8 @@ impl Cli {
             CliCommand::Down(down) => return down.run(format, &client()?),
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Submit(submit) => submit.run(format, &global),
+            CliCommand::Sweep(sweep) => sweep.run(format, &global),
+            CliCommand::Automl(automl) => automl.run(format, &global),
             CliCommand::Apply(apply) => apply.run(format, &global),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),

@@ -1,6 +1,7 @@
 //! Reports on a run that a command waits for.
 
 pub(crate) mod steps;
+pub(crate) mod trials;
 
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failures_of, part_name};

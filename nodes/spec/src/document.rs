@@ -32,6 +32,7 @@ impl Document {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
+            Document::Pipeline(it) if it.json["type"] == "automl" => kind::AUTOML_JOB,
             Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
             Document::Pipeline(_) => kind::PIPELINE_JOB,
             Document::Component(it) if PipelineDocument::is_pipeline(&it.json) => kind::PIPELINE_COMPONENT,
@@ -69,7 +70,7 @@ pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
     let root = Field::root(&tree, &source);
     match kind::detect(&root) {
         Ok((kind, _)) => Ok(Some(match kind.as_str() {
-            kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB => FileKind::Job,
+            kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB => FileKind::Job,
             kind::POOL => FileKind::Pool,
             other => FileKind::Other(other.split_once('.').map_or(other, |(main, _)| main).to_owned()),
         })),
@@ -129,7 +130,7 @@ pub(crate) fn read_root(root: &Field<'_>, folder: &Path) -> Result<Document, Spe
     match kind.as_str() {
         kind::COMMAND_JOB => CommandJob::read(root, Some(folder)).map(|job| Document::Command(Box::new(job))),
         kind::POOL => PoolSpec::read(root).map(|pool| Document::Pool(Box::new(pool))),
-        kind::PIPELINE_JOB | kind::SWEEP_JOB => {
+        kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB => {
             PipelineDocument::load_job(root, folder, kind.trim_start_matches("job."))
                 .map(Box::new)
                 .map(Document::Pipeline)

@@ -306,6 +306,8 @@ fn alternative(kind: &str) -> &'static str {
         kind if kind.starts_with("compute.") => {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }
-        _ => "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `compute.amlcompute`",
+        _ => {
+            "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `job.automl`, `compute.amlcompute`"
+        }
     }
 }

@@ -6,6 +6,7 @@ use crate::tree::Value;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
+pub(crate) const AUTOML_JOB: &str = "job.automl";
 pub(crate) const SWEEP_JOB: &str = "job.sweep";
 pub(crate) const COMMAND_COMPONENT: &str = "component.command";
 pub(crate) const PIPELINE_COMPONENT: &str = "component.pipeline";
@@ -16,7 +17,7 @@ const SCHEMAS: [(&str, &str); 45] = [
     ("commandjob", COMMAND_JOB),
     ("pipelinejob", PIPELINE_JOB),
     ("sweepjob", SWEEP_JOB),
-    ("automljob", "job.automl"),
+    ("automljob", AUTOML_JOB),
     ("sparkjob", "job.spark"),
     ("paralleljob", "job.parallel"),
     ("importjob", "job.import"),
@@ -67,7 +68,7 @@ const TYPES: [(&str, &str); 43] = [
     ("quota", "quota"),
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
-    ("automl", "job.automl"),
+    ("automl", AUTOML_JOB),
     ("spark", "job.spark"),
     ("parallel", "job.parallel"),
     ("import", "job.import"),

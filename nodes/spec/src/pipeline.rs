@@ -3,6 +3,7 @@
 //! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
 //! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
 
+mod automl;
 mod compile;
 mod expression;
 mod load;
@@ -47,10 +48,10 @@ impl PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
     }
 
-    /// Whether a job in JSON is a sweep.
+    /// Whether a job in JSON is a sweep. AutoML is one too.
     pub fn is_sweep(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
-            Some(kind) => kind.eq_ignore_ascii_case("sweep"),
+            Some(kind) => kind.eq_ignore_ascii_case("sweep") || automl::is_automl(job),
             None => job.get("trial").is_some(),
         }
     }
@@ -66,6 +67,7 @@ impl PipelineDocument {
 
     /// An error with the file and line of a key of the document.
     pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
+        let key = &*automl::written_key(&self.json, key);
         let inside = self.files.iter().filter_map(|(at, file)| match at.as_str() {
             "" => Some((key, file)),
             at => Some((key.strip_prefix(at)?.strip_prefix('.')?, file)),

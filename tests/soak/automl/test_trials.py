@@ -113,7 +113,7 @@ def test_no_fold_of_a_forecast_sees_its_future():
 def test_a_later_attempt_goes_on_from_the_best_settings(trial, tmp_path):
     (tmp_path / "search.json").write_text(json.dumps({"seconds": 60, "step": 17, "config": {"alpha": 0.0123}}))
     logged, _ = trial("regression", "lasso_lars", customers(100))
-    assert (logged["step"], logged["alpha"]) == (18, 0.0123)
+    assert (logged["step"], logged["alpha"]) == pytest.approx((18, 0.0123))
 
 
 def test_many_rows_are_sampled_at_first_and_all_used_at_last(trial):

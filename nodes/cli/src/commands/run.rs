@@ -17,6 +17,7 @@ mod retry;
 mod show;
 pub(super) mod tracked;
 mod tree;
+mod trials;
 mod wait;
 
 use self::cancel::RunCancelArgs;
@@ -34,6 +35,7 @@ use self::names::{NameUse, resolve_name, resolve_tracked_name};
 use self::open::RunOpenArgs;
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
+use self::trials::{RunBestArgs, RunTrialsArgs};
 use self::wait::RunWaitArgs;
 use crate::error::CliError;
 use crate::output::OutputFormat;
@@ -55,6 +57,10 @@ pub(crate) enum RunCommand {
     Compare(RunCompareArgs),
     /// Show the metrics of runs as charts, or export every point
     Metrics(RunMetricsArgs),
+    /// List the trials of a sweep or of AutoML, the best first
+    Trials(RunTrialsArgs),
+    /// Print the best values of a sweep or of AutoML, and fetch that trial's outputs
+    Best(RunBestArgs),
     /// Print the output of a run
     Logs(RunLogsArgs),
     /// Start a command or a shell inside a running run
@@ -123,6 +129,8 @@ impl RunCommand {
             RunCommand::Compare(RunCompareArgs { names, .. })
             | RunCommand::Metrics(RunMetricsArgs { names, .. }) => (names, NameUse::Read),
             RunCommand::Show(RunShowArgs { name, .. })
+            | RunCommand::Trials(RunTrialsArgs { name })
+            | RunCommand::Best(RunBestArgs { name, .. })
             | RunCommand::Logs(RunLogsArgs { name, .. })
             | RunCommand::Explain(RunExplainArgs { name, .. })
             | RunCommand::Download(RunDownloadArgs { name, .. })
@@ -161,6 +169,8 @@ impl RunCommand {
             RunCommand::Show(show) => show.run(format, client),
             RunCommand::Compare(compare) => compare.run(format, client),
             RunCommand::Metrics(metrics) => metrics.run(format, client),
+            RunCommand::Trials(trials) => trials.run(format, client),
+            RunCommand::Best(best) => best.run(format, client),
             RunCommand::Move(runs) => runs.run(format, client),
             RunCommand::Logs(logs) => logs.run(format, client),
             RunCommand::Exec(exec) => exec.run(format, client),

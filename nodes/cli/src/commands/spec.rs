@@ -30,6 +30,12 @@ impl SpecArgs {
             return format.print(&ScheduleFile::read(&self.file)?.rest_body(), |_| String::new());
         }
         let document = read_file(&self.file)?;
+        if matches!(&document, Document::Pipeline(it) | Document::Component(it) if it.has_automl()) {
+            let advice = "`tidegate submit FILE --dry-run` checks the file";
+            return Err(CliError::Usage(format!(
+                "AutoML is not converted to a request of Azure ML; {advice}"
+            )));
+        }
         let findings = document.findings();
         // The reader of a command job refuses such errors itself.
         if matches!(document, Document::Pipeline(_) | Document::Component(_))

@@ -1,6 +1,7 @@
 //! `tidegate submit` submits runs.
 
 mod after;
+mod automl;
 mod build;
 mod change;
 mod command_line;
@@ -14,15 +15,18 @@ mod outside_inputs;
 mod pipeline;
 mod run_warnings;
 mod source;
+mod sweep;
 mod taken_name;
 
 use after::AfterArg;
+pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use git_commit::commit_of;
 pub(super) use job_file::JobFile;
 use source::{JobSource, SourceJob};
+pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -290,6 +294,9 @@ impl SubmitArgs {
         let is_pipeline = follow::steps::is_pipeline(client, name);
         if self.stream {
             note(format_args!("run {name}"));
+        }
+        if is_pipeline && follow::trials::is_sweep(client, name) {
+            return self.follow_sweep(format, client, name);
         }
         if self.stream && !is_pipeline {
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;

@@ -40,7 +40,8 @@ fn in_state(client: &Client, name: &str, state: TrialState, rows: usize) -> Vec<
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     // It is not joined, so that an error in printing ends the command.
     let ((sender, ended), waiting) = (mpsc::channel(), (client.clone(), name.to_owned()));
-    let screen = ProgressBar::no_length().with_style(ProgressStyle::with_template("{msg}").map_err(anyhow::Error::from)?);
+    let screen = ProgressBar::no_length()
+        .with_style(ProgressStyle::with_template("{msg}").map_err(anyhow::Error::from)?);
     let notes = screen.clone();
     std::thread::spawn(move || {
         let (client, name) = waiting;
@@ -49,7 +50,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     let quiet = client.clone().without_retries().notifying(drop);
     let (mut told, mut has_told_failure, mut status) = (0, false, None);
     loop {
-        let height = terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, rows)| usize::from(rows.0));
+        let height =
+            terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, rows)| usize::from(rows.0));
         let rows = height.saturating_sub(8).clamp(2, 50);
         // The thread that waits reports a server that does not answer.
         if let Ok(mut sweep) = best(&quiet, name, rows) {
@@ -59,7 +61,9 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
             if !screen.is_hidden() {
                 // Those that run are shown although they are not among the best.
                 let mut running = in_state(&quiet, name, TrialState::Running, rows / 2);
-                running.retain(|trial| sweep.items.iter().take(rows - rows / 2).all(|it| it.number != trial.number));
+                running.retain(|trial| {
+                    sweep.items.iter().take(rows - rows / 2).all(|it| it.number != trial.number)
+                });
                 sweep.items.retain(|it| running.iter().all(|trial| it.number != trial.number));
                 sweep.items.truncate(rows - running.len());
                 sweep.items.extend(running);
@@ -102,7 +106,10 @@ fn ended_trials(sweep: &SweepView) -> u32 {
 /// Such as `12 of 40 trials ended (3 stopped), 4 running; best loss 0.031 in trial 7`.
 fn summary(sweep: &SweepView) -> String {
     let some = |parts: &[(u32, &str)]| {
-        Vec::from_iter(parts.iter().filter(|(count, _)| *count > 0).map(|(count, how)| format!("{count} {how}"))).join(", ")
+        Vec::from_iter(
+            parts.iter().filter(|(count, _)| *count > 0).map(|(count, how)| format!("{count} {how}")),
+        )
+        .join(", ")
     };
     let counts = &sweep.counts;
     let ended = some(&[
@@ -113,7 +120,12 @@ fn summary(sweep: &SweepView) -> String {
     ]);
     let open = some(&[(counts.running, "running"), (counts.queued, "queued")]);
     let best = sweep.best.as_ref().and_then(|best| {
-        Some(format!("; best {} {} in trial {}", sweep.metric.as_ref()?, short_number(best.value?), best.number))
+        Some(format!(
+            "; best {} {} in trial {}",
+            sweep.metric.as_ref()?,
+            short_number(best.value?),
+            best.number
+        ))
     });
     let parts = [
         Some(format!("{} of {} trials ended", ended_trials(sweep), sweep.planned)),
@@ -135,26 +147,46 @@ pub(crate) fn table(sweep: &SweepView) -> String {
     let rows: Vec<Vec<Option<String>>> = sweep.items.iter().map(|trial| row(sweep, trial)).collect();
     let named = |names: &[&str]| Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
     let metric = sweep.metric.as_deref().unwrap_or_default();
-    let headings = [named(&["TRIAL", "STATE", metric, "STEP"]), sweep.parameters.clone(), named(&["DURATION", "NOTE"])].concat();
+    let headings =
+        [named(&["TRIAL", "STATE", metric, "STEP"]), sweep.parameters.clone(), named(&["DURATION", "NOTE"])]
+            .concat();
     let shown = Vec::from_iter((0..headings.len()).filter(|at| rows.iter().any(|row| row[*at].is_some())));
-    let cells = |row: &Vec<Option<String>>| shown.iter().map(|at| row[*at].clone().unwrap_or_else(|| "-".to_owned())).collect();
-    let table = (!rows.is_empty()).then(|| wide_table(shown.iter().map(|at| headings[*at].clone()).collect(), rows.iter().map(cells)));
-    let more = sweep.next_cursor.as_ref().map(|_| format!("... `tidegate run trials {}` lists all", sweep.name));
-    table.into_iter().chain(more).chain([summary(sweep)]).chain(sweep.notes.iter().cloned()).collect::<Vec<_>>().join("\n")
+    let cells = |row: &Vec<Option<String>>| {
+        shown.iter().map(|at| row[*at].clone().unwrap_or_else(|| "-".to_owned())).collect()
+    };
+    let table = (!rows.is_empty())
+        .then(|| wide_table(shown.iter().map(|at| headings[*at].clone()).collect(), rows.iter().map(cells)));
+    let more =
+        sweep.next_cursor.as_ref().map(|_| format!("... `tidegate run trials {}` lists all", sweep.name));
+    table
+        .into_iter()
+        .chain(more)
+        .chain([summary(sweep)])
+        .chain(sweep.notes.iter().cloned())
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn row(sweep: &SweepView, trial: &TrialView) -> Vec<Option<String>> {
     let value = |name: &String| {
-        trial.values.get(name).map(|value| value.as_f64().filter(|_| value.is_f64()).map_or_else(|| exact(value), short_number))
+        trial
+            .values
+            .get(name)
+            .map(|value| value.as_f64().filter(|_| value.is_f64()).map_or_else(|| exact(value), short_number))
     };
     let started = trial.started_at.as_ref().filter(|_| trial.reused_from.is_none());
     let is_best = sweep.best.as_ref().is_some_and(|best| best.number == trial.number);
     let reused = trial.reused_from.as_ref().map(|run| format!("reused from {run}"));
     let result = trial.result.clone().filter(|_| trial.state != TrialState::Completed);
-    let notes: Vec<String> = is_best.then(|| "best".to_owned()).into_iter().chain(reused).chain(result).collect();
+    let notes: Vec<String> =
+        is_best.then(|| "best".to_owned()).into_iter().chain(reused).chain(result).collect();
     let has_steps = trial.reports > 1 || trial.step != Some(0);
     let step = trial.step.filter(|_| has_steps).map(|step| step.to_string());
-    let first = [Some(trial.name.clone()), Some(trial.state.to_string()), trial.value.map(short_number), step];
-    let last = [started.map(|from| between(Some(from), trial.ended_at.as_ref())), (!notes.is_empty()).then(|| notes.join("; "))];
+    let first =
+        [Some(trial.name.clone()), Some(trial.state.to_string()), trial.value.map(short_number), step];
+    let last = [
+        started.map(|from| between(Some(from), trial.ended_at.as_ref())),
+        (!notes.is_empty()).then(|| notes.join("; ")),
+    ];
     first.into_iter().chain(sweep.parameters.iter().map(value)).chain(last).collect()
 }

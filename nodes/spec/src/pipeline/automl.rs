@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::InputValues;
 use super::search_space::number;
-use super::{entries_of, not_yet, present};
+use super::{PipelineDocument, entries_of, not_yet, present};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::job::malformed;
@@ -59,6 +59,7 @@ const LIMITS: MapSchema = MapSchema {
         "trial_timeout_minutes",
         "enable_early_termination",
         "exit_score",
+        "trial_timeout",
         "budget",
         "max_cost",
     ],
@@ -94,6 +95,23 @@ fn in_place_of<T>(
     let mut root = Field::root(&node, field.source());
     root.key.clone_from(&field.key);
     read(&root)
+}
+
+impl PipelineDocument {
+    /// Whether it is an AutoML job, or has such a step.
+    pub fn has_automl(&self) -> bool {
+        fn has(map: &Value) -> bool {
+            let mut below =
+                map["jobs"].as_object().into_iter().flat_map(Map::values).chain(map.get("component"));
+            is_automl(map) || below.any(has)
+        }
+        has(&self.json)
+    }
+
+    /// Whether a key says what an AutoML job learns, and from what.
+    pub fn is_automl_key(key: &str) -> bool {
+        key == "task" || TABLES.contains(&key) || settings::KEYS.contains(&key)
+    }
 }
 
 impl PlanCompiler<'_> {
@@ -152,14 +170,19 @@ fn add_search(
     if seeds > 1 {
         sweep["search_space"]["seed"] = json!({"type": "randint", "upper": seeds});
     }
-    let at_once = [count("max_concurrent_trials")?, count("max_nodes")?].into_iter().flatten().min().unwrap_or(1);
+    let at_once =
+        [count("max_concurrent_trials")?, count("max_nodes")?].into_iter().flatten().min().unwrap_or(1);
     let seconds = |key, default| Ok::<_, SpecError>(u64::from(count(key)?.unwrap_or(default)) * 60);
     let budget = limit("budget").map(|field| field.duration(1)).transpose()?;
     let of_budget = budget.map(|all| all as f64 / f64::from(trials));
     // Azure's defaults, unless they would cut a budget short.
-    let room = |minutes: u32, by: u32| minutes.max(of_budget.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32));
+    let room = |minutes: u32, by: u32| {
+        minutes.max(of_budget.map_or(0, |each| (each * f64::from(by) / 30.0).ceil() as u32))
+    };
     let whole = seconds("timeout_minutes", room(360, trials))?;
-    let each = seconds("trial_timeout_minutes", room(30, 1))?;
+    // `--time` sets this key.
+    let each = limit("trial_timeout")
+        .map_or_else(|| seconds("trial_timeout_minutes", room(30, 1)), |it| it.duration(1))?;
     let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
     settings["seconds"] = json!(of_budget.map_or(share, |budget| budget.min(share)));
     settings["early_termination"] = json!(stops_early);
@@ -190,7 +213,9 @@ fn add_search(
 fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result<(), SpecError> {
     job.required(TABLES[0])?;
     if let Some((name, other)) = entries_of(job, "outputs")?.into_iter().find(|(name, _)| *name != MODEL) {
-        return Err(other.contradiction(format!("AutoML has no output `{}`; rename it to `{MODEL}`", shorten(name))));
+        return Err(
+            other.contradiction(format!("AutoML has no output `{}`; rename it to `{MODEL}`", shorten(name)))
+        );
     }
     let mut command = "python3 ${{inputs.tidegate_programs}}/tidegate_automl.py".to_owned();
     let mut pass = |option: &str, value: &str| command.push_str(&format!(" --{option} ${{{{{value}}}}}"));
@@ -202,10 +227,14 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
     for (name, table) in TABLES.iter().filter_map(|name| Some((*name, present(job, name)?))) {
         let mut data = table.node.to_json();
         if !data.is_object() && !data.as_str().is_some_and(super::is_expression) {
-            return Err(table.invalid("a map such as `{type: mltable, path: ./folder}` or `{type: uri_file, path: rows.csv}`"));
+            return Err(table.invalid(
+                "a map such as `{type: mltable, path: ./folder}` or `{type: uri_file, path: rows.csv}`",
+            ));
         }
         // The trial evaluates the table itself.
-        if let Some(mode) = data["mode"].as_str().filter(|mode| mode.starts_with("eval_") || *mode == "direct") {
+        if let Some(mode) =
+            data["mode"].as_str().filter(|mode| mode.starts_with("eval_") || *mode == "direct")
+        {
             data["mode"] = json!(if mode == "eval_mount" { "ro_mount" } else { "download" });
         }
         pass(name, &format!("inputs.{name}"));
@@ -214,7 +243,8 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
     insert(sweep, "outputs", MODEL, json!({"type": "mlflow_model"}));
     let metric = &settings["primary_metric"];
     let is_error = metric.as_str().is_some_and(|metric| metric.ends_with("_error"));
-    sweep["objective"] = json!({"goal": if is_error { "minimize" } else { "maximize" }, "primary_metric": metric});
+    sweep["objective"] =
+        json!({"goal": if is_error { "minimize" } else { "maximize" }, "primary_metric": metric});
     settings["packages"] = PACKAGES.lines().collect();
     let dependencies = json!(["python>=3.10", "pip", {"pip": settings["packages"]}]);
     sweep["trial"] = json!({

@@ -87,7 +87,7 @@ impl FileLoader<'_> {
         // The compiler refuses other types by name, which helps more than an error in their files.
         if json["type"]
             .as_str()
-            .is_some_and(|it| !["command", "pipeline", "sweep"].contains(&&*it.to_lowercase()))
+            .is_some_and(|it| !["command", "pipeline", "sweep", "automl"].contains(&&*it.to_lowercase()))
         {
             return Ok(json);
         }
@@ -171,6 +171,9 @@ fn rebase_paths(json: &mut Value, folder: &Path) {
     };
     for pointer in ["/code", "/environment/conda_file", "/environment/build/path"] {
         rebase(json.pointer_mut(pointer));
+    }
+    for table in super::automl::TABLES {
+        rebase(json.pointer_mut(&format!("/{table}/path")));
     }
     let inputs = json.get_mut("inputs").and_then(Value::as_object_mut);
     inputs.into_iter().flat_map(|all| all.values_mut()).for_each(|input| rebase(input.get_mut("path")));

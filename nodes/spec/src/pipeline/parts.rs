@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use super::automl::{TABLES, is_automl};
 use super::{PipelineDocument, is_expression, joined};
 use crate::job::CommandJob;
 
@@ -39,9 +40,10 @@ impl PipelineDocument {
             map["environment"] = json!(part.job.environment);
         }
         for (name, data) in part.job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
-            map["inputs"][name]["path"] = data.path.as_str().into();
+            let input = if is_automl(map) { &mut map[name] } else { &mut map["inputs"][name] };
+            input["path"] = data.path.as_str().into();
             if let Some(kind) = data.kind {
-                map["inputs"][name]["type"] = kind.name().into();
+                input["type"] = kind.name().into();
             }
         }
     }
@@ -68,7 +70,8 @@ fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
     if map["environment"].is_object() {
         parts.extend(part(json!({"environment": map["environment"]})));
     }
-    for (name, input) in map["inputs"].as_object().into_iter().flatten() {
+    let inputs = if is_automl(map) { map } else { &map["inputs"] }.as_object().into_iter().flatten();
+    for (name, input) in inputs.filter(|(name, _)| !is_automl(map) || TABLES.contains(&name.as_str())) {
         if input["path"].as_str().is_some_and(|path| !is_expression(path)) {
             parts.extend(part(json!({"inputs": {name: input}})));
         }

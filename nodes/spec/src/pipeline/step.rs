@@ -9,8 +9,8 @@ use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, order,
-    outputs, present, too_many_steps,
+    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, joined, not_yet,
+    order, outputs, present, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
@@ -90,7 +90,11 @@ pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecErr
         (_, Some(near)) => Err(kind.contradiction(format!("unknown type; did you mean `{near}`?"))),
         _ => {
             let what = format!("{what} of type `{}`", shorten(&written));
-            Err(not_yet(&kind, what, "the types are `command` and `pipeline`, and for a step `sweep`"))
+            Err(not_yet(
+                &kind,
+                what,
+                "the types are `command` and `pipeline`, and for a step `sweep` and `automl`",
+            ))
         }
     }
 }
@@ -103,6 +107,9 @@ impl PlanCompiler<'_> {
         step: &Field<'_>,
         pipeline: &PipelineDraft,
     ) -> Result<[InputValues; 2], SpecError> {
+        if automl::is_automl(&step.node.to_json()) {
+            return self.automl_step(name, step, pipeline);
+        }
         let is_sweep = PipelineDocument::is_sweep(&step.node.to_json());
         let (says_pipeline, fields) = (!is_sweep && is_pipeline(step, "a step")?, Fields::of(step)?);
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };

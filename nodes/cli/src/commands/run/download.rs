@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::{Client, ClientError, ServerBlobs};
-use tidegate_spec::ArrayIndices;
+use tidegate_spec::{ArrayIndices, PipelineDocument};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 const EXAMPLES: &str = "\
@@ -72,6 +72,15 @@ impl RunDownloadArgs {
             &found,
             |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
         )
+    }
+
+    /// Downloads all outputs of a run, and returns their folders.
+    pub(super) fn fetch_all(client: &Client, name: &str, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
+        let (name, output_name, path, element, attempt) = (name.to_owned(), None, None, None, None);
+        let all = RunDownloadArgs { name, output_name, all: true, checkpoint: false, path, element, attempt };
+        let found = all.find(client, &client.run(&all.name, None)?, folder)?;
+        Self::write(client, &found, folder)?;
+        Ok(found.into_iter().map(|found| found.place).collect())
     }
 
     /// Downloads what was logged to a run that is given by its id.
@@ -171,7 +180,7 @@ impl RunDownloadArgs {
             }
             found.extend(wanted.of_element(list, element, &place, &mut names));
         }
-        if run.summary.steps.is_some() {
+        if run.summary.steps.is_some() && !PipelineDocument::is_sweep(&run.job) {
             found.extend(self.find_of_steps(client, name, folder)?);
         }
         let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();

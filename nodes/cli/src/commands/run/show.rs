@@ -7,6 +7,7 @@ use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
+use crate::follow::trials;
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
@@ -16,11 +17,11 @@ use serde::Serialize;
 use serde_json::Value;
 use tidegate_api::{
     AfterView, AttemptView, BandName, ChildView, DependsOnName, NeedView, ProgressView, RunDetails,
-    RunSettings, Timestamp, TrackedRun,
+    RunSettings, SweepView, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_scheduler::forecast::in_workspace;
-use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, Template};
+use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, PipelineDocument, Template};
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
@@ -46,7 +47,9 @@ impl RunShowArgs {
         };
         let (name, is_table) = (details.summary.name.clone(), format == OutputFormat::Table);
         let children = details.summary.children;
-        let tree = children.map(|_| client.run_tree(&name)).transpose()?;
+        let is_sweep = PipelineDocument::is_sweep(&details.job);
+        let trials = is_sweep.then(|| trials::best(client, &name, trials::ROWS)).transpose()?;
+        let tree = children.filter(|_| !is_sweep).map(|_| client.run_tree(&name)).transpose()?;
         let waits = if is_table && details.summary.elements.queued + children.map_or(0, |it| it.queued) > 0 {
             why_it_waits(client, &name)?
         } else {
@@ -67,7 +70,7 @@ impl RunShowArgs {
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
-        format.print(&ShownRun { details, failures, tracked, tree }, |run| {
+        format.print(&ShownRun { details, failures, tracked, tree, trials }, |run| {
             let failures = run.failures.as_ref().map(|failures| {
                 let groups: Vec<_> = failures.iter().map(|group| group.by_index(&run.details)).collect();
                 let part = part_name(&run.details);
@@ -76,7 +79,9 @@ impl RunShowArgs {
             let tree =
                 run.tree.as_ref().map(|tree| format!("\n\n{}", tree::table(&run.details.summary, tree)));
             page(&run.details)
-                + &tree.unwrap_or_default()
+                + &tree
+                    .or(run.trials.as_ref().map(|it| format!("\n\n{}", trials::table(it))))
+                    .unwrap_or_default()
                 + &measured
                 + &waits
                 + &failures.unwrap_or_default()
@@ -183,6 +188,9 @@ struct ShownRun {
     tracked: Option<TrackedRun>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tree: Option<Vec<ChildView>>,
+    /// The best trials of a sweep.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trials: Option<SweepView>,
 }
 
 fn page(details: &RunDetails) -> String {

@@ -24,7 +24,8 @@ impl RunTrialsArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut sweep = best(client, &self.name, PAGE)?;
         while let cursor @ Some(_) = sweep.next_cursor.take() {
-            let page = client.trials(&self.name, &TrialsQuery { limit: Some(PAGE), cursor, ..TrialsQuery::default() })?;
+            let page = client
+                .trials(&self.name, &TrialsQuery { limit: Some(PAGE), cursor, ..TrialsQuery::default() })?;
             sweep.items.extend(page.items);
             sweep.next_cursor = page.next_cursor;
         }
@@ -50,10 +51,15 @@ impl RunBestArgs {
         let (sweep, name) = (best(client, &self.name, 1)?, &self.name);
         let Some(metric) = &sweep.metric else {
             let advice = "submit it with an `objective`, or with --minimize or --maximize";
-            return Err(CliError::Usage(format!("sweep {name} has no metric by which a trial could be best; {advice}")));
+            return Err(CliError::Usage(format!(
+                "sweep {name} has no metric by which a trial could be best; {advice}"
+            )));
         };
         let Some(trial) = &sweep.best else {
-            note(format_args!("no trial of {name} has a value of `{metric}`{}", if sweep.state.is_over() { "" } else { " yet" }));
+            note(format_args!(
+                "no trial of {name} has a value of `{metric}`{}",
+                if sweep.state.is_over() { "" } else { " yet" }
+            ));
             sweep.notes.iter().for_each(note);
             return Err(CliError::RunFailed);
         };
@@ -80,7 +86,9 @@ impl RunBestArgs {
 
 fn page(trial: &TrialView, metric: &str) -> String {
     let state = (trial.state != TrialState::Completed).then(|| trial.state.to_string());
-    let value = trial.value.zip(trial.step).map(|(value, step)| format!("{} at step {step}", short_number(value)));
-    let values = trial.values.iter().map(|(name, value)| (name.as_str(), Some(one_line(&exact(value)).into_owned())));
+    let value =
+        trial.value.zip(trial.step).map(|(value, step)| format!("{} at step {step}", short_number(value)));
+    let values =
+        trial.values.iter().map(|(name, value)| (name.as_str(), Some(one_line(&exact(value)).into_owned())));
     pairs([("trial", Some(trial.name.clone())), ("state", state), (metric, value)].into_iter().chain(values))
 }

@@ -14,7 +14,9 @@ pub(crate) struct RunWaitArgs {
 
 impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let status = if follow::steps::is_pipeline(client, &self.name) {
+        let status = if follow::trials::is_sweep(client, &self.name) {
+            follow::trials::wait(client, &self.name)?
+        } else if follow::steps::is_pipeline(client, &self.name) {
             follow::steps::wait(client, &self.name, None)?
         } else {
             follow::wait(client, &self.name)?

@@ -105,12 +105,17 @@ impl AutoMlArgs {
         }
         let values = values.ok_or_else(|| {
             let data = self.data.display();
-            CliError::Usage(format!("only the nodes read {data}; add --task classification or --task regression"))
+            CliError::Usage(format!(
+                "only the nodes read {data}; add --task classification or --task regression"
+            ))
         })?;
         let gaps = ["", "?", "-", "na", "n/a", "#n/a", "nan", "null", "none"];
-        let values: Vec<&str> = values.iter().map(|it| it.trim()).filter(|it| !gaps.contains(&&*it.to_lowercase())).collect();
-        let is_number = |text: &&str| text.parse::<f64>().is_ok() || text.replace(['.', ','], "").parse::<f64>().is_ok();
-        let is_whole = |text: &&str| text.replace(',', ".").parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
+        let values: Vec<&str> =
+            values.iter().map(|it| it.trim()).filter(|it| !gaps.contains(&&*it.to_lowercase())).collect();
+        let is_number =
+            |text: &&str| text.parse::<f64>().is_ok() || text.replace(['.', ','], "").parse::<f64>().is_ok();
+        let is_whole =
+            |text: &&str| text.replace(',', ".").parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
         let different = values.iter().collect::<BTreeSet<_>>().len();
         let are_few = different <= MOST_CLASSES.min(values.len() / 4) && values.iter().all(is_whole);
         let (task, why) = match (values.iter().all(is_number), are_few) {
@@ -134,7 +139,9 @@ fn table(path: &Path) -> Value {
 
 /// The first values of a column, if the data is a delimited file here. Refuses a column that it lacks.
 fn target_values(file: &Path, target: &str) -> Result<Option<Vec<String>>, CliError> {
-    let is_delimited = file.extension().is_some_and(|it| ["csv", "tsv", "txt"].iter().any(|end| it.eq_ignore_ascii_case(end)));
+    let is_delimited = file
+        .extension()
+        .is_some_and(|it| ["csv", "tsv", "txt"].iter().any(|end| it.eq_ignore_ascii_case(end)));
     if !is_delimited || file.to_string_lossy().contains(':') {
         return Ok(None);
     }
@@ -146,14 +153,26 @@ fn target_values(file: &Path, target: &str) -> Result<Option<Vec<String>>, CliEr
         return Ok(None);
     }
     let text = String::from_utf8_lossy(&head);
-    let rows = |delimiter| csv::ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(text.as_bytes());
+    let rows = |delimiter| {
+        csv::ReaderBuilder::new()
+            .delimiter(delimiter)
+            .has_headers(false)
+            .flexible(true)
+            .from_reader(text.as_bytes())
+    };
     let width = |delimiter: &u8| rows(*delimiter).records().flatten().next().map_or(0, |header| header.len());
-    let mut rows = rows([b',', b'|', b'\t', b';'].into_iter().max_by_key(width).unwrap_or(b',')).into_records().flatten();
+    let mut rows = rows([b',', b'|', b'\t', b';'].into_iter().max_by_key(width).unwrap_or(b','))
+        .into_records()
+        .flatten();
     let header = rows.next().unwrap_or_default();
     let Some(at) = header.iter().position(|name| name == target) else {
-        let advice = nearest(target, header.iter()).map_or("name one of them".to_owned(), |near| format!("did you mean `{near}`?"));
+        let advice = nearest(target, header.iter())
+            .map_or("name one of them".to_owned(), |near| format!("did you mean `{near}`?"));
         let known = header.iter().take(30).collect::<Vec<_>>().join(", ");
-        return Err(CliError::Usage(format!("--target: {} has no column `{target}`. Its first line has {known}; {advice}", file.display())));
+        return Err(CliError::Usage(format!(
+            "--target: {} has no column `{target}`. Its first line has {known}; {advice}",
+            file.display()
+        )));
     };
     Ok(Some(rows.filter_map(|row| row.get(at).map(str::to_owned)).collect()))
 }

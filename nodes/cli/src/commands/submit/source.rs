@@ -10,7 +10,7 @@ use std::path::Path;
 use tidegate_spec::{CommandJob, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
 /// A typed command keeps what it writes in its folder, as it does at home, up to this size.
-const KEEP_FILES: &str = "10Gi";
+pub(super) const KEEP_FILES: &str = "10Gi";
 
 /// Where a job comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

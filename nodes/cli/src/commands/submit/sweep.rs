@@ -8,6 +8,7 @@ use super::options::JobKeyOptions;
 use super::source::KEEP_FILES;
 use crate::duration::duration;
 use crate::error::CliError;
+use crate::follow::{self, trials};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use clap::{Args, ValueEnum};
@@ -15,7 +16,8 @@ use serde_json::{Value, json};
 use spaces::TypedSpace;
 use std::path::Path;
 use std::time::Duration;
-use tidegate_spec::{Document, read_str};
+use tidegate_client::Client;
+use tidegate_spec::{Document, PipelineDocument, read_str};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -88,19 +90,61 @@ pub(super) fn without_arrays(arg: clap::Arg) -> clap::Arg {
 
 impl TrialOptions {
     /// Submits the job as `tidegate submit` would its file. Keys without a value are left out.
-    pub(super) fn submit(self, mut job: Value, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+    pub(super) fn submit(
+        self,
+        mut job: Value,
+        format: OutputFormat,
+        global: &GlobalOptions,
+    ) -> Result<(), CliError> {
         job["is_deterministic"] = json!(self.rerun.then_some(false));
         drop_nulls(&mut job);
         let Document::Pipeline(document) = read_str(&job.to_string(), "the options", ".")? else {
             return Err(anyhow::anyhow!("the options make no sweep").into());
         };
-        let TrialOptions { name, max_concurrent, dry_run, environment, env, require, experiment, team, set, keys, .. } = self;
+        let TrialOptions {
+            name,
+            max_concurrent,
+            dry_run,
+            environment,
+            env,
+            require,
+            experiment,
+            team,
+            set,
+            keys,
+            ..
+        } = self;
         let stream = !self.detach && format == OutputFormat::Table;
         let wait = !self.detach && !stream;
         let rest = SubmitArgs { name, max_concurrent, dry_run, stream, wait, keys, ..SubmitArgs::default() };
         let submit = SubmitArgs { environment, env, require, experiment, team, set, ..rest };
         // Lines of a text that nobody has written would only confuse.
-        submit.submit_pipeline(tidegate_spec::PipelineDocument::from_json(document.json), Path::new("."), format, global)
+        submit.submit_pipeline(PipelineDocument::from_json(document.json), Path::new("."), format, global)
+    }
+}
+
+impl SubmitArgs {
+    /// Shows the trials while they run, and the best ones at the end. Their logs would be too many to read.
+    pub(super) fn follow_sweep(
+        &self,
+        format: OutputFormat,
+        client: &Client,
+        name: &str,
+    ) -> Result<(), CliError> {
+        let status = trials::wait(client, name)?;
+        let sweep = trials::best(client, name, trials::ROWS)?;
+        match format {
+            OutputFormat::Table if self.stream => format.print(&sweep, trials::table)?,
+            OutputFormat::Table => note(trials::table(&sweep)),
+            _ => format.print(&client.run(name, None)?, |_| String::new())?,
+        }
+        if sweep.best.is_some() {
+            note(format_args!(
+                "`tidegate run best {name}{}` fetches the outputs of the best trial",
+                client.workspace_option()
+            ));
+        }
+        follow::conclude(client, &status)
     }
 }
 
@@ -162,8 +206,12 @@ fn policy(text: &str) -> Result<Value, &'static str> {
     match (kind, amount.parse::<f64>()) {
         ("median", _) if amount.is_empty() => Ok(json!({"type": "median_stopping"})),
         ("bandit", Ok(slack)) => Ok(json!({"type": "bandit", "slack_factor": slack})),
-        ("truncation", Ok(share)) => Ok(json!({"type": "truncation_selection", "truncation_percentage": share})),
-        _ => Err("write median, bandit:0.2 (stop what is 20% behind the best) or truncation:25 (stop the worst 25%)"),
+        ("truncation", Ok(share)) => {
+            Ok(json!({"type": "truncation_selection", "truncation_percentage": share}))
+        }
+        _ => Err(
+            "write median, bandit:0.2 (stop what is 20% behind the best) or truncation:25 (stop the worst 25%)",
+        ),
     }
 }
 
@@ -171,7 +219,9 @@ impl SweepArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let (space, words) = TypedSpace::find(&self.words)?;
         let goal = [("minimize", &self.minimize), ("maximize", &self.maximize)];
-        let objective = goal.iter().find_map(|(goal, metric)| Some(json!({"goal": goal, "primary_metric": metric.as_ref()?})));
+        let objective = goal
+            .iter()
+            .find_map(|(goal, metric)| Some(json!({"goal": goal, "primary_metric": metric.as_ref()?})));
         let sampling = self.sampling(&space, objective.is_some())?;
         space.meanings.iter().for_each(note);
         let mut policy = self.stop;
@@ -201,7 +251,8 @@ impl SweepArgs {
         let fits = space.size().is_some_and(|size| trials.is_none_or(|trials| size <= u64::from(trials)));
         let usual = if has_metric { SamplingOption::Bayesian } else { SamplingOption::Sobol };
         let sampling = self.sampling.unwrap_or(if fits { SamplingOption::Grid } else { usual });
-        let judges = self.stop.is_some() || self.good_enough.is_some() || sampling == SamplingOption::Bayesian;
+        let judges =
+            self.stop.is_some() || self.good_enough.is_some() || sampling == SamplingOption::Bayesian;
         let wrong = if space.parameters.is_empty() {
             "the command has no parameter; write one in braces and quotes, such as --lr '{0.1,0.01}' or --lr '{log:1e-5..1e-1}'"
         } else if space.size().is_none() && sampling == SamplingOption::Grid {

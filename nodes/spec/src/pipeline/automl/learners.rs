@@ -27,8 +27,11 @@ const USUAL: u32 = 6;
 /// One of some words, in any of Azure's spellings, such as `LightGBM` and `light_gbm`.
 pub(super) fn word(field: &Field<'_>, known: &[&'static str]) -> Result<&'static str, SpecError> {
     let plain = |text: &str| text.to_lowercase().replace('_', "");
-    let spelt = |written: &str| known.iter().find(|it| plain(it) == plain(written)).map(|it| (*it).to_owned());
-    field.choice(&Vec::from_iter(known.iter().map(|it| (*it, *it))), |written| spelt(written).unwrap_or_default())
+    let spelt =
+        |written: &str| known.iter().find(|it| plain(it) == plain(written)).map(|it| (*it).to_owned());
+    field.choice(&Vec::from_iter(known.iter().map(|it| (*it, *it))), |written| {
+        spelt(written).unwrap_or_default()
+    })
 }
 
 impl TableTask {
@@ -93,7 +96,9 @@ pub(super) fn chosen(
             for (field, name) in list.iter().zip(names).filter(|_| stays) {
                 most.get_or_insert(u32::MAX);
                 if lacking.contains(&name) {
-                    warnings.push(field.contradiction(format!("`{name}` is not available here, and is left out")));
+                    warnings.push(
+                        field.contradiction(format!("`{name}` is not available here, and is left out")),
+                    );
                 }
             }
         }

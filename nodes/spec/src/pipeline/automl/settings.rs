@@ -84,8 +84,16 @@ const IDLE: [(&str, &str, &str); 12] = [
     ("featurization", "enable_dnn_featurization", NO_NETWORKS),
     ("featurization", "dataset_language", "words are counted in the same way for all languages"),
     ("forecasting", "feature_lags", "only the target has lags"),
-    ("forecasting", "use_stl", "series are not decomposed; lags and the mean of the last steps give season and trend"),
-    ("forecasting", "short_series_handling_config", "short series are learnt from as they are, and judge no model"),
+    (
+        "forecasting",
+        "use_stl",
+        "series are not decomposed; lags and the mean of the last steps give season and trend",
+    ),
+    (
+        "forecasting",
+        "short_series_handling_config",
+        "short series are learnt from as they are, and judge no model",
+    ),
 ];
 
 /// `has` says whether the job names a table.
@@ -101,7 +109,9 @@ pub(super) fn read(
         let ways = ["validation_data_size", "n_cross_validations", "cv_split_column_names"];
         let rival = if key == "test_data_size" { "test_data" } else { "validation_data" };
         if (ways.contains(&key) || key == "test_data_size") && has(rival) && field.node.to_json() != "auto" {
-            return Err(field.contradiction(format!("`{rival}` has these rows already; remove one of the two")));
+            return Err(
+                field.contradiction(format!("`{rival}` has these rows already; remove one of the two"))
+            );
         }
         settings[key] = match key {
             "target_column_name" | "weight_column_name" => json!(field.name("the name of a column")?),
@@ -116,7 +126,9 @@ pub(super) fn read(
             "featurization" => featurization(&field.read_map(&FEATURIZATION)?, warnings)?,
             "forecasting" if task == TableTask::Forecasting => forecasting(&field.read_map(&FORECASTING)?)?,
             "positive_label" | "forecasting" => {
-                return Err(field.contradiction(format!("the task {} has no such setting; remove it", task.name())));
+                return Err(
+                    field.contradiction(format!("the task {} has no such setting; remove it", task.name()))
+                );
             }
             _ => continue,
         };
@@ -161,7 +173,8 @@ fn featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Result<Va
     let blocked = blocked.iter().map(|name| word(name, &known)).collect::<Result<Vec<_>, _>>()?;
     let mut kinds = Map::new();
     for (column, kind) in entries_of(given, "column_name_and_types")? {
-        let kind = word(&kind, &["numeric", "categorical", "categorical_hash", "datetime", "text", "ignore"])?;
+        let kind =
+            word(&kind, &["numeric", "categorical", "categorical_hash", "datetime", "text", "ignore"])?;
         kinds.insert(column.to_owned(), json!(kind.trim_end_matches("_hash")));
     }
     let mut imputers = Vec::new();

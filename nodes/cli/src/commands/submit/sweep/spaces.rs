@@ -2,7 +2,6 @@
 
 use crate::error::CliError;
 use serde_json::{Map, Value, json};
-use tidegate_spec::TRIAL_LIMIT;
 
 const FORMS: &str = "write {a,b,c}, {1..8}, {0.1..0.9}, {0..100..10} or {log:1e-5..1e-1}";
 
@@ -25,7 +24,8 @@ impl TypedSpace {
             let (mut new, mut rest) = (String::new(), word.as_str());
             while let Some(end) = rest.find('}') {
                 // `${NAME}` and `${{inputs.x}}` are for the shell and for the run.
-                let start = rest[..end].rfind('{').filter(|at| !rest[..*at].trim_end_matches('{').ends_with('$'));
+                let start =
+                    rest[..end].rfind('{').filter(|at| !rest[..*at].trim_end_matches('{').ends_with('$'));
                 let (head, inner) = start.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..end]));
                 match space.add(inner, &format!("{before} {new}{head}"))? {
                     Some(name) => new.push_str(&format!("{head}${{{{search_space.{name}}}}}")),
@@ -51,7 +51,9 @@ impl TypedSpace {
         }
         let refuse = |what: &str| CliError::Usage(format!("{{{inner}}}: {what}"));
         let (name, written) = match inner.split_once('=') {
-            Some((name, written)) if !name.is_empty() && name.chars().all(is_in_name) => (Some(name), written),
+            Some((name, written)) if !name.is_empty() && name.chars().all(is_in_name) => {
+                (Some(name), written)
+            }
             _ => (None, inner),
         };
         let tight = written.replace(", ", ",");
@@ -61,7 +63,11 @@ impl TypedSpace {
         let (distribution, size, meaning) = if tight.contains(',') {
             let values: Vec<Value> = tight.split(',').map(value_of).collect();
             let count = values.len() as u64;
-            (json!({"type": "choice", "values": values}), Some(count), format!("one of {}", tight.replace(',', ", ")))
+            (
+                json!({"type": "choice", "values": values}),
+                Some(count),
+                format!("one of {}", tight.replace(',', ", ")),
+            )
         } else if tight.contains("..") || tight.starts_with("log:") {
             range(&tight).map_err(refuse)?
         } else {
@@ -69,7 +75,9 @@ impl TypedSpace {
         };
         let name = match name {
             Some(name) if self.parameters.contains_key(name) => {
-                return Err(refuse(&format!("there is a `{name}` already; write {{{name}}} to use its value again")));
+                return Err(refuse(&format!(
+                    "there is a `{name}` already; write {{{name}}} to use its value again"
+                )));
             }
             Some(name) => name.to_owned(),
             None => self.unused(option_before(before)),
@@ -83,7 +91,10 @@ impl TypedSpace {
     fn unused(&self, option: Option<String>) -> String {
         let base = option.unwrap_or_else(|| "x".to_owned());
         let numbered = (2..=self.parameters.len() + 2).map(|number| format!("{base}{number}"));
-        std::iter::once(base.clone()).chain(numbered).find(|name| !self.parameters.contains_key(name)).unwrap_or_default()
+        std::iter::once(base.clone())
+            .chain(numbered)
+            .find(|name| !self.parameters.contains_key(name))
+            .unwrap_or_default()
     }
 }
 
@@ -94,24 +105,29 @@ fn is_in_name(letter: char) -> bool {
 /// `batch_size` after `--batch-size`, and `model_lr` after `model.lr=`.
 fn option_before(text: &str) -> Option<String> {
     let word = text.split_whitespace().next_back()?;
-    let option = word.strip_suffix('=').or_else(|| (word.starts_with('-') && !word.contains('=')).then_some(word))?;
+    let option =
+        word.strip_suffix('=').or_else(|| (word.starts_with('-') && !word.contains('=')).then_some(word))?;
     let name = option.trim_start_matches(['-', '+']).replace(['-', '.'], "_");
-    (name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.chars().all(is_in_name)).then_some(name)
+    (name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.chars().all(is_in_name))
+        .then_some(name)
 }
 
 /// A number only if the command would get it as it was typed: `007` and `1.10` stay text.
 fn value_of(text: &str) -> Value {
-    let number = serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);
+    let number =
+        serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);
     number.map_or_else(|| json!(text), Value::Number)
 }
 
 fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
     let (is_log, bounds) = written.strip_prefix("log:").map_or((false, written), |bounds| (true, bounds));
     let texts: Vec<&str> = bounds.split("..").collect();
-    if texts.iter().any(|text| text.is_empty() || text.parse::<f64>().is_ok_and(|number| !number.is_finite())) {
+    if texts.iter().any(|text| text.is_empty() || text.parse::<f64>().is_ok_and(|number| !number.is_finite()))
+    {
         return Err("a range needs both of its ends, such as {1..100} or {log:1e-5..1e-1}");
     }
-    let numbers = texts.iter().map(|text| text.parse::<f64>().map_err(|_| FORMS)).collect::<Result<Vec<_>, _>>()?;
+    let numbers =
+        texts.iter().map(|text| text.parse::<f64>().map_err(|_| FORMS)).collect::<Result<Vec<_>, _>>()?;
     let is_whole = texts.iter().all(|text| text.parse::<i64>().is_ok());
     let (low, high, step) = match numbers[..] {
         [low, high] => (low, high, None),
@@ -121,9 +137,12 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
     let between = format!("from {} to {}", texts[0], texts[1]);
     match (is_log, step) {
         _ if high <= low => Err("the second bound must be above the first"),
-        (true, _) if low <= 0.0 => Err("these bounds are values, not exponents, so they must be above 0: {log:1e-5..1e-1}"),
+        (true, _) if low <= 0.0 => {
+            Err("these bounds are values, not exponents, so they must be above 0: {log:1e-5..1e-1}")
+        }
         (true, _) => {
-            let mut distribution = json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
+            let mut distribution =
+                json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
             if is_whole {
                 (distribution["type"], distribution["q"]) = (json!("qloguniform"), json!(1));
             }
@@ -132,18 +151,27 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
         }
         (false, None) if is_whole => {
             let distribution = json!({"type": "quniform", "min_value": low, "max_value": high, "q": 1});
-            Ok((distribution, Some(((high - low) as u64).saturating_add(1)), format!("whole numbers {between}")))
+            Ok((
+                distribution,
+                Some(((high - low) as u64).saturating_add(1)),
+                format!("whole numbers {between}"),
+            ))
         }
-        (false, None) => Ok((json!({"type": "uniform", "min_value": low, "max_value": high}), None, format!("numbers {between}"))),
+        (false, None) => Ok((
+            json!({"type": "uniform", "min_value": low, "max_value": high}),
+            None,
+            format!("numbers {between}"),
+        )),
         (false, Some(step)) => {
             let count = ((high - low) / step + 1e-9).floor() + 1.0;
-            if !(2.0..=f64::from(TRIAL_LIMIT.min(10_000))).contains(&count) {
+            if !(2.0..=10_000.0).contains(&count) {
                 return Err("the step must give 2 to 10000 values");
             }
             // 0.1 + 0.2 is to be 0.3.
             let rounded = |value: f64| format!("{value:.12e}").parse().unwrap_or(value);
             let values = (0..count as u32).map(|at| rounded(rounded(f64::from(at) * step) + low));
-            let values: Value = values.map(|value| if is_whole { json!(value as i64) } else { json!(value) }).collect();
+            let values: Value =
+                values.map(|value| if is_whole { json!(value as i64) } else { json!(value) }).collect();
             let meaning = format!("{count} numbers {between}");
             Ok((json!({"type": "choice", "values": values}), Some(count as u64), meaning))
         }

@@ -1,0 +1,64 @@
+//! AutoML with FLAML and its learners. The tests are in Python, since they load the models.
+
+use std::{env, path::Path};
+
+use anyhow::{Context, Result};
+use tidegate_tests::{
+    CommandResult, TestCluster, TestHome, python_tool, shared_folder, tidegate_binary, tool_in,
+};
+
+fn pytest(test: &str, home: &TestHome, selection: &str) -> Result<()> {
+    let Some(python) = tool_in("automl", test, "python")? else { return Ok(()) };
+    let (tests, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), tidegate_binary()?);
+    let programs = program.parent().context("a program is in a folder")?;
+    let mut pytest = home.command(&python);
+    pytest
+        .args(["-B", "-m", "pytest", "-q", "-s", "-p", "no:cacheprovider"])
+        .arg(tests.join("soak/automl").join(selection));
+    pytest
+        .env("PATH", format!("{}:{}", programs.display(), env::var("PATH")?))
+        .env("MLFLOW_DISABLE_TELEMETRY", "true");
+    pytest.envs(shared_folder(test, "azureml").map(|folder| ("AZUREML_EXAMPLES", folder)));
+    println!("{}", CommandResult::run(&mut pytest)?.succeeded()?.stdout);
+    Ok(())
+}
+
+/// Its nodes install the packages from the index that this machine is set up for.
+fn on_a_cluster(test: &str) -> Result<()> {
+    let Some(uv) = python_tool(test, "uv")? else { return Ok(()) };
+    let passed: Vec<String> = env::vars()
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with("PIP_") && name != "PIP_FIND_LINKS")
+        .collect();
+    let home = TestHome::new()?;
+    let config =
+        format!("[workers]\nuv = {uv:?}\npass_environment = {passed:?}\n[preparation]\nconda = true\n");
+    let mut options =
+        TestCluster::options().argument("--config").argument(home.write("server.toml", config)?);
+    for name in passed {
+        options = options.variable(&name, env::var(&name)?);
+    }
+    let cluster = options.up()?;
+    cluster.apply("{name: cpu-cluster, type: amlcompute, size: Standard_D2s_v3}")?;
+    pytest(test, cluster.home(), &format!("test_jobs.py::test_{test}"))
+}
+
+#[test]
+fn the_programs_of_a_trial_read_learn_and_save() -> Result<()> {
+    pytest("the_programs_of_a_trial_read_learn_and_save", &TestHome::new()?, "test_trials.py")
+}
+
+#[test]
+fn public_automl_files_run_unchanged() -> Result<()> {
+    on_a_cluster("public_automl_files_run_unchanged")
+}
+
+#[test]
+fn the_manuals_automl_runs() -> Result<()> {
+    on_a_cluster("the_manuals_automl_runs")
+}
+
+#[test]
+fn automl_is_as_good_as_flaml_alone() -> Result<()> {
+    on_a_cluster("automl_is_as_good_as_flaml_alone")
+}

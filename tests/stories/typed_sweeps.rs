@@ -1,0 +1,110 @@
+//! `tidegate sweep`, `run best` and the table of trials; and what `tidegate automl` does before FLAML has started.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use tidegate_tests::{CommandResult, TestCluster};
+
+/// Its loss is lowest at step 1, and there at rate 0.2. Rate 0.4 diverges.
+const TRAIN: &str = r#"
+case $1 in 0.2) loss=0.1 last=9;; 0.4) loss=nan last=nan;; *) loss=0.5 last=0.5;; esac
+tidegate metric loss=$loss --step 1 && tidegate metric loss=$last --step 2
+mkdir -p outputs && echo "$@" > outputs/model.txt
+"#;
+
+/// Types a line in a folder with the program and a table. No word has a blank.
+fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+    cluster.home().write("work/train.sh", TRAIN)?;
+    let rows: String = (0..40).map(|row| format!("{row},5;{};{row},25\n", row % 2)).collect();
+    cluster.home().write("work/rows.csv", format!("size;kind;price\n{rows}"))?;
+    CommandResult::run(
+        cluster.command().current_dir(cluster.home().path().join("work")).args(line.split(' ')),
+    )
+}
+
+#[test]
+fn a_typed_sweep_finds_its_best_trial_and_fetches_the_model() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let line = "sweep -n s --cpus 1 --minimize loss -- sh train.sh {rate=0.1..0.4..0.1} --norm={a,007} {rate} {\"a\":1,\"b\":2}";
+    let ran = typed(&cluster, line)?.succeeded()?;
+    let rows: Vec<Vec<&str>> = ran.stdout.lines().map(|row| row.split_whitespace().collect()).collect();
+    assert_eq!(rows[0][..6], ["TRIAL", "STATE", "loss", "STEP", "rate", "norm"], "{ran}");
+    assert_eq!(rows[1][1..5], ["Completed", "0.1", "1", "0.2"], "{ran}");
+    assert_eq!(rows[8][1..5], ["Completed", "-", "-", "0.4"], "NaN comes last: {ran}");
+    ensure!(ran.stdout.contains("8 of 8 trials ended; best loss 0.1"), "{ran}");
+
+    let best = typed(&cluster, "run best last --path best")?.succeeded()?;
+    ensure!(best.stdout.contains("loss   0.1 at step 1\nrate   0.2\n"), "{best}");
+    let values = cluster.json(["run", "best", "s", "--no-download"])?["values"].clone();
+    let model = fs::read_to_string(cluster.home().path().join("work/best/outputs/model.txt"))?;
+    assert_eq!(
+        model,
+        format!("0.2 --norm={} 0.2 {{\"a\":1,\"b\":2}}\n", values["norm"].as_str().unwrap_or("?"))
+    );
+    ensure!(typed(&cluster, "run show s")?.succeeded()?.stdout.contains("8 of 8 trials ended"));
+    assert_eq!(cluster.json(["run", "trials", "s"])?["items"].as_array().map(Vec::len), Some(8));
+    Ok(())
+}
+
+#[test]
+fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let gate = cluster.home().path().join("gate");
+    let wait = format!("until [ -e {} ]; do sleep 0.05; done; tidegate metric loss=$1", gate.display());
+    cluster.home().write("work/wait.sh", wait)?;
+    let line =
+        "sweep -d -n s --cpus 1 --minimize loss --trials 3 -- sh wait.sh {log:1e-5..1e-1} --layers {2..4}";
+    typed(&cluster, line)?.succeeded()?;
+    // The trials end only once the terminal has shown one of them running.
+    let watch = "import os, pty, sys\n\
+                 def read(fd):\n  seen = os.read(fd, 65536)\n  if b'TRIAL' in seen and b'Running' in seen: open(sys.argv[1], 'w')\n  return seen\n\
+                 sys.exit(pty.spawn(sys.argv[2:], read) != 0)";
+    let mut python = cluster.home().command("python3".as_ref());
+    python.envs(cluster.command().get_envs().filter_map(|(name, value)| Some((name, value?))));
+    python.env("TERM", "xterm").args(["-c", watch]).arg(gate).arg(cluster.command().get_program());
+    CommandResult::run(python.args(["run", "wait", "s"]))?.succeeded()?;
+    let sweep = cluster.json(["run", "trials", "s"])?;
+    assert_eq!((&sweep["sampling"], &sweep["counts"]["completed"]), (&json!("bayesian"), &json!(3)));
+    for trial in sweep["items"].as_array().into_iter().flatten() {
+        let is_within = trial["value"].as_f64().is_some_and(|value| (1e-5..=1e-1).contains(&value));
+        ensure!(is_within && matches!(trial["values"]["layers"].as_u64(), Some(2..=4)), "{trial}");
+    }
+    Ok(())
+}
+
+#[test]
+fn mistakes_say_what_to_do() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("work/text.yml", "{type: automl, task: text_ner}")?;
+    let job = "type: automl\ntask: regression\ntarget_column_name: y\ntraining_data: {type: mltable, path: ./nowhere}\n";
+    cluster.home().write("work/table.yml", job)?;
+    cluster.home().write("work/old/flaml.py", "raise ImportError('no FLAML')")?;
+    for (line, code, said) in [
+        ("sweep --minimize loss -- sh train.sh {0.1..0.9}", 2, "add --trials N or --timeout TIME"),
+        ("sweep --trials 3 -- sh train.sh {log:1e-5..}", 2, "a range needs both of its ends"),
+        ("sweep --trials 3 -- sh train.sh {log:-5..-1}", 2, "values, not exponents"),
+        ("sweep -- sh train.sh 0.1 0.2", 2, "in braces and quotes"),
+        ("sweep --stop median -- sh train.sh {1,2}", 2, "add --minimize METRIC"),
+        ("sweep -n los --minimize los -- sh train.sh {1,2}", 1, "they logged loss"),
+        ("run best los", 1, "they logged loss"),
+        ("sweep --minimize loss -- sh tarin.sh {1,2}", 1, "tarin.sh"),
+        ("automl --target Price rows.csv", 2, "has size, kind, price; did you mean `price`?"),
+        ("automl --target price --dry-run rows.csv", 0, "the task is regression"),
+        ("automl --target kind --dry-run rows.csv", 0, "the task is classification"),
+        ("automl --target kind --learners lightgmb rows.csv", 2, "light_gbm"),
+        (
+            "automl --target kind --trials 1 --env PYTHONPATH=old rows.csv",
+            1,
+            "set `conda = true` under `[preparation]`",
+        ),
+        ("submit text.yml", 2, "the task `text_ner`"),
+        ("submit table.yml", 2, "table.yml:4:"),
+        ("submit table.yml --set training_data.path=. --set primary_metric=accuracy", 2, "r2_score"),
+    ] {
+        let old = format!("PYTHONPATH={}", cluster.home().path().join("work/old").display());
+        let ran = typed(&cluster, &line.replace("PYTHONPATH=old", &old))?.ended_with(code)?;
+        ensure!(ran.stdout.contains(said) || ran.stderr.contains(said), "{ran}");
+    }
+    Ok(())
+}
