@@ -91,6 +91,7 @@ lint-python: $(PYTHON_TOOLS)
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
 	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
+	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
@@ -188,7 +189,7 @@ bench: $(SERVERS) ## Measure a real server; results also go to target/bench/NAME
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
-soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
+soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
 	.ci/needs test clients soak
 	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY)
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
@@ -259,6 +260,12 @@ $(INFERENCE_SERVER): tests/requirements-inference.txt $(PYTHON_TOOLS)
 	else \
 		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
 	fi
+
+$(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
+	.ci/needs venv
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/pip install --quiet --disable-pip-version-check pytest==9.2.0 -r $<
+	touch $@
 
 # A package is only unpacked: installing it would start its server for the whole network.
 $(SERVERS):

@@ -7,7 +7,7 @@ use tidegate_tests::{
     CommandResult, TestCluster, TestHome, python_tool, shared_folder, tidegate_binary, tool_in,
 };
 
-fn pytest(test: &str, home: &TestHome, selection: &str) -> Result<()> {
+fn pytest(test: &str, home: &TestHome, server: Option<String>, selection: &str) -> Result<()> {
     let Some(python) = tool_in("automl", test, "python")? else { return Ok(()) };
     let (tests, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), tidegate_binary()?);
     let programs = program.parent().context("a program is in a folder")?;
@@ -18,6 +18,7 @@ fn pytest(test: &str, home: &TestHome, selection: &str) -> Result<()> {
     pytest
         .env("PATH", format!("{}:{}", programs.display(), env::var("PATH")?))
         .env("MLFLOW_DISABLE_TELEMETRY", "true");
+    pytest.envs(server.map(|url| ("TIDEGATE_SERVER", url)));
     pytest.envs(shared_folder(test, "azureml").map(|folder| ("AZUREML_EXAMPLES", folder)));
     println!("{}", CommandResult::run(&mut pytest)?.succeeded()?.stdout);
     Ok(())
@@ -40,12 +41,12 @@ fn on_a_cluster(test: &str) -> Result<()> {
     }
     let cluster = options.up()?;
     cluster.apply("{name: cpu-cluster, type: amlcompute, size: Standard_D2s_v3}")?;
-    pytest(test, cluster.home(), &format!("test_jobs.py::test_{test}"))
+    pytest(test, cluster.home(), Some(cluster.url()), &format!("test_jobs.py::test_{test}"))
 }
 
 #[test]
 fn the_programs_of_a_trial_read_learn_and_save() -> Result<()> {
-    pytest("the_programs_of_a_trial_read_learn_and_save", &TestHome::new()?, "test_trials.py")
+    pytest("the_programs_of_a_trial_read_learn_and_save", &TestHome::new()?, None, "test_trials.py")
 }
 
 #[test]

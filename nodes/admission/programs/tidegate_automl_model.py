@@ -73,7 +73,9 @@ class Features:
         if strategy == "constant":
             return self.imputers[name].get("fill_value", 0)
         if strategy in ("mean", "median"):
-            return pandas.to_numeric(column).agg(strategy)
+            if not pandas.api.types.is_numeric_dtype(column):
+                raise UnusableRows(f"`{name}` has no numbers, and so no {strategy}; give its imputer the strategy most_frequent")
+            return column.agg(strategy)
         return next(iter(column.mode()), 0)
 
     def _typed(self, rows: Any) -> Any:

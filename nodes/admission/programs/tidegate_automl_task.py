@@ -120,6 +120,9 @@ class Task:
                 print(f"the column `{name}` is left out: {'its type is Ignore' if kind == 'ignore' else kind}")
         if not kinds:
             raise UnusableRows(f"no column is left from which `{self.target}` could be learnt; check the delimiter of the file")
+        for kind in ("categorical", "datetime", "text"):
+            if names := [name for name in kinds if kinds[name] == kind]:
+                print(f"{kind} columns: {', '.join(names)}")
         return kinds, imputers, blocked
 
     def _splits(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
@@ -231,6 +234,9 @@ def _kind(column: Any) -> str:
     if pandas.api.types.is_datetime64_any_dtype(column):
         return "datetime"
     values = column.dropna()
+    # pandas writes it, and in a table that is sorted by its target it gives that away.
+    if column.name == "Unnamed: 0" and column.is_unique:
+        return "it numbers the rows"
     if values.empty:
         return "it is empty"
     if pandas.api.types.is_numeric_dtype(column) or pandas.api.types.infer_dtype(values) == "decimal":

@@ -66,7 +66,7 @@ def sales():
         "shop": name,
         "day": pandas.date_range("2024-01-01", periods=140),
         "y": size * (50 + day / 5 + 9 * (day % 7)),
-    }  # noqa: E731
+    }
     rows = pandas.concat([pandas.DataFrame(shop("a", 1)), pandas.DataFrame(shop("b", 100))]).drop(index=30)
     return rows[rows.index < 133], rows[rows.index >= 133]
 
