@@ -116,7 +116,9 @@ class Search:
             if loss < (best[0] if best else math.inf):
                 gained = step if not best or best[0] - loss > 1e-4 * abs(loss) else gained
                 best = (loss, config, outputs)
-                print(f"step {step}: {self.metric} {score:.6g} with {_plain(config)}")
+                print(
+                    f"step {step}: {self.metric} {score:.6g} with {', '.join(f'{key}={_short(it)}' for key, it in config.items())}"
+                )
                 mlflow.log_metric(self.metric, score, step=step)
             if best:
                 state = {"seconds": time.monotonic() - began, "step": step, "config": _plain(best[1])}
@@ -154,6 +156,10 @@ class Search:
         losses = {it: metric(model.outputs(model.encode(rows.assign(**{it: new})))) - base for it, new in shuffled.items()}
         found = pandas.Series(losses, name="importance", dtype=float) * self.sign
         return found.sort_values(ascending=False).rename_axis("column")
+
+
+def _short(value: Any) -> str:
+    return f"{value:.4g}" if isinstance(value, float) else str(value)
 
 
 def _plain(config: dict[str, Any]) -> dict[str, Any]:

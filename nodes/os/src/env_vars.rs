@@ -41,6 +41,10 @@ names! {
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
     /// Set for a run: a folder for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
+    /// Set for a run with mounts: the folder that has each by its name. Batch AI had the last two.
+    TIDEGATE_MOUNTS, AZ_BATCHAI_MOUNT_ROOT, AZ_BATCHAI_JOB_MOUNT_ROOT;
+    /// Set for a mount command of the operator: `ro` or `rw`.
+    TIDEGATE_MOUNT_MODE;
     /// Set for a run: a file that appears when the command must stop.
     TIDEGATE_NOTICE_FILE;
     /// Set for a run: a file that appears when the command should save a checkpoint, and go on.
@@ -77,6 +81,10 @@ names! {
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// `json` makes servers and agents write each line of their logs as an object.
     TIDEGATE_LOG_FORMAT;
+    /// A folder from which a server reads the portal's files in place of its own, for work on the portal.
+    TIDEGATE_PORTAL_FILES;
+    /// Read by `tidegate ui`: the program that opens a page, and whether there is a display for it.
+    BROWSER, DISPLAY, WAYLAND_DISPLAY;
     /// Turns colours off.
     NO_COLOR;
     /// What is logged, and whether panics print a backtrace. Passed on to local agents.

@@ -34,6 +34,7 @@ mod run_lists;
 mod server;
 mod singles;
 mod small_files;
+mod sweeps;
 mod syscalls;
 mod throughput;
 mod tracking;
@@ -47,7 +48,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 31] = [
+const MEASUREMENTS: [(&str, Measure); 33] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -68,11 +69,13 @@ const MEASUREMENTS: [(&str, Measure); 31] = [
     ("failover", failover::measure),
     ("pipeline_chain", pipelines::chain),
     ("pipeline_failover", pipelines::failover),
+    ("sweep_10000", sweeps::grid),
     ("lost_machines", lost_machines::measure),
     ("agents_5000", many_agents::measure),
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
+    ("portal", run_lists::portal::measure),
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),

@@ -89,12 +89,15 @@ fn tell_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     let (name, workspace) = (&trial.name, client.workspace_option());
     let result = trial.result.as_ref().map(|result| format!(" ({result})")).unwrap_or_default();
     note(format_args!("trial {} failed{result}; see `tidegate run logs {name}{workspace}`", trial.number));
-    let (attempts, tail) = (LogAttempts::All, Some(LAST_LINES));
+    let (attempts, tail) = (LogAttempts::Latest, Some(LAST_LINES));
     let target = LogTarget { name, element: None, rank: None, attempts, tail, label: Some(name) };
     match print_log(client, target, RunOutputStream::Stderr, false) {
-        Err(CliError::OutputClosed) => Err(CliError::OutputClosed),
-        // The sweep goes on, and the line above says how to try again.
-        _ => Ok(()),
+        done @ (Ok(()) | Err(CliError::OutputClosed)) => done,
+        // The sweep goes on, so waiting for it does too.
+        Err(error) => {
+            note(format_args!("its log cannot be read now: {error}"));
+            Ok(())
+        }
     }
 }
 

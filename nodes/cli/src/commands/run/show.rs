@@ -6,7 +6,7 @@ use super::tree;
 use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
-use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
+use crate::failures::{SameFailures, failure_table, failures_of, part_name};
 use crate::follow::trials;
 use crate::output::OutputFormat;
 use crate::printable::one_line;
@@ -183,7 +183,7 @@ struct ShownRun {
     #[serde(flatten)]
     details: RunDetails,
     #[serde(skip_serializing_if = "Option::is_none")]
-    failures: Option<Vec<FailureGroup>>,
+    failures: Option<Vec<SameFailures>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tracked: Option<TrackedRun>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -205,7 +205,7 @@ fn page(details: &RunDetails) -> String {
         ("state", Some(run.state.to_string())),
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
         ("part of", run.parent.clone()),
-        ("progress", run.progress.as_ref().map(progress).or_else(|| tree::progress(run))),
+        ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
         ("instances", details.gang.as_ref().map(|near| instances(run.count, near))),
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
@@ -312,6 +312,11 @@ fn with_inputs(command: &str, name: &str, job: &Value) -> String {
 /// The text of an input that is a plain value. Files and folders have a path only on their node.
 fn literal(input: &Value) -> Option<String> {
     serde_json::from_value::<Literal>(input.clone()).ok().map(|literal| literal.to_text())
+}
+
+/// The table of a sweep counts its trials.
+fn of_children(details: &RunDetails) -> Option<String> {
+    tree::progress(&details.summary).filter(|_| !PipelineDocument::is_sweep(&details.job))
 }
 
 fn progress(progress: &ProgressView) -> String {
