@@ -264,7 +264,7 @@ impl SubmitArgs {
         answer: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        let name = &answer.name;
+        let (name, workspace_option) = (&answer.name, client.workspace_option());
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
@@ -278,7 +278,6 @@ impl SubmitArgs {
             output::line(name)?;
         }
         self.warn(client, answer, job);
-        let workspace_option = client.workspace_option();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"
@@ -323,8 +322,7 @@ impl SubmitArgs {
             follow::steps::note_reused_logs(client, name)?;
         }
         if self.wait && format != OutputFormat::Table {
-            let details = client.run(name, None)?;
-            format.print(&details, |_| String::new())?;
+            format.print(&client.run(name, None)?, |_| String::new())?;
         }
         follow::conclude(client, &status)
     }
