@@ -6,6 +6,7 @@
 
 mod automl;
 mod azure_jobs;
+mod datastores;
 mod fault;
 mod language_model;
 mod large_data;
