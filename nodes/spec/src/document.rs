@@ -32,6 +32,7 @@ impl Document {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
+            Document::Pipeline(it) if it.json["type"] == "automl" => kind::AUTOML_JOB,
             Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
             Document::Pipeline(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_JOB,
             Document::Component(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_COMPONENT,
@@ -71,7 +72,7 @@ pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
     let root = Field::root(&tree, &source);
     match kind::detect(&root) {
         Ok((kind, _)) => Ok(Some(match kind.as_str() {
-            kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB => FileKind::Job,
+            kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB => FileKind::Job,
             kind::POOL => FileKind::Pool,
             kind::PARALLEL_JOB => FileKind::Job,
             "endpoint.batch" => FileKind::Other("batch-endpoint".to_owned()),
@@ -134,7 +135,7 @@ pub(crate) fn read_root(root: &Field<'_>, folder: &Path) -> Result<Document, Spe
     match kind.as_str() {
         kind::COMMAND_JOB => CommandJob::read(root, Some(folder)).map(|job| Document::Command(Box::new(job))),
         kind::POOL => PoolSpec::read(root).map(|pool| Document::Pool(Box::new(pool))),
-        kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::PARALLEL_JOB => {
+        kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB | kind::PARALLEL_JOB => {
             PipelineDocument::load_job(root, folder, kind.trim_start_matches("job."))
                 .map(Box::new)
                 .map(Document::Pipeline)

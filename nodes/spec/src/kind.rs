@@ -6,6 +6,7 @@ use crate::tree::Value;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
+pub(crate) const AUTOML_JOB: &str = "job.automl";
 pub(crate) const SWEEP_JOB: &str = "job.sweep";
 pub(crate) const PARALLEL_JOB: &str = "job.parallel";
 pub(crate) const PARALLEL_COMPONENT: &str = "component.parallel";
@@ -18,7 +19,7 @@ const SCHEMAS: [(&str, &str); 45] = [
     ("commandjob", COMMAND_JOB),
     ("pipelinejob", PIPELINE_JOB),
     ("sweepjob", SWEEP_JOB),
-    ("automljob", "job.automl"),
+    ("automljob", AUTOML_JOB),
     ("sparkjob", "job.spark"),
     ("paralleljob", PARALLEL_JOB),
     ("importjob", "job.import"),
@@ -69,7 +70,7 @@ const TYPES: [(&str, &str); 43] = [
     ("quota", "quota"),
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
-    ("automl", "job.automl"),
+    ("automl", AUTOML_JOB),
     ("spark", "job.spark"),
     ("parallel", PARALLEL_JOB),
     ("import", "job.import"),

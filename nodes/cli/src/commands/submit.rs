@@ -1,6 +1,7 @@
 //! `tidegate submit` submits runs.
 
 mod after;
+mod automl;
 mod build;
 mod change;
 mod command_line;
@@ -15,9 +16,11 @@ mod outside_inputs;
 mod pipeline;
 mod run_warnings;
 mod source;
+mod sweep;
 mod taken_name;
 
 use after::AfterArg;
+pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
@@ -26,6 +29,7 @@ pub(super) use git_commit::commit_of;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
 use source::{JobSource, SourceJob};
+pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -262,7 +266,7 @@ impl SubmitArgs {
         answer: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        let name = &answer.name;
+        let (name, workspace_option) = (&answer.name, client.workspace_option());
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
@@ -276,7 +280,6 @@ impl SubmitArgs {
             output::line(name)?;
         }
         self.warn(client, answer, job);
-        let workspace_option = client.workspace_option();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"
@@ -294,6 +297,9 @@ impl SubmitArgs {
         let is_pipeline = follow::steps::is_pipeline(client, name);
         if self.stream {
             note(format_args!("run {name}"));
+        }
+        if is_pipeline && follow::trials::is_sweep(client, name) {
+            return self.follow_sweep(format, client, name);
         }
         if self.stream && !is_pipeline {
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
@@ -318,8 +324,7 @@ impl SubmitArgs {
             follow::steps::note_reused_logs(client, name)?;
         }
         if self.wait && format != OutputFormat::Table {
-            let details = client.run(name, None)?;
-            format.print(&details, |_| String::new())?;
+            format.print(&client.run(name, None)?, |_| String::new())?;
         }
         follow::conclude(client, &status)
     }
