@@ -56,7 +56,8 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
         assert!(metrics.contains(line), "{line}: {metrics}");
     }
     said("endpoint delete m")?;
-    wait::until_value("all to be gone", || cluster.caller()?.list("/deployments"), Vec::is_empty)?;
+    let left = || Ok(cluster.caller()?.get("/deployments")?.json::<Value>()?["items"].take());
+    wait::until_value("all to be gone", left, |all| *all == json!([]))?;
     assert_eq!(cluster.caller()?.list("/runs?state=Running")?, Vec::<Value>::new());
     Ok(())
 }

@@ -28,6 +28,8 @@ use tokio::time::{Instant, sleep, timeout};
 const LOOK_AGAIN: Duration = Duration::from_millis(15);
 /// An instance that has refused is left alone for this time.
 const AFTER_REFUSAL: Duration = Duration::from_millis(100);
+/// How long an instance that seems free may take to give out its slot.
+const LONGEST_WAY: Duration = Duration::from_secs(5);
 /// As in nginx: the caller left before the answer was complete.
 const CALLER_LEFT: u16 = 499;
 
@@ -182,7 +184,10 @@ impl Exchange {
                 last_cold = Some(Instant::now());
                 self.wait_for_start(&now, began)?;
             }
-            if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) {
+            // The way to a free slot is no wait in a queue, however short the limit is.
+            let is_queued = now.ready().all(|link| link.pressure() > self.limits.concurrency);
+            let way = if is_queued { Duration::ZERO } else { LONGEST_WAY };
+            if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) + way {
                 let limit = self.limits.queue_wait_ms;
                 return Err(self.fail(
                     429,

@@ -130,6 +130,17 @@ impl AssetFile {
         if let Some(missing) = job.include_conda_file(folder)? {
             return Err(missing.into());
         }
+        let local = job.inputs.get("model").and_then(|it| it.data()?.path.resolve(folder));
+        let is_local = local.is_some();
+        for (what, path) in [("model", local), ("code", job.code.as_ref().and_then(|it| it.resolve(folder)))]
+        {
+            if let Some((Err(error), path)) = path.map(|path| (path.metadata(), path)) {
+                return Err(CliError::Usage(format!(
+                    "the {what} `{}` cannot be read: {error}",
+                    path.display()
+                )));
+            }
+        }
         let (upload, _) = gather_files(&mut job, folder)?;
         let mut job = json!(job);
         if keys.get("environment").is_some() {
@@ -138,12 +149,14 @@ impl AssetFile {
         if keys.get("code_configuration").is_some() {
             keys["code_configuration"]["code"] = job["code"].take();
         }
-        if let Some(name) = model.folder {
+        if is_local {
             if !keys["model"].is_object() {
                 keys["model"] = json!({});
             }
-            (keys["model"]["path"], keys["model"]["folder"]) =
-                (job["inputs"]["model"]["path"].take(), name.into());
+            (keys["model"]["path"], keys["model"]["folder"]) = (
+                job["inputs"]["model"]["path"].take(),
+                model.folder.unwrap_or_else(|| "model".to_owned()).into(),
+            );
         }
         let put = AssetPut { version: None, definition: keys };
         Ok(AssetFile {
