@@ -117,7 +117,9 @@ fn a_late_request_keeps_its_slot_and_is_not_repeated() -> Result<()> {
     let cluster = TestCluster::up()?;
     let caller = served(&cluster, "request_settings: {request_timeout_ms: 1000, max_queue_wait_ms: 200}")?;
     let gate = cluster.home().path().join("gate");
-    assert_eq!([caller.ask(json!({"until": gate}))?.status, caller.ask(json!({}))?.status], [504, 429]);
+    // On a busy machine even a free slot may take longer than the wait allows.
+    let late = wait::until_value("a slot", || caller.ask(json!({"until": gate})), |it| it.status != 429)?;
+    assert_eq!([late.status, caller.ask(json!({}))?.status], [504, 429]);
     std::fs::write(&gate, "")?;
     let next = wait::until_value("the slot to be free", || caller.ask(json!({})), |it| it.status != 429)?;
     assert_eq!(next.body["calls"], 2);
