@@ -64,6 +64,10 @@ pub(crate) fn print_log(
 
 /// Prints both streams. At a terminal, what is there already comes in the order of printing.
 pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -> Result<(), CliError> {
+    // Among the steps of a pipeline, only the shards of a parallel one are an array.
+    if target.label.is_some_and(|step| step.rsplit('-').next() == Some("shards")) {
+        note_other_logs(client, target)?;
+    }
     let [mut stdout, mut stderr] = [RunOutputStream::Stdout, RunOutputStream::Stderr]
         .map(|stream| LogPrinter::new(client, target, stream));
     printer::print_in_order([&mut stdout, &mut stderr], follow)?;

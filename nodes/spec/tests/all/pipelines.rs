@@ -150,19 +150,6 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         ),
         ("  b: {comand: x}".to_owned(), "p.yml:4", "did you mean `command`?"),
         ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
-        ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
-        ("  b: {type: parallel}".to_owned(), "p.yml:4", "task"),
-        (parallel("mini_batch_size: 5 cows"), "p.yml:6", "a number of files such as 10"),
-        (parallel("partition_keys: [a], mini_batch_size: 5"), "p.yml:6", "each partition is one mini-batch"),
-        (parallel("retry_settings: {timout: 5}"), "p.yml:6", "`timeout`"),
-        (parallel("distribution: {type: mpi}"), "p.yml:6", "distribution"),
-        (
-            parallel("outputs: {p: {}}").replace("s.py", "s.py, append_row_to: '${{outputs.o}}'"),
-            "p.yml:5",
-            "no output `o`",
-        ),
-        (parallel("").replace("inputs.d", "inputs.data"), "p.yml:4", "the step has no input `data`"),
-        ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
         ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
         ("  b: {command: x, outputs: {o: {name: n}}}".to_owned(), "p.yml:4", "as a data asset; for a model"),
         (train(&format!("{data}, rat: 1")), "p.yml:6", "no such input; did you mean `rate`?"),
@@ -207,4 +194,26 @@ fn a_registered_component_that_names_itself_ends() {
 fn parallel(keys: &str) -> String {
     let input = "inputs: {d: {path: data}}, input_data: '${{inputs.d}}'";
     format!("  b: {{type: parallel, {input},\n    task: {{code: src, entry_script: s.py}},\n    {keys}}}")
+}
+
+#[test]
+fn the_faults_of_a_parallel_step_have_their_lines() {
+    for (step, place, words) in [
+        ("  b: {type: parallel}".to_owned(), "p.yml:4", "task"),
+        (parallel("mini_batch_size: 5 cows"), "p.yml:6", "a number of files such as 10"),
+        (parallel("partition_keys: [a], mini_batch_size: 5"), "p.yml:6", "each partition is one mini-batch"),
+        (parallel("retry_settings: {timout: 5}"), "p.yml:6", "`timeout`"),
+        (parallel("distribution: {type: mpi}"), "p.yml:6", "distribution"),
+        (
+            parallel("outputs: {p: {}}").replace("s.py", "s.py, append_row_to: '${{outputs.o}}'"),
+            "p.yml:5",
+            "no output `o`",
+        ),
+        (parallel("").replace("inputs.d", "inputs.data"), "p.yml:4", "the step has no input `data`"),
+    ] {
+        let error = compile(&format!("type: pipeline\njobs:\n  a: {{command: x}}\n{step}\n"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
+    }
 }
