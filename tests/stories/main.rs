@@ -35,6 +35,7 @@ mod secrets;
 mod support;
 mod transfers;
 mod trees;
+mod typed_sweeps;
 mod unequal;
 mod unix_users;
 mod usage;

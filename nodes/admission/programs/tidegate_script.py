@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import shutil
 import sys
 import tempfile
 import traceback
@@ -38,9 +39,14 @@ def offer_model(path: str, name: str | None) -> None:
         path = os.path.dirname(path)
     elif name and not os.path.lexists(os.path.join(path, name)):
         links = tempfile.mkdtemp(prefix="model-")
-        for entry in os.listdir(path):
-            os.symlink(os.path.join(path, entry), os.path.join(links, entry))
-        os.symlink(path, os.path.join(links, name))
+        for folder in [links, os.path.join(links, name)]:
+            for parent, _, files in os.walk(path):
+                target = os.path.join(folder, os.path.relpath(parent, path))
+                os.makedirs(target, exist_ok=True)
+                for file in files:
+                    # MLflow refuses this file if it leads out of its folder.
+                    place = shutil.copyfile if file == "MLmodel" else os.symlink
+                    place(os.path.join(parent, file), os.path.join(target, file))
         path = links
     os.environ["AZUREML_MODEL_DIR"] = path
 

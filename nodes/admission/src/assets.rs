@@ -1,5 +1,6 @@
 //! Admits versions of assets, and lists their kinds.
 
+mod batch;
 mod component;
 mod endpoint;
 pub(crate) mod environment;
@@ -28,6 +29,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<endpoint::OnlineEndpoint>(),
     AdmittedKind::of::<endpoint::OnlineDeployment>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
+    AdmittedKind::of::<tidegate_api::BatchEndpointDefinition>(),
+    AdmittedKind::of::<tidegate_api::BatchDeploymentDefinition>(),
 ];
 
 impl Admission {

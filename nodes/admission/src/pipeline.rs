@@ -214,7 +214,7 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
     if is_sweep {
         let keys = document.json.as_object().into_iter().flatten();
         let own: serde_json::Map<_, _> = keys
-            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()))
+            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()) || PipelineDocument::is_automl_key(key))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         whole[1] = own.clone().into();
@@ -222,6 +222,10 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
             own.into_iter()
                 .filter(|(key, value)| key != "tidegate" && value.to_string().len() <= BODY_BYTES / 4),
         );
+    }
+    if PipelineDocument::is_parallel(&document.json) {
+        whole[1] = document.json.clone();
+        whole[1]["properties"].take();
     }
     // Another commit alone makes no other pipeline.
     if let Some(properties) = whole[0].as_object_mut().and_then(|body| body.remove("properties")) {

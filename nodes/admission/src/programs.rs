@@ -8,8 +8,7 @@ use crate::error::AdmissionError;
 use serde_json::{Value, json};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
-/// The name of the input that gets the programs, and the text that it has until then.
-pub const PROGRAMS_INPUT: (&str, &str) = ("tidegate_programs", "tidegate:programs");
+pub use tidegate_spec::PROGRAMS_INPUT;
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../programs/", $name))),)*] };
@@ -18,10 +17,21 @@ macro_rules! files {
 /// They stand first in `sys.path`, so their names must not hide a user's modules.
 #[rustfmt::skip]
 const FILES: &[(&str, &str)] = files![
+    "tidegate_automl.py",
+    "tidegate_automl_learners.py",
+    "tidegate_automl_model.py",
+    "tidegate_automl_scores.py",
+    "tidegate_automl_search.py",
+    "tidegate_automl_task.py",
     "tidegate_http.py",
+    "tidegate_journal.py",
+    "tidegate_merge.py",
     "tidegate_mlflow.py",
+    "tidegate_mltable.py",
+    "tidegate_parallel.py",
     "tidegate_script.py",
     "tidegate_serve.py",
+    "tidegate_worker.py",
 ];
 
 pub(crate) fn are_wanted(job: &Value) -> bool {

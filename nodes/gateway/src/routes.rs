@@ -80,6 +80,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
         schedules::run_now,
+        assets::batch::invoke,
         endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
         endpoints::remove_deployment,
     ],

@@ -3,9 +3,11 @@
 //! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
 //! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
 
+mod automl;
 mod compile;
 mod expression;
 mod load;
+mod mini_batches;
 mod order;
 mod outputs;
 mod parts;
@@ -17,6 +19,8 @@ mod sweep;
 
 pub use compile::{CompiledPipeline, FindComponent};
 pub(crate) use expression::is_expression;
+pub(crate) use mini_batches::SETTINGS as MINI_BATCH_SETTINGS;
+pub use mini_batches::{PROGRAMS_INPUT, SHARDS};
 pub use parts::PipelinePart;
 pub use plan::{ModelToRegister, PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput};
 pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
@@ -47,18 +51,23 @@ impl PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
     }
 
-    /// Whether a job in JSON is a sweep.
+    /// Whether a job in JSON is a sweep. AutoML is one too.
     pub fn is_sweep(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
-            Some(kind) => kind.eq_ignore_ascii_case("sweep"),
+            Some(kind) => kind.eq_ignore_ascii_case("sweep") || automl::is_automl(job),
             None => job.get("trial").is_some(),
         }
     }
 
-    /// Whether a job in JSON is such a document: a pipeline or a sweep.
+    /// Whether a job, a step or a component in JSON is a parallel one.
+    pub fn is_parallel(job: &Value) -> bool {
+        job["type"].as_str().map_or(job["task"].is_object(), |kind| kind.eq_ignore_ascii_case("parallel"))
+    }
+
+    /// Whether a job in JSON is such a document: a pipeline, a sweep or a parallel job.
     pub fn is_pipeline(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
-            _ if PipelineDocument::is_sweep(job) => true,
+            _ if PipelineDocument::is_sweep(job) || PipelineDocument::is_parallel(job) => true,
             Some(kind) => kind.eq_ignore_ascii_case("pipeline"),
             None => job.get("jobs").is_some(),
         }
@@ -66,6 +75,7 @@ impl PipelineDocument {
 
     /// An error with the file and line of a key of the document.
     pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
+        let key = &*automl::written_key(&self.json, key);
         let inside = self.files.iter().filter_map(|(at, file)| match at.as_str() {
             "" => Some((key, file)),
             at => Some((key.strip_prefix(at)?.strip_prefix('.')?, file)),

@@ -1,6 +1,7 @@
 //! `tidegate submit` submits runs.
 
 mod after;
+mod automl;
 mod build;
 mod change;
 mod command_line;
@@ -8,22 +9,27 @@ mod command_warnings;
 mod dry_run;
 mod environment;
 mod git_commit;
+mod invoke;
 mod job_file;
 mod options;
 mod outside_inputs;
 mod pipeline;
 mod run_warnings;
 mod source;
+mod sweep;
 mod taken_name;
 
 use after::AfterArg;
+pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use environment::named as named_environment;
 pub(super) use git_commit::commit_of;
+pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
 use source::{JobSource, SourceJob};
+pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -260,7 +266,7 @@ impl SubmitArgs {
         answer: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        let name = &answer.name;
+        let (name, workspace_option) = (&answer.name, client.workspace_option());
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
@@ -274,7 +280,6 @@ impl SubmitArgs {
             output::line(name)?;
         }
         self.warn(client, answer, job);
-        let workspace_option = client.workspace_option();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
              `tidegate run cancel {name}{workspace_option}`"
@@ -292,6 +297,9 @@ impl SubmitArgs {
         let is_pipeline = follow::steps::is_pipeline(client, name);
         if self.stream {
             note(format_args!("run {name}"));
+        }
+        if is_pipeline && follow::trials::is_sweep(client, name) {
+            return self.follow_sweep(format, client, name);
         }
         if self.stream && !is_pipeline {
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
@@ -316,8 +324,7 @@ impl SubmitArgs {
             follow::steps::note_reused_logs(client, name)?;
         }
         if self.wait && format != OutputFormat::Table {
-            let details = client.run(name, None)?;
-            format.print(&details, |_| String::new())?;
+            format.print(&client.run(name, None)?, |_| String::new())?;
         }
         follow::conclude(client, &status)
     }
@@ -363,8 +370,10 @@ fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>)
     resolve_name(client, &mut name, NameUse::Read)?;
     let run = client.run(&name, None)?;
     if PipelineDocument::is_pipeline(&run.job) {
+        let (kind, parts) =
+            if PipelineDocument::is_sweep(&run.job) { ("sweep", "trials") } else { ("pipeline", "steps") };
         return Err(CliError::Usage(format!(
-            "run {name} is a pipeline; submit its file again, which reuses the steps that have not changed"
+            "run {name} is a {kind}; submit its file again, which reuses the {parts} that have not changed"
         )));
     }
     let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;

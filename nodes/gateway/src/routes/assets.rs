@@ -1,5 +1,6 @@
 //! Lists, shows, adds and deletes versions of assets. The handlers are written once, and each kind has its own routes to them.
 
+pub(crate) mod batch;
 mod document;
 pub(crate) mod endpoints;
 pub(crate) mod models;
@@ -70,6 +71,7 @@ async fn put(
         return Ok(response.json(app.read(move |core| find(core.state(), &asset, &version)).await??));
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
+    batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
@@ -80,6 +82,7 @@ async fn put(
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
     schedules::drop_earlier(&app, &asset).await?;
+    batch::after_put(&app, &caller, key, &asset).await?;
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
     let mut response = if known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.json(found))
@@ -100,10 +103,12 @@ async fn dry_run(
         return Ok(HttpResponse::Ok().json(PutPreview { effect, version: Some(version) }));
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
+    batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
     let replaces = !known && schedules::check_owner(&app, &caller, &asset).await?.is_some();
+    let replaces = replaces || !known && batch::exists(&app, &asset).await?;
     let effect = if !known && !replaces {
         PutEffect::Created
     } else if replaces || differ(&app, &asset, &version, &labels).await? {
@@ -132,6 +137,7 @@ async fn delete(
         return Err(endpoints::apply::conflict(why));
     }
     schedules::check_owner(&app, &caller, &asset).await?;
+    batch::before_delete(&app, &caller, key, &asset).await?;
     let change = AssetChange::Delete { version: Some(version) };
     models::owners::permit(&app, &caller, &asset, &change).await?;
     app.ask(&caller, key, command(asset, change)).await?;

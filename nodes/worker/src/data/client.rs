@@ -59,11 +59,14 @@ pub(crate) async fn stage(
     let (folder, attempt) =
         (folder_of(preparer, assignment.fence), preparer.node.new_attempt(assignment.fence, false));
     let log = PreparationLog::new(attempt.stdout());
-    log.open().map_err(system)?;
     // An attempt can start anew.
     while folder.released().exists() && is_alive(&folder) {
         sleep(POLL).await;
     }
+    // A new agent has deleted the log, and its readers would miss as much as they have read of it.
+    let _has_no_earlier_log =
+        make(attempt.root()).and_then(|()| fs::hard_link(folder.log(), attempt.stdout()));
+    log.open().map_err(system)?;
     if !is_alive(&folder) {
         let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
         let account = spawn_blocking(move || accounts.find(name.as_deref()))
@@ -191,6 +194,7 @@ fn create(folder: &TransferFolder, plan: &TransferPlan) -> io::Result<()> {
     remove_folder(&folder.0)?;
     make(&folder.0)?;
     folder.write_plan(plan)?;
+    let _is_on_another_disk = fs::hard_link(&plan.log, folder.log());
     Ok(mkfifoat(CWD, folder.orders(), Mode::RUSR | Mode::WUSR)?)
 }
 

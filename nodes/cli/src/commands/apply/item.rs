@@ -58,6 +58,7 @@ impl fmt::Display for ItemReport {
         let version = self
             .version
             .as_ref()
+            .filter(|_| !self.kind.starts_with("batch-"))
             .filter(|_| {
                 ![AssetKind::SCHEDULE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT]
                     .iter()
