@@ -1,0 +1,67 @@
+//! Datastores and data assets.
+
+use super::kind::{CheckedDefinition, Definition};
+use crate::error::{AdmissionError, AdmissionFault};
+use crate::reference::reference;
+use serde_json::Value;
+use tidegate_api::DataDefinition;
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{DataAddress, DataPath, DatastoreSpec};
+use utoipa::ToSchema;
+
+const TYPES: [&str; 3] = ["uri_file", "uri_folder", "mltable"];
+
+/// The keys of a datastore's file. `type` is `folder`, `nfs`, `s3`, `gcs`, `sftp`, `azure_blob`, `azure_file` or
+/// `azure_data_lake_gen2`. Each value below `credentials` is `${{secrets.NAME}}`.
+#[derive(ToSchema)]
+#[schema(value_type = Object)]
+#[expect(dead_code, reason = "only its schema is used; the reader of datastores checks the keys")]
+pub(crate) struct Datastore(Value);
+
+impl Definition for Datastore {
+    const KIND: AssetKind = AssetKind::DATASTORE;
+
+    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        read_datastore(definition)?;
+        let mut keys = definition.as_object().cloned().unwrap_or_default();
+        keys.retain(|key, _| !["$schema", "name", "id"].contains(&key.as_str()));
+        CheckedDefinition::new(&keys, Vec::new())
+    }
+}
+
+pub(crate) fn read_datastore(definition: &Value) -> Result<DatastoreSpec, AdmissionError> {
+    let wrong = |error| AdmissionFault::Spec { prefix: "definition.", errors: vec![error] };
+    Ok(DatastoreSpec::from_json(definition).map_err(wrong)?)
+}
+
+impl Definition for DataDefinition {
+    const KIND: AssetKind = AssetKind::DATA;
+
+    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        let data = read_data(definition)?;
+        let references = match DataAddress::parse(&data.path) {
+            Some(_) => Vec::new(),
+            None => vec![reference("definition.path".to_owned(), &DataPath::parse(&data.path))?],
+        };
+        CheckedDefinition::new(&data, references)
+    }
+}
+
+/// Reads the keys of a data asset. What Azure ML's service adds to a downloaded file is left out.
+pub fn read_data(definition: &Value) -> Result<DataDefinition, AdmissionError> {
+    let wrong = |key: &str, why: String| AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"));
+    let Some(mut keys) = definition.as_object().filter(|keys| keys.contains_key("path")).cloned() else {
+        return Err(AdmissionError::new(AdmissionFault::NoDefinition("`path`"), "definition"));
+    };
+    let read_only = ["$schema", "id", "creation_context", "latest_version", "properties"];
+    keys.retain(|key, _| !read_only.contains(&key.as_str()));
+    let mut data: DataDefinition =
+        serde_json::from_value(keys.into()).map_err(|error| wrong("", error.to_string()))?;
+    data.kind = data.kind.map(|kind| kind.to_lowercase());
+    match &data.kind {
+        Some(kind) if !TYPES.contains(&kind.as_str()) => {
+            Err(wrong(".type", format!("`{kind:.40}` is no type of data; there are {}", TYPES.join(", "))))
+        }
+        _ => Ok(data),
+    }
+}

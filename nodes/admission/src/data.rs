@@ -1,0 +1,6 @@
+//! Data that jobs name and do not bring along: what an operator allows, where an address leads, and what a job then carries.
+
+pub(crate) mod job_paths;
+pub(crate) mod own_store;
+pub(crate) mod places;
+pub(crate) mod rules;

@@ -1,0 +1,321 @@
+//! Pins the data of a job. Stored files get their content address; all else goes into `tidegate.data`, which the node follows.
+
+use super::places::{DataPlace, DataPlaces, wrong};
+use crate::admission::{Admission, blocking};
+use crate::error::{AdmissionError, AdmissionFault};
+use crate::local_inputs;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+use tidegate_api::SubmitRequest;
+use tidegate_provider::ProviderSettings;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::{Core, Refusal};
+use tidegate_spec::{
+    CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobOutput, MountMode, MountRequest,
+    OWN_DATASTORE, OutputMode, RemoteData, RemoteMount, RemotePath, RemoteStore,
+};
+use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
+
+/// Whether [`pin`] has anything to do. It is cheap, since every job is asked.
+pub(crate) fn may_have_data(job: &Value) -> bool {
+    let entries = |key| job[key].as_object().into_iter().flat_map(Map::iter);
+    let is_address = |path: &Value| path.as_str().and_then(DataAddress::parse).is_some();
+    entries("inputs").any(|(_, input)| is_address(&input["path"]) || input.get("mode").is_some())
+        || entries("outputs").any(|(_, output)| output.get("path").or(output.get("name")).is_some())
+        || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts")
+        || entries("properties").any(|(key, _)| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
+}
+
+/// One job that is being pinned.
+struct DataPinner<'a> {
+    admission: &'a Admission,
+    places: DataPlaces,
+    /// The job of the run that has this name already. A request that is sent again means the data that it meant then.
+    earlier: Value,
+    /// It runs later, and earlier steps may write what it reads.
+    is_step: bool,
+    remote: RemoteData,
+    warnings: Vec<String>,
+}
+
+/// Returns warnings. Without an `uploader`, no local copy of an address is stored.
+pub(crate) async fn pin(
+    admission: &Admission,
+    request: &mut SubmitRequest,
+    default_name: impl FnOnce() -> String,
+    (uploader, is_step): (Option<&str>, bool),
+) -> Result<Vec<String>, AdmissionError> {
+    if let Some(settings) = request.job.get_mut("tidegate").and_then(Value::as_object_mut) {
+        settings.shift_remove("data");
+    }
+    // An invalid job is refused later.
+    let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(Vec::new()) };
+    let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
+    admission.await_published(workspace).await?;
+    let run = request.name.clone().or(job.name.clone()).unwrap_or_else(default_name);
+    let (earlier, places) = (earlier_job(admission, workspace, run).await?, admission.data_places(workspace).await?);
+    let remote = RemoteData { allowed: places.allowed.clone(), ..RemoteData::default() };
+    let mut pinner = DataPinner { admission, places, earlier, is_step, remote, warnings: Vec::new() };
+    let (is_array, json) = (request.count.is_some_and(|it| it > 1) || job.tidegate.array.is_some(), &mut request.job);
+    pinner.drop_outdated(json);
+    let at = |key: String| move |error: AdmissionError| error.at(format!("job.{key}"));
+    for (name, input) in job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
+        pinner.version(json, name, input).map_err(at(format!("inputs.{name}.path")))?;
+    }
+    // The address of a version may have a local copy too.
+    local_inputs::fill(admission, uploader, json).await?;
+    let job = CommandJob::from_json(json).map_err(AdmissionError::internal)?;
+    for (name, input) in job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
+        pinner.input(json, name, input).await.map_err(at(format!("inputs.{name}.path")))?;
+    }
+    for (name, output) in &job.outputs {
+        let key = if output.path.is_some() { "path" } else { "name" };
+        pinner.output(json, name, output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
+    }
+    for (name, wanted) in &job.tidegate.mounts {
+        let mount = mount(admission, &pinner.places, wanted).map_err(at(format!("tidegate.mounts.{name}")))?;
+        pinner.remote.mounts.insert(name.clone(), mount);
+    }
+    if pinner.remote.paths().next().is_some() {
+        check_secrets(admission, &pinner.places.workspace, &pinner.remote).await?;
+        json["tidegate"]["data"] = json!(pinner.remote);
+    }
+    Ok(pinner.warnings)
+}
+
+async fn earlier_job(admission: &Admission, workspace: &str, name: String) -> Result<Value, AdmissionError> {
+    let workspace = workspace.to_owned();
+    let find = move |core: &Core| core.state().find_run(&workspace, &name).map(|(run, _)| run);
+    let Some(run) = admission.controller.read(find).await? else { return Ok(Value::Null) };
+    let history = admission.controller.complete_history().await?;
+    let body = blocking(move || Ok(history.body(run)?)).await?;
+    Ok(serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default())
+}
+
+/// The name and the version in a job's property for this input.
+fn version_in<'a>(job: &'a Value, input: &str) -> Option<(&'a str, &'a str)> {
+    let pinned = job["properties"][format!("{DATA_PROPERTY}{input}")].as_str();
+    pinned.filter(|pinned| !pinned.contains('/'))?.split_once(':')
+}
+
+/// Nodes give the path of a folder's only file for the type `uri_file` alone.
+fn set_kind(json: &mut Value, input: &DataInput, is_file: bool) -> Result<(), AdmissionError> {
+    match (input.kind, is_file) {
+        (Some(DataKind::UriFile), false) => Err(wrong("this is a folder, but the input's type is `uri_file`")),
+        (Some(kind @ (DataKind::UriFolder | DataKind::Mltable)), true) => {
+            Err(wrong(format!("this is a file, but the input's type is `{}`", kind.name())))
+        }
+        (_, true) => {
+            json["type"] = DataKind::UriFile.name().into();
+            Ok(())
+        }
+        (_, false) => Ok(()),
+    }
+}
+
+impl DataPinner<'_> {
+    /// The copy of a run has its properties, but may have other inputs and outputs.
+    fn drop_outdated(&self, job: &mut Value) {
+        let given = job.clone();
+        let holds = |input: &str| {
+            let path = given["inputs"][input]["path"].as_str().unwrap_or_default();
+            // A local copy of a version's address is stored content too.
+            let is_copy = |address: &str| path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some();
+            match version_in(&given, input).map(|(name, version)| self.places.data(name, version)) {
+                Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
+                Some(Err(_)) | None => path.starts_with("tree:"),
+            }
+        };
+        if let Some(properties) = job.get_mut("properties").and_then(Value::as_object_mut) {
+            properties.retain(|key, _| !key.starts_with(PUBLISHES_PROPERTY) && key.strip_prefix(DATA_PROPERTY).is_none_or(holds));
+        }
+    }
+
+    /// Gives an input that names a data asset the path of its version.
+    fn version(&self, job: &mut Value, input: &str, wanted: &DataInput) -> Result<(), AdmissionError> {
+        let DataPath::Uri(address) = &wanted.path else { return Ok(()) };
+        let Some(DataAddress::Asset { name, version }) = DataAddress::parse(address) else { return Ok(()) };
+        let version = match version_in(&self.earlier, input) {
+            Some((was, then)) if was == name && version == LATEST => then,
+            _ => &version,
+        };
+        let (version, data) = self.places.data(&name, version)?;
+        let json = &mut job["inputs"][input];
+        if let Some(kind) = &data.kind {
+            set_kind(json, wanted, kind == DataKind::UriFile.name())?;
+        }
+        json["path"] = data.path.into();
+        job["properties"][format!("{DATA_PROPERTY}{input}")] = format!("{name}:{version}").into();
+        Ok(())
+    }
+
+    async fn input(&mut self, job: &mut Value, name: &str, input: &DataInput) -> Result<(), AdmissionError> {
+        let address = input.path.as_str();
+        let is_address = matches!(input.path, DataPath::Uri(_)) && DataAddress::parse(address).is_some();
+        let is_folder = matches!(input.kind, Some(DataKind::UriFolder | DataKind::Mltable));
+        let mirror = self.admission.config.outside.mirror(address).filter(|it| DataAddress::parse(it).is_some());
+        let place = is_address.then(|| self.places.place(mirror.as_deref().unwrap_or(address), is_folder));
+        match place.transpose()? {
+            Some(DataPlace::Remote(mut path)) => {
+                let version = version_in(job, name).and_then(|(name, version)| self.places.data(name, version).ok());
+                path.listing = version.and_then(|(_, data)| data.origin?.listing);
+                self.remote.inputs.insert(name.to_owned(), *path);
+                return Ok(());
+            }
+            Some(DataPlace::Own(path)) => self.own_input(job, name, input, &path).await?,
+            None => {}
+        }
+        if input.mode == Some(InputMode::Direct) && input.kind != Some(DataKind::Mltable) {
+            self.warnings.push(format!(
+                "the input `{name}` is in the cluster's store, which has no address for other tools; the command gets a path"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The run gets the files as they are now.
+    async fn own_input(&mut self, job: &mut Value, name: &str, input: &DataInput, path: &str) -> Result<(), AdmissionError> {
+        let (property, address) = (format!("{DATA_PROPERTY}{name}"), input.path.as_str());
+        if self.earlier["properties"][&property] == address {
+            job["inputs"][name] = self.earlier["inputs"][name].clone();
+        } else {
+            let (tree, is_file) = match self.admission.own_files(&self.places, path).await {
+                Err(error) if self.is_step && matches!(*error.cause, AdmissionFault::NoData(_)) => {
+                    self.warnings.push(format!("{OWN_DATASTORE} has no file at `{path}` now; an earlier step must write it"));
+                    return Ok(());
+                }
+                Ok(_) if self.is_step => return Ok(()),
+                found => found?,
+            };
+            let json = &mut job["inputs"][name];
+            set_kind(json, input, is_file)?;
+            json["path"] = format!("tree:{}", self.admission.store_tree(&self.places.workspace, &tree).await?).into();
+        }
+        job["properties"][&property] = address.into();
+        Ok(())
+    }
+
+    async fn output(&mut self, job: &mut Value, name: &str, output: &JobOutput, is_array: bool) -> Result<(), AdmissionError> {
+        let (mut targets, is_model) = (Vec::new(), output.kind().name().ends_with("_model"));
+        if let Some(path) = &output.path {
+            let address = path.replace("${{output_name}}", name);
+            match self.places.place(&address, output.kind() != DataKind::UriFile)? {
+                DataPlace::Remote(path) if matches!(path.store, RemoteStore::Web { .. }) => {
+                    return Err(wrong("an output cannot go to a web address; name a datastore"));
+                }
+                DataPlace::Remote(_) if is_model && output.name.is_some() => {
+                    return Err(wrong("a registered model keeps its files in the cluster's store; remove `path` or `name`"));
+                }
+                DataPlace::Remote(path) => drop(self.remote.outputs.insert(name.to_owned(), *path)),
+                DataPlace::Own(_) if output.mode == Some(OutputMode::Direct) => {
+                    return Err(wrong(format!("{OWN_DATASTORE} has no address for other tools; remove `mode: direct`")));
+                }
+                DataPlace::Own(_) => targets.push(address.clone()),
+            }
+            job["outputs"][name]["path"] = address.into();
+        }
+        if let Some(asset) = &output.name {
+            let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
+            self.check_free(AssetKey::new(&self.places.workspace, kind, asset), output.version.clone()).await?;
+            targets.push(format!("{kind} {asset}"));
+        }
+        if !targets.is_empty() {
+            if is_array {
+                return Err(wrong("each element of an array has its own outputs, so they cannot share this place; remove the key"));
+            }
+            job["properties"][format!("{PUBLISHES_PROPERTY}{name}")] = targets.join(", ").into();
+        }
+        Ok(())
+    }
+
+    /// Refuses now what the core would refuse when the run has completed.
+    async fn check_free(&self, key: AssetKey, version: Option<String>) -> Result<(), AdmissionError> {
+        if key.kind == AssetKind::MODEL && version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0)) {
+            return Err(wrong("the version of a model is a number from 1 on"));
+        }
+        if self.earlier.is_null() {
+            let change = AssetChange::Put { version, definition: b"{}".to_vec(), blobs: Vec::new() };
+            let state = self.admission.controller.read(|core| core.state().fork()).await?;
+            crate::try_out::try_out(&state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn mount(admission: &Admission, places: &DataPlaces, wanted: &MountRequest) -> Result<RemoteMount, AdmissionError> {
+    let source = if let Some(name) = &wanted.command {
+        let mut commands = admission.config.data.commands(&places.workspace);
+        let known = commands.keys().copied().collect::<Vec<_>>().join(", ");
+        let store = commands.remove(name.as_str()).ok_or_else(|| {
+            wrong(format!(
+                "workspace {} has no mount command `{name:.100}`; an operator defines it below `[data.mount_commands]` in the \
+                 server's configuration, which has {}",
+                places.workspace,
+                if known.is_empty() { "none" } else { &known }
+            ))
+        })?;
+        RemotePath { address: format!("the mount command {name}"), store, path: String::new(), listing: None }
+    } else {
+        let mut address = wanted.path.clone().unwrap_or_default();
+        if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
+            address = places.data(&name, &version)?.1.path;
+        }
+        match (!address.starts_with("tree:")).then(|| places.place(&address, true)).transpose()? {
+            Some(DataPlace::Remote(path)) => *path,
+            Some(DataPlace::Own(_)) | None => {
+                return Err(wrong("files in the cluster's store cannot be mounted; name them in an input or an output"));
+            }
+        }
+    };
+    Ok(RemoteMount { source, is_writable: wanted.mode == MountMode::RwMount })
+}
+
+/// Adds the mounts of the run's pool to its body. One of the job with the same name takes its place.
+pub(crate) async fn add_pool_mounts(admission: &Admission, submit: &mut Submit) -> Result<(), AdmissionError> {
+    if submit.scheduling.serverless.is_some() {
+        return Ok(());
+    }
+    let (of, pool) = (submit.workspace.clone(), submit.pool.clone());
+    let find = move |core: &Core| {
+        let (state, workspace) = (core.state(), core.state().workspace(&of)?);
+        let (id, pool) = pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
+        let mounts = ProviderSettings::of(state, id).ok()?.mounts();
+        (!mounts.is_empty()).then(|| (pool.settings.name.clone(), mounts))
+    };
+    let Some((pool, wanted)) = admission.controller.read(find).await? else { return Ok(()) };
+    let places = admission.data_places(&submit.workspace).await?;
+    let mut job = CommandJob::from_json_bytes(&submit.body).map_err(AdmissionError::internal)?;
+    let remote = job.tidegate.data.get_or_insert_default();
+    remote.allowed = places.allowed.clone();
+    for (name, wanted) in &wanted {
+        if !remote.mounts.contains_key(name) {
+            let in_pool = |error| wrong(format!("the mount `{name}` of pool {pool}: {error}")).at("job.compute");
+            remote.mounts.insert(name.clone(), mount(admission, &places, wanted).map_err(in_pool)?);
+        }
+    }
+    check_secrets(admission, &submit.workspace, remote).await?;
+    submit.body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
+    submit.digest = Digest::of(&submit.body).into();
+    Ok(())
+}
+
+async fn check_secrets(admission: &Admission, workspace: &str, remote: &RemoteData) -> Result<(), AdmissionError> {
+    admission.check_secrets(workspace, remote.secrets()).await
+}
+
+impl Admission {
+    /// Refuses the name of a secret that the workspace does not have.
+    pub async fn check_secrets(&self, workspace: &str, names: BTreeSet<String>) -> Result<(), AdmissionError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let workspace = workspace.to_owned();
+        let unknown = self.controller.read(move |core| {
+            let name = names.into_iter().find(|name| core.state().secrets().get(&workspace, name).is_none())?;
+            Some(Refusal::UnknownSecret { workspace, name })
+        });
+        unknown.await?.map_or(Ok(()), |refusal| Err(refusal.into()))
+    }
+}

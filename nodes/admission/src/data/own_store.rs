@@ -1,0 +1,132 @@
+//! `workspaceblobstore`: one folder tree for each workspace, which the only version of an asset keeps. A change replaces that
+//! version, so a folder appears whole or not at all.
+
+use super::places::{DataPlaces, wrong};
+use crate::admission::{Admission, blocking};
+use crate::error::{AdmissionError, AdmissionFault};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::{Requester, SERVER_USER};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, KeptBlob, LATEST};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
+use tidegate_scheduler::ids::RunId;
+use tidegate_spec::OWN_DATASTORE;
+use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
+
+/// How often, and after which pause, a reader looks whether the leader has published the outputs of ended runs.
+const LOOKS: (u32, Duration) = (400, Duration::from_millis(50));
+
+/// The definition of that version.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, tag = "type", rename = "workspace")]
+pub struct OwnDatastore {
+    tree: Option<Digest>,
+    /// The last run whose outputs were published, after the log entry of its end.
+    pub published: (u64, u64),
+    /// Why the outputs of a run could not be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_problem: Option<String>,
+}
+
+impl OwnDatastore {
+    fn of(places: &DataPlaces) -> Result<OwnDatastore, AdmissionError> {
+        let version = places.asset(AssetKind::DATASTORE, OWN_DATASTORE).and_then(|asset| asset.version(LATEST));
+        let read = version.map(|version| serde_json::from_slice(&version.definition)).transpose();
+        Ok(read.map_err(AdmissionError::internal)?.unwrap_or_default())
+    }
+}
+
+impl Admission {
+    /// A tree that is not counted against the memory for trees, for work that needs several at once.
+    pub async fn whole_tree(&self, digest: Digest) -> Result<FolderTree, AdmissionError> {
+        Ok(self.read_tree(digest).await?.ok_or(AdmissionFault::MissingBlob(digest))?.0)
+    }
+
+    /// Stores a tree of files that the workspace has already.
+    pub async fn store_tree(&self, workspace: &str, tree: &FolderTree) -> Result<Digest, AdmissionError> {
+        let stored = self.controller.blobs().put_many(vec![tree.encode()]).await?;
+        self.note_upload(SERVER_USER, Some(workspace), [stored, tree.contents()].concat()).await?;
+        Ok(tree.digest())
+    }
+
+    async fn own_tree(&self, store: &OwnDatastore) -> Result<FolderTree, AdmissionError> {
+        match store.tree {
+            Some(digest) => self.whole_tree(digest).await,
+            None => Ok(FolderTree::default()),
+        }
+    }
+
+    /// The folder at `path`, or a folder with the file at `path` and `true`. Only the top may be empty.
+    pub async fn own_files(&self, places: &DataPlaces, path: &str) -> Result<(FolderTree, bool), AdmissionError> {
+        let whole = self.own_tree(&OwnDatastore::of(places)?).await?;
+        let part = whole.part(path).map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
+        part.or_else(|| path.is_empty().then(|| (whole, false))).ok_or_else(|| {
+            AdmissionFault::NoData(format!(
+                "{OWN_DATASTORE} has no file at `{path:.300}`; `tidegate data ls {OWN_DATASTORE}` shows what it has, and \
+                 `tidegate data cp` adds files"
+            ))
+            .into()
+        })
+    }
+
+    /// Changes the files. `change` is called again if another change came first. The files that it adds must be protected.
+    pub async fn change_own_files(
+        &self,
+        workspace: &str,
+        by: Option<Requester>,
+        change: impl Fn(&mut OwnDatastore, FolderTree) -> Result<FolderTree, AdmissionError>,
+    ) -> Result<(), AdmissionError> {
+        let key = AssetKey::new(workspace, AssetKind::DATASTORE, OWN_DATASTORE);
+        let command = |expected, change| ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
+        loop {
+            let places = self.data_places(workspace).await?;
+            let (known, mut store) = (places.asset(key.kind, OWN_DATASTORE), OwnDatastore::of(&places)?);
+            let before = self.own_tree(&store).await?;
+            let bytes = change(&mut store, before)?.encode();
+            if bytes.len() > MAX_TREE_BYTES {
+                return Err(wrong(format!("{OWN_DATASTORE} has too many files; remove some, or use another datastore")));
+            }
+            let tree = Digest::of(&bytes);
+            self.controller.blobs().put_many(vec![bytes]).await?;
+            store.tree = Some(tree);
+            let definition = serde_json::to_vec(&store).map_err(AdmissionError::internal)?;
+            let is_same = known.and_then(|it| it.version(LATEST)).is_some_and(|it| it.definition == definition);
+            let expected = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
+            let put = AssetChange::Put { version: None, definition, blobs: vec![KeptBlob::Folder(tree.into())] };
+            let put = by.clone().into_iter().fold(command(Some(expected), put), ClientCommand::requested_by);
+            match self.controller.ask_leader(None, put).await {
+                Err(Refusal::AssetChanged { .. }) => continue,
+                done => drop(done?),
+            }
+            for earlier in known.iter().filter(|_| !is_same).flat_map(|known| known.versions()) {
+                let delete = AssetChange::Delete { version: Some(earlier.version.clone()) };
+                match self.controller.ask_leader(None, command(None, delete)).await {
+                    Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
+                    Err(refusal) => return Err(refusal.into()),
+                }
+            }
+            return Ok(());
+        }
+    }
+
+    /// The next run whose outputs are to be published, after the log entry of its end.
+    pub async fn next_to_publish(&self, workspace: &str) -> Result<Option<(u64, RunId)>, AdmissionError> {
+        let (index, run) = OwnDatastore::of(&self.data_places(workspace).await?)?.published;
+        let (history, workspace) = (self.controller.complete_history().await?, workspace.to_owned());
+        blocking(move || Ok(history.next_to_publish(&workspace, (index, RunId(run)))?)).await
+    }
+
+    /// Waits until the outputs of the runs that have completed by now are published. So whoever has seen a run complete finds
+    /// its outputs.
+    pub async fn await_published(&self, workspace: &str) -> Result<(), AdmissionError> {
+        let now = self.controller.read(|core| core.state().applied()).await?;
+        for _ in 0..LOOKS.0 {
+            if self.next_to_publish(workspace).await?.is_none_or(|(ended, _)| ended > now) {
+                return Ok(());
+            }
+            tokio::time::sleep(LOOKS.1).await;
+        }
+        Err(Refusal::Unavailable("the outputs of completed runs are still being published".to_owned()).into())
+    }
+}

@@ -1,0 +1,162 @@
+//! Where an address leads in a workspace.
+
+use super::rules::forbidden;
+use crate::admission::Admission;
+use crate::assets::data::read_datastore;
+use crate::error::{AdmissionError, AdmissionFault};
+use serde_json::Value;
+use tidegate_api::DataDefinition;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::state::assets::{Asset, Assets};
+use tidegate_spec::{
+    AllowedPlaces, DataAddress, DatastoreSpec, OWN_DATASTORE, RemotePath, RemoteStore, nearest,
+};
+
+/// The datastores and data assets of a workspace at one moment, and what it may name.
+pub struct DataPlaces {
+    pub(crate) workspace: String,
+    assets: Assets,
+    pub allowed: AllowedPlaces,
+}
+
+/// Where files are.
+pub enum DataPlace {
+    /// At this path of the workspace's own datastore.
+    Own(String),
+    Remote(Box<RemotePath>),
+}
+
+pub(crate) fn wrong(why: impl Into<String>) -> AdmissionError {
+    AdmissionFault::Definition(why.into()).into()
+}
+
+impl Admission {
+    pub async fn data_places(&self, workspace: &str) -> Result<DataPlaces, AdmissionError> {
+        let assets = self.controller.read(|core| core.state().assets().clone()).await?;
+        Ok(DataPlaces { workspace: workspace.to_owned(), assets, allowed: self.config.data.allowed(workspace) })
+    }
+}
+
+impl DataPlaces {
+    pub(crate) fn asset(&self, kind: AssetKind, name: &str) -> Option<&Asset> {
+        self.assets.find(&AssetKey::new(&self.workspace, kind, name))
+    }
+
+    /// The number and the definition of a version of a data asset.
+    pub fn data(&self, name: &str, version: &str) -> Result<(String, DataDefinition), AdmissionError> {
+        let Some(found) = self.asset(AssetKind::DATA, name).and_then(|asset| asset.version(version)) else {
+            let key = AssetKey::new(&self.workspace, AssetKind::DATA, name);
+            return Err(Refusal::unknown_asset(&key, (version != LATEST).then_some(version)).into());
+        };
+        Ok((found.version.clone(), serde_json::from_slice(&found.definition).map_err(AdmissionError::internal)?))
+    }
+
+    /// Checks the definition of a datastore against the controller's file. Returns the names of its secrets.
+    pub fn check_datastore(&self, definition: &Value) -> Result<Vec<String>, AdmissionError> {
+        let DatastoreSpec { store, .. } = read_datastore(definition)?;
+        self.permit(&store).map_err(|error| error.at("definition"))?;
+        Ok(store.secrets())
+    }
+
+    /// Resolves a path in a datastore or bucket, or a web address. A web server has no folders, unless it is Azure's storage.
+    pub fn place(&self, address: &str, is_folder: bool) -> Result<DataPlace, AdmissionError> {
+        let (store, path) = match DataAddress::parse(address) {
+            Some(DataAddress::Datastore { name, path }) if name == OWN_DATASTORE => {
+                return Ok(DataPlace::Own(checked(path)?));
+            }
+            Some(DataAddress::Datastore { name, path }) => {
+                let DatastoreSpec { store, prefix } = self.datastore(&name)?;
+                (store, format!("{prefix}/{path}").trim_matches('/').to_owned())
+            }
+            Some(DataAddress::Bucket { store, path }) => (self.with_credentials(&store, &path)?.unwrap_or(store), path),
+            Some(DataAddress::Web) => self.on_the_web(address, is_folder || address.ends_with('/'))?,
+            Some(DataAddress::Asset { .. }) | None => {
+                return Err(wrong(format!(
+                    "`{address:.300}` is no path in a datastore; write `azureml://datastores/NAME/paths/PATH`, or an address \
+                     with s3://, gs://, wasbs://, abfss:// or https://"
+                )));
+            }
+        };
+        self.permit(&store)?;
+        let path = checked(path)?;
+        Ok(DataPlace::Remote(Box::new(RemotePath { address: address.to_owned(), store, path, listing: None })))
+    }
+
+    fn on_the_web(&self, url: &str, is_folder: bool) -> Result<(RemoteStore, String), AdmissionError> {
+        if let Some(DataAddress::Bucket { store, path }) = DataAddress::bucket(url)
+            && let Some(store) = self.with_credentials(&store, &path)?.or(is_folder.then_some(store))
+        {
+            return Ok((store, path));
+        }
+        if is_folder {
+            return Err(wrong("a web address gives one file, and no folder; set `type: uri_file`"));
+        }
+        Ok((RemoteStore::Web { url: url.to_owned() }, String::new()))
+    }
+
+    fn datastores(&self) -> impl Iterator<Item = (&str, DatastoreSpec)> {
+        self.assets.of_kind(&self.workspace, AssetKind::DATASTORE).filter_map(|(name, asset)| {
+            let definition = serde_json::from_slice(&asset.version(LATEST)?.definition).ok()?;
+            Some((name, DatastoreSpec::from_json(&definition).ok()?))
+        })
+    }
+
+    fn datastore(&self, name: &str) -> Result<DatastoreSpec, AdmissionError> {
+        self.datastores().find(|(known, _)| *known == name).map(|(_, spec)| spec).ok_or_else(|| {
+            let near = nearest(name, self.datastores().map(|(name, _)| name).chain([OWN_DATASTORE]));
+            let advice = near.map_or_else(
+                || "`tidegate datastore apply FILE` adds one".to_owned(),
+                |near| format!("did you mean `{near}`?"),
+            );
+            wrong(format!("workspace {} has no datastore {name:.100}; {advice}", self.workspace))
+        })
+    }
+
+    /// The store of the datastore that has this bucket and the longest prefix of this path.
+    fn with_credentials(&self, bare: &RemoteStore, path: &str) -> Result<Option<RemoteStore>, AdmissionError> {
+        let has_it = |spec: &DatastoreSpec| {
+            let is_bucket = match (&spec.store, bare) {
+                (RemoteStore::S3 { bucket, .. }, RemoteStore::S3 { bucket: other, .. })
+                | (RemoteStore::Gcs { bucket, .. }, RemoteStore::Gcs { bucket: other, .. }) => bucket == other,
+                (RemoteStore::AzureBlob(one), RemoteStore::AzureBlob(other)) => {
+                    (&one.account, &one.container) == (&other.account, &other.container)
+                }
+                _ => false,
+            };
+            is_bucket && std::path::Path::new(path).starts_with(&spec.prefix)
+        };
+        let mut found: Vec<_> = self.datastores().filter(|(_, spec)| has_it(spec)).collect();
+        found.sort_by_key(|(_, spec)| spec.prefix.len());
+        let Some((name, best)) = found.pop() else { return Ok(None) };
+        match found.iter().find(|(_, other)| other.prefix == best.prefix && other.store != best.store) {
+            Some((other, _)) => Err(wrong(format!(
+                "the datastores {other} and {name} both have this bucket; write `azureml://datastores/NAME/paths/PATH`"
+            ))),
+            None => Ok(Some(best.store)),
+        }
+    }
+
+    fn permit(&self, store: &RemoteStore) -> Result<(), AdmissionError> {
+        let Some((key, entry)) = forbidden(&self.allowed, store) else { return Ok(()) };
+        let other = match store {
+            RemoteStore::S3 { endpoint: None, .. } => "; for a bucket elsewhere, add a datastore with its `endpoint`",
+            RemoteStore::Web { .. } => ", or by a local copy below `mirrors`",
+            _ => "",
+        };
+        Err(AdmissionFault::PlaceNotAllowed(format!(
+            "workspace {} may not use data at {entry:.300}; an operator allows it by `{key} = [\"{entry:.300}\"]` below \
+             `[[data.allow]]` in the server's configuration{other}",
+            self.workspace
+        ))
+        .into())
+    }
+}
+
+/// No path leads out of its datastore.
+fn checked(path: String) -> Result<String, AdmissionError> {
+    if !path.is_empty() && path.split('/').any(|part| ["", ".", ".."].contains(&part) || part.contains(char::is_control)) {
+        return Err(wrong("a path in a datastore has no `..`, `.` or `//`"));
+    }
+    Ok(path)
+}

@@ -1,0 +1,112 @@
+//! The table `data` of the controller's file: what workspaces may name.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use tidegate_spec::{AllowedPlaces, RemoteStore};
+use tidegate_transport::host_list::{HostList, HostRefusal};
+
+/// Without an entry, a workspace has only its own datastore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct DataRules {
+    allow: Vec<AllowRule>,
+    mount_commands: BTreeMap<String, MountCommand>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct AllowRule {
+    /// All if absent.
+    workspaces: Option<Vec<String>>,
+    hosts: HostList,
+    folders: Vec<AllowedFolder>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "PathBuf")]
+struct AllowedFolder(PathBuf);
+
+#[derive(Debug, thiserror::Error)]
+#[error("`{0}` is a folder of the machines, so it must begin with `/`")]
+struct RelativeFolder(String);
+
+impl TryFrom<PathBuf> for AllowedFolder {
+    type Error = RelativeFolder;
+
+    fn try_from(path: PathBuf) -> Result<AllowedFolder, RelativeFolder> {
+        if path.is_absolute() { Ok(AllowedFolder(path)) } else { Err(RelativeFolder(path.display().to_string())) }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MountCommand {
+    mount: Vec<String>,
+    unmount: Option<Vec<String>>,
+    workspaces: Option<Vec<String>>,
+}
+
+fn covers(workspaces: Option<&Vec<String>>, workspace: &str) -> bool {
+    workspaces.is_none_or(|names| names.iter().any(|name| name == workspace))
+}
+
+impl DataRules {
+    pub fn is_empty(&self) -> bool {
+        *self == DataRules::default()
+    }
+
+    pub(crate) fn allowed(&self, workspace: &str) -> AllowedPlaces {
+        let rules = || self.allow.iter().filter(|rule| covers(rule.workspaces.as_ref(), workspace));
+        AllowedPlaces {
+            hosts: rules().flat_map(|rule| rule.hosts.entries()).map(str::to_owned).collect(),
+            folders: rules().flat_map(|rule| &rule.folders).map(|it| it.0.display().to_string()).collect(),
+        }
+    }
+
+    /// The mount commands that a workspace may name.
+    pub(crate) fn commands(&self, workspace: &str) -> BTreeMap<&str, RemoteStore> {
+        let own = self.mount_commands.iter().filter(|(_, it)| covers(it.workspaces.as_ref(), workspace));
+        let store = |it: &MountCommand| RemoteStore::Command { mount: it.mount.clone(), unmount: it.unmount.clone() };
+        own.map(|(name, command)| (name.as_str(), store(command))).collect()
+    }
+}
+
+/// What of a store cannot pass, with the key and the entry that would allow it. No name is resolved and no link followed
+/// here: whoever connects checks again.
+pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<(&'static str, String)> {
+    let of_url = |url: &str| {
+        let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();
+        let usual = if url.starts_with("http:") { 80 } else { 443 };
+        (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or(usual))
+    };
+    let (host, port) = match store {
+        RemoteStore::Command { .. } => return None,
+        RemoteStore::Folder { root } => {
+            let is_allowed = allowed.folders.iter().any(|folder| Path::new(root).starts_with(folder));
+            return (!is_allowed).then(|| ("folders", root.clone()));
+        }
+        RemoteStore::Nfs { server, port, .. } => (server.clone(), port.unwrap_or(2049)),
+        RemoteStore::Sftp { host, port, .. } => (host.clone(), *port),
+        RemoteStore::S3 { endpoint: None, .. } => {
+            let is_named = allowed.hosts.iter().any(|entry| entry.contains("amazonaws.com"));
+            (if is_named { return None } else { "*.amazonaws.com".to_owned() }, 443)
+        }
+        RemoteStore::Gcs { endpoint: None, .. } => ("storage.googleapis.com".to_owned(), 443),
+        RemoteStore::S3 { endpoint: Some(url), .. }
+        | RemoteStore::Gcs { endpoint: Some(url), .. }
+        | RemoteStore::Web { url } => of_url(url),
+        RemoteStore::AzureBlob(azure) | RemoteStore::AzureFiles(azure) => of_url(&azure.endpoint),
+    };
+    let entries: Vec<&str> = allowed.hosts.iter().map(String::as_str).collect();
+    let list = HostList::parse(&entries).unwrap_or_default();
+    let may_pass = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => list.check(&host, SocketAddr::new(address, port)).is_ok(),
+        // A name that is listed is refused as private at this address. Another name may resolve into a listed network.
+        Err(_) => {
+            list.check(&host, (Ipv4Addr::LOCALHOST, port).into()) != Err(HostRefusal::NotListed) || list.has_networks()
+        }
+    };
+    (!may_pass).then_some(("hosts", host))
+}

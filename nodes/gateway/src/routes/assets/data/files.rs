@@ -1,0 +1,253 @@
+//! Lists, reads and writes the files of datastores and data assets.
+
+use super::source::{self, FoundFiles};
+use crate::app::{App, blocking};
+use crate::body_stream::{blob_body, body_of};
+use crate::caller::Caller;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiResult, bad_request, internal, not_found, too_large};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::web::Bytes;
+use actix_web::{HttpResponse, delete, get, post, web};
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use std::io::{self, Write};
+use tidegate_admission::{AdmissionError, AdmissionFault, DataPlace};
+use tidegate_api::{DataCopied, DataCopy, DataEntry, DataListing};
+use tidegate_remote::{ListDepth, Remote};
+use tidegate_spec::{DataAddress, OWN_DATASTORE, RemotePath};
+use tidegate_store::{FileMode, FolderTree, TreeEntry, TreeError, TreeKind, materialize};
+use tokio::sync::mpsc;
+use utoipa::IntoParams;
+
+const USUAL_LIMIT: usize = 1000;
+const BINARY: &str = "application/octet-stream";
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct DataPathQuery {
+    /// An address, as in the `path` of an input.
+    path: String,
+    /// A path below that address.
+    below: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct DataListQuery {
+    /// Also list what is in its folders.
+    recursive: Option<bool>,
+    /// The most items; 1000 if absent.
+    limit: Option<usize>,
+}
+
+async fn find(app: &App, caller: &Caller, workspace: &str, query: &DataPathQuery) -> ApiResult<FoundFiles> {
+    app.admission.await_published(workspace).await?;
+    let below = query.below.as_deref().unwrap_or_default().trim_matches('/');
+    let files = match source::find(app, caller, workspace, &query.path, false).await?.0 {
+        files if below.is_empty() => files,
+        FoundFiles::Stored(tree, _) => {
+            let part = tree.part(below).map_err(|error| bad_request(error.to_string()))?;
+            let (tree, is_file) = part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
+            FoundFiles::Stored(tree, is_file)
+        }
+        FoundFiles::Remote(path) => {
+            let address = format!("{}/{below}", path.address.trim_end_matches('/'));
+            source::find(app, caller, workspace, &address, false).await?.0
+        }
+    };
+    if let FoundFiles::Remote(path) = &files {
+        check_reachable(app, caller, path)?;
+    }
+    Ok(files)
+}
+
+fn check_reachable(app: &App, caller: &Caller, path: &RemotePath) -> ApiResult<()> {
+    let Some(why) = source::only_for_nodes(app, caller, &path.store) else { return Ok(()) };
+    Err(bad_request(format!(
+        "{why}; a run can look: `tidegate submit --stream --input data={} -- ls -l '${{{{inputs.data}}}}'`",
+        path.address
+    )))
+}
+
+/// Lists the files at an address: in a datastore, a data asset or the output of a run.
+#[utoipa::path(operation_id = "list_data_files", tag = "data", params(DataPathQuery, DataListQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The files and folders", body = DataListing),
+))]
+#[get("/api/v1/data-files")]
+pub(crate) async fn list(
+    app: web::Data<App>,
+    caller: Caller,
+    at: web::Query<DataPathQuery>,
+    query: web::Query<DataListQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (workspace, is_recursive) = (scope.name(), query.recursive == Some(true));
+    let mut listing = DataListing::default();
+    match find(&app, &caller, &workspace, &at).await? {
+        FoundFiles::Stored(tree, is_file) => {
+            let entry = |entry: &TreeEntry| {
+                let size = if let TreeKind::File { size, .. } = entry.kind { size } else { 0 };
+                DataEntry { path: entry.path.clone(), is_folder: entry.kind == TreeKind::Dir, size, modified: None }
+            };
+            let shown = tree.entries().iter().filter(|entry| is_recursive || !entry.path.contains('/'));
+            (listing.items, listing.is_file) = (shown.map(entry).collect(), is_file);
+            if is_recursive {
+                listing.tree = Some(app.admission.store_tree(&workspace, &tree).await?.to_string());
+            }
+        }
+        FoundFiles::Remote(path) => {
+            let depth = if is_recursive { ListDepth::All } else { ListDepth::One };
+            let found = source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
+            let found = found.map_err(|error| source::problem(&error))?;
+            listing.is_file = found.is_file;
+            listing.items.extend(found.entries.into_iter().map(|entry| DataEntry {
+                modified: Some(entry.modified).filter(|time| !time.is_empty() && !entry.is_folder),
+                path: entry.path,
+                is_folder: entry.is_folder,
+                size: if entry.is_folder { 0 } else { entry.size },
+            }));
+        }
+    }
+    listing.items.sort_by(|one, other| one.path.cmp(&other.path));
+    listing.total = listing.items.len() as u64;
+    listing.items.truncate(query.limit.unwrap_or(USUAL_LIMIT));
+    Ok(HttpResponse::Ok().json(listing))
+}
+
+struct PieceSender(mpsc::Sender<Bytes>);
+
+impl Write for PieceSender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the file at an address. The answer breaks off if the datastore does.
+#[utoipa::path(operation_id = "get_data_file", tag = "data", params(DataPathQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The file's content", content((crate::routes::parameters::Bytes = "application/octet-stream"))),
+))]
+#[get("/api/v1/data-files/content")]
+pub(crate) async fn content(
+    app: web::Data<App>,
+    caller: Caller,
+    at: web::Query<DataPathQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let path = match find(&app, &caller, &scope.name(), &at).await? {
+        FoundFiles::Stored(tree, is_file) => {
+            let digest = tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a folder"))?.1;
+            let opened = blob_body(&app, digest, 0).await?;
+            let (length, body) = opened.ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
+            return Ok(HttpResponse::Ok().content_type(BINARY).no_chunking(length).streaming(body));
+        }
+        FoundFiles::Remote(path) => *path,
+    };
+    let (pieces, mut arriving) = mpsc::channel(4);
+    let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces)).map(drop);
+    let reading = source::start(&app, &scope.name(), path, read).await?;
+    let end = async { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
+    let Some(first) = arriving.recv().await else {
+        return end.await.map(|()| HttpResponse::Ok().content_type(BINARY).finish());
+    };
+    let end = stream::once(end).filter_map(|end| std::future::ready(end.err().map(Err)));
+    let body = stream::iter([first]).chain(body_of(arriving)).map(Ok).chain(end);
+    Ok(HttpResponse::Ok().content_type(BINARY).streaming(body))
+}
+
+/// Writes stored files into a datastore. Sent again, it writes the same files again.
+#[utoipa::path(operation_id = "copy_data_files", tag = "data", request_body = DataCopy, params(WorkspaceQuery), responses(
+    (status = 200, description = "The datastore has all files", body = DataCopied),
+))]
+#[post("/api/v1/data-files")]
+pub(crate) async fn copy(
+    app: web::Data<App>,
+    caller: Caller,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<DataCopy>,
+) -> ApiResult {
+    let (DataCopy { from, is_file: said_file, mut to }, workspace) = (wanted.into_inner().0, scope.name());
+    let found = find(&app, &caller, &workspace, &DataPathQuery { path: from, below: None }).await;
+    let FoundFiles::Stored(tree, is_file) = found.map_err(|problem| problem.at("from"))? else {
+        return Err(bad_request("files go from one datastore to another by a run, or by a local folder").at("from"));
+    };
+    let is_file = is_file || said_file;
+    let file = match (tree.entries(), is_file) {
+        ([TreeEntry { path, kind: TreeKind::File { .. } }], true) => Some(path.clone()),
+        (_, true) => return Err(bad_request("the folder must have one file").at("is_file")),
+        (_, false) => None,
+    };
+    let is_top = |it| matches!(it, DataAddress::Datastore { path, .. } | DataAddress::Bucket { path, .. } if path.is_empty());
+    if let Some(name) = file.as_ref().filter(|_| to.ends_with('/') || DataAddress::parse(&to).is_some_and(is_top)) {
+        to = format!("{}/{name}", to.trim_end_matches('/'));
+    }
+    let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
+    let warnings = match app.admission.data_places(&workspace).await?.place(&to, !is_file)? {
+        DataPlace::Own(path) => {
+            let add = |_: &mut _, whole: FolderTree| whole.with_part(&path, &tree, is_file).map_err(conflict);
+            app.admission.change_own_files(&workspace, Some(caller.requester()), add).await?;
+            Vec::new()
+        }
+        DataPlace::Remote(path) => {
+            check_reachable(&app, &caller, &path)?;
+            upload(&app, &workspace, (tree, file), *path).await?
+        }
+    };
+    Ok(HttpResponse::Ok().json(DataCopied { to, files, bytes, warnings }))
+}
+
+pub(crate) fn conflict(error: TreeError) -> AdmissionError {
+    AdmissionFault::Definition(format!("{OWN_DATASTORE} cannot have a file and a folder of one name, or this name: {error}")).into()
+}
+
+async fn upload(
+    app: &App,
+    workspace: &str,
+    (tree, file): (FolderTree, Option<String>),
+    path: RemotePath,
+) -> ApiResult<Vec<String>> {
+    let limit = app.config.limits.folder;
+    if tree.total_bytes() > limit {
+        return Err(too_large(format!("the server copies at most {limit} bytes at once; a run's output has no limit")));
+    }
+    if let Some(digest) = app.controller.blobs().hold(tree.contents()).await?.first() {
+        return Err(internal(format!("blob {digest} is not stored")));
+    }
+    let store = app.controller.blobs().local().clone();
+    let folder = blocking(move || {
+        let folder = tempfile::tempdir().map_err(internal)?;
+        materialize(&tree, folder.path(), &store, FileMode::Copy).map(|()| folder).map_err(internal)
+    });
+    let folder = folder.await?;
+    let send = move |remote: &Remote| {
+        let from = file.map_or_else(|| folder.path().to_owned(), |file| folder.path().join(file));
+        remote.upload(&from, &mut |_| {})
+    };
+    source::with_remote(app, workspace, path, send).await?.map_err(|error| source::problem(&error))
+}
+
+/// Removes a file or folder of `workspaceblobstore`. Tidegate deletes no file of another datastore.
+#[utoipa::path(operation_id = "delete_data_files", tag = "data", params(DataPathQuery, WorkspaceQuery), responses(
+    (status = 204, description = "Nothing is at this path any more. Runs and data assets keep their copies"),
+))]
+#[delete("/api/v1/data-files")]
+pub(crate) async fn remove(
+    app: web::Data<App>,
+    caller: Caller,
+    at: web::Query<DataPathQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let address = format!("{}/{}", at.path.trim_end_matches('/'), at.below.as_deref().unwrap_or_default());
+    let Some(path) = DataAddress::own_path(&address).filter(|path| !path.is_empty()) else {
+        return Err(bad_request(format!("name a file or folder in {OWN_DATASTORE}; Tidegate deletes no file of another datastore")));
+    };
+    app.admission.await_published(&scope.name()).await?;
+    let remove = |_: &mut _, whole: FolderTree| whole.without_part(&path).map_err(conflict);
+    app.admission.change_own_files(&scope.name(), Some(caller.requester()), remove).await?;
+    Ok(HttpResponse::NoContent().finish())
+}

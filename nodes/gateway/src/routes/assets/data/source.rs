@@ -1,0 +1,129 @@
+//! Finds the files at an address, and reaches datastores for users, who never get their credentials.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::problem::{ApiError, ApiResult, bad_request, internal, not_found};
+use crate::routes::assets::models;
+use crate::{history_view, live_view};
+use actix_web::web;
+use std::path::Path;
+use std::time::Duration;
+use tidegate_admission::{ContentReference, DataPlace};
+use tidegate_api::{ModelDefinition, RunState};
+use tidegate_remote::{Remote, RemoteAccess, RemoteError, RemoteFault};
+use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
+use tidegate_store::FolderTree;
+use tokio::sync::Semaphore;
+
+/// A request waits this long for a silent store.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Each takes a thread, and most start a program.
+static OPEN_STORES: Semaphore = Semaphore::const_new(16);
+
+pub(crate) enum FoundFiles {
+    /// With `true`, the only file of the folder is meant.
+    Stored(FolderTree, bool),
+    Remote(Box<RemotePath>),
+}
+
+/// The files, and the run that made them.
+pub(super) async fn find(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    address: &str,
+    is_folder: bool,
+) -> ApiResult<(FoundFiles, Option<String>)> {
+    let (admission, places) = (&app.admission, app.admission.data_places(workspace).await?);
+    let (mut address, mut is_file, mut run) = (address.to_owned(), false, None);
+    if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
+        let (_, data) = places.data(&name, &version)?;
+        (address, is_file) = (data.path, data.kind.as_deref() == Some(DataKind::UriFile.name()));
+    } else if let Some((name, remote)) = remote_output(app, workspace, &address).await? {
+        (address, run) = (remote, Some(name));
+    } else if is_logged_address(&address) && !address.starts_with("models:") {
+        let mut files = ModelDefinition { path: Some(address), ..ModelDefinition::default() };
+        models::source::fill(app, caller, workspace, &mut files).await?;
+        (address, is_file, run) = (files.path.unwrap_or_default(), files.is_file, files.lineage.and_then(|it| it.run));
+    }
+    let files = if let Some(digest) = address.strip_prefix("tree:").and_then(|digest| digest.parse().ok()) {
+        admission.check_content(caller.user(), &ContentReference { key: "path".to_owned(), digest, tree: true }).await?;
+        FoundFiles::Stored(admission.whole_tree(digest).await?, is_file)
+    } else {
+        match places.place(&address, is_folder)? {
+            DataPlace::Remote(path) => FoundFiles::Remote(path),
+            DataPlace::Own(path) => {
+                let (tree, is_file) = admission.own_files(&places, &path).await?;
+                FoundFiles::Stored(tree, is_file)
+            }
+        }
+    };
+    Ok((files, run))
+}
+
+/// The run and the address in a datastore, if `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` names an output that went there.
+pub(crate) async fn remote_output(app: &App, workspace: &str, address: &str) -> ApiResult<Option<(String, String)>> {
+    let parts: Vec<&str> = address.strip_prefix("azureml://jobs/").unwrap_or_default().splitn(5, '/').collect();
+    let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
+    // The name may also be an id of MLflow's API.
+    let Ok(run) = live_view::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
+    let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).ok();
+    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output)) else { return Ok(None) };
+    if run.state != RunState::Completed {
+        return Err(bad_request(format!("run {name} has not completed, so its output `{output}` may be incomplete")));
+    }
+    let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
+    Ok(Some((name.to_owned(), whole.trim_end_matches('/').replace("${{name}}", name))))
+}
+
+/// Why this controller does not open a store for the caller.
+pub(super) fn only_for_nodes(app: &App, caller: &Caller, store: &RemoteStore) -> Option<&'static str> {
+    match store {
+        RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => Some("only nodes mount this kind of store"),
+        RemoteStore::Folder { root } if !Path::new(root).is_dir() => Some("the server's machine does not have this folder"),
+        RemoteStore::Folder { .. } if app.controller.users().unix_user(caller.user()).is_some() => {
+            Some("your runs have a Unix user, and the server would use this folder with other rights")
+        }
+        _ => None,
+    }
+}
+
+/// Works with a store on another thread.
+pub(super) async fn with_remote<T: Send + 'static>(
+    app: &App,
+    workspace: &str,
+    path: RemotePath,
+    work: impl FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
+) -> ApiResult<Result<T, RemoteError>> {
+    start(app, workspace, path, work).await?.await.map_err(internal)
+}
+
+/// The same work, which goes on without its future.
+pub(super) async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static>(
+    app: &App,
+    workspace: &str,
+    path: RemotePath,
+    work: W,
+) -> ApiResult<impl Future<Output = Result<Result<T, RemoteError>, actix_web::error::BlockingError>> + use<T, W>> {
+    let allowed = app.admission.data_places(workspace).await?.allowed;
+    let mut access = RemoteAccess { allowed, patience: PATIENCE, ..RemoteAccess::default() };
+    for name in path.store.secrets() {
+        let value = app.controller.secret(workspace, &name).await?.ok_or_else(|| {
+            bad_request(format!("the datastore needs the secret {name}; store it with `tidegate secret set {name}`"))
+        })?;
+        access.secrets.insert(name, value.0);
+    }
+    let turn = OPEN_STORES.acquire().await.map_err(internal)?;
+    Ok(web::block(move || {
+        let _turn = turn;
+        work(&Remote::open(&path, &access)?)
+    }))
+}
+
+/// No client repeats these, so the user sees what the store has said.
+pub(super) fn problem(error: &RemoteError) -> ApiError {
+    match error.fault {
+        RemoteFault::Missing => not_found(error.to_string()),
+        _ => ApiError::new(424, "datastore", "The datastore cannot be used", error.to_string()),
+    }
+}

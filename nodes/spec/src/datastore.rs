@@ -1,0 +1,239 @@
+//! Datastores, with the keys of Azure ML's files and our own for other stores.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::{AzureStorage, RemoteStore};
+use crate::secret;
+use crate::source::SourceText;
+use crate::tree::YamlNode;
+
+/// The keys below `credentials` that may stand in a definition as they are.
+const PUBLIC: [&str; 2] = ["tenant_id", "client_id"];
+
+/// A checked definition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DatastoreSpec {
+    pub store: RemoteStore,
+    /// The folder of a bucket at which the datastore's paths begin. It has no slash at either end.
+    pub prefix: String,
+}
+
+type ReadStore = fn(&Fields<'_>) -> Result<RemoteStore, SpecError>;
+
+macro_rules! keys {
+    ($($key:literal),*) => {
+        &MapSchema { known: &["type", "description", "tags", $($key),*], read_only: &["$schema", "id", "name"] }
+    };
+}
+
+macro_rules! credentials {
+    ($fields:expr, $($key:literal),*) => {
+        StoreCredentials($fields.read("credentials", |it| it.read_map(&MapSchema { known: &[$($key),*], read_only: &[] }))?)
+    };
+}
+
+const TYPES: [(&str, (&MapSchema, ReadStore)); 8] = [
+    ("folder", (keys!["path"], |fields| Ok(RemoteStore::Folder { root: absolute(fields)? }))),
+    ("nfs", (keys!["server", "port", "path"], nfs)),
+    ("s3", (keys!["bucket", "prefix", "endpoint", "region", "credentials"], s3)),
+    ("gcs", (keys!["bucket", "prefix", "endpoint", "credentials"], gcs)),
+    ("sftp", (keys!["host", "port", "user", "host_key", "path", "credentials"], sftp)),
+    (
+        "azure_blob",
+        (keys!["account_name", "container_name", "prefix", "endpoint", "protocol", "credentials"], |fields| {
+            azure(fields, "blob", "container_name").map(RemoteStore::AzureBlob)
+        }),
+    ),
+    (
+        "azure_file",
+        (keys!["account_name", "file_share_name", "prefix", "endpoint", "protocol", "credentials"], |fields| {
+            azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles)
+        }),
+    ),
+    // Such an account also answers as Blob Storage.
+    (
+        "azure_data_lake_gen2",
+        (keys!["account_name", "filesystem", "prefix", "endpoint", "protocol", "credentials"], |fields| {
+            azure(fields, "blob", "filesystem").map(RemoteStore::AzureBlob)
+        }),
+    ),
+];
+
+impl DatastoreSpec {
+    /// Reads a definition whose credentials are secrets.
+    ///
+    /// # Errors
+    /// The first key that is wrong. No error repeats a credential.
+    pub fn from_json(value: &Value) -> Result<DatastoreSpec, SpecError> {
+        let node = YamlNode::deserialize(value).map_err(|error| {
+            SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
+        })?;
+        let source = SourceText::new("", "");
+        let root = Field::root(&node, &source);
+        let (schema, read) = Fields::of(&root)?.required("type")?.choice(&TYPES, str::to_lowercase)?;
+        let fields = root.read_map(schema)?;
+        let prefix = fields.read("prefix", |field| plain_path(field, field.text()?))?.unwrap_or_default();
+        Ok(DatastoreSpec { store: read(&fields)?, prefix: prefix.trim_matches('/').to_owned() })
+    }
+
+    /// Replaces the credentials that a file has in plain text, as Azure ML's do. Returns the secrets that must hold them.
+    pub fn move_to_secrets(name: &str, definition: &mut Value) -> Vec<(String, String)> {
+        let credentials = definition.get_mut("credentials").and_then(Value::as_object_mut);
+        let moved = |(key, value): (&String, &mut Value)| {
+            let text = value.as_str().filter(|text| !PUBLIC.contains(&key.as_str()) && !text.contains("${{"))?;
+            let (secret, text) = (format!("datastore.{name}.{key}"), text.to_owned());
+            *value = format!("${{{{secrets.{secret}}}}}").into();
+            Some((secret, text))
+        };
+        credentials.into_iter().flatten().filter_map(moved).collect()
+    }
+}
+
+struct StoreCredentials<'a>(Option<Fields<'a>>);
+
+impl StoreCredentials<'_> {
+    fn text(&self, key: &str) -> Result<Option<String>, SpecError> {
+        self.0.as_ref().map_or(Ok(None), |fields| fields.text(key))
+    }
+
+    /// The name of the secret that is the whole value.
+    fn secret(&self, key: &str) -> Result<Option<String>, SpecError> {
+        let Some(field) = self.0.as_ref().and_then(|fields| fields.get(key)) else { return Ok(None) };
+        let text = field.secret()?;
+        let is_whole = secret::split_at_secrets(&text).filter(|part| !part.is_empty()).count() == 1;
+        match secret::names(&text).next() {
+            Some(name) if is_whole && secret::misspelt(&text).is_none() => Ok(Some(name.to_owned())),
+            _ => Err(field.contradiction(
+                "readers of the workspace would see it here; store it with `tidegate secret set NAME`, and write \
+                 `${{secrets.NAME}}`",
+            )),
+        }
+    }
+
+    /// Refuses some of these keys without the others.
+    fn together(&self, keys: &[&str]) -> Result<(), SpecError> {
+        match &self.0 {
+            Some(fields) if keys.iter().any(|key| fields.get(key).is_some()) => {
+                keys.iter().try_for_each(|key| fields.required(key).map(drop))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A name that goes into an address or an argument.
+fn word(fields: &Fields<'_>, key: &str) -> Result<String, SpecError> {
+    let field = fields.required(key)?;
+    let text = field.text()?;
+    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:$".contains(letter));
+    if text.is_empty() || text.starts_with(['-', '.']) || !is_plain {
+        return Err(field.invalid("a name of letters, digits, `-`, `_` and `.`"));
+    }
+    Ok(text)
+}
+
+fn plain_path(field: &Field<'_>, text: String) -> Result<String, SpecError> {
+    if text.split('/').any(|part| part == "..") || text.contains(char::is_control) {
+        return Err(field.invalid("a path without `..`"));
+    }
+    Ok(text)
+}
+
+fn absolute(fields: &Fields<'_>) -> Result<String, SpecError> {
+    let field = fields.required("path")?;
+    match field.text()? {
+        text if text.starts_with('/') => plain_path(&field, text),
+        _ => Err(field.invalid("a path that begins with `/`")),
+    }
+}
+
+fn port(fields: &Fields<'_>) -> Result<Option<u16>, SpecError> {
+    Ok(fields.read("port", |field| field.integer(1, 65_535))?.and_then(|port| port.try_into().ok()))
+}
+
+fn url(field: &Field<'_>) -> Result<String, SpecError> {
+    let text = field.text()?;
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    if rest.is_none_or(|rest| rest.is_empty() || rest.contains(['@', '?', '#', ' '])) {
+        return Err(field.contradiction("write a URL with https:// or http://, without a user and a query"));
+    }
+    Ok(text.trim_end_matches('/').to_owned())
+}
+
+fn nfs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+    Ok(RemoteStore::Nfs { server: word(fields, "server")?, port: port(fields)?, export: absolute(fields)? })
+}
+
+fn s3(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+    let keys = credentials!(fields, "access_key_id", "secret_access_key", "session_token");
+    keys.together(&["access_key_id", "secret_access_key"])?;
+    Ok(RemoteStore::S3 {
+        bucket: word(fields, "bucket")?,
+        endpoint: fields.read("endpoint", url)?,
+        region: fields.read("region", |_| word(fields, "region"))?,
+        access_key_id_secret: keys.secret("access_key_id")?,
+        secret_access_key_secret: keys.secret("secret_access_key")?,
+        session_token_secret: keys.secret("session_token")?,
+    })
+}
+
+fn gcs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+    Ok(RemoteStore::Gcs {
+        bucket: word(fields, "bucket")?,
+        endpoint: fields.read("endpoint", url)?,
+        service_account_secret: credentials!(fields, "service_account").secret("service_account")?,
+    })
+}
+
+fn sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
+    let keys = credentials!(fields, "password", "private_key");
+    let (password_secret, private_key_secret) = (keys.secret("password")?, keys.secret("private_key")?);
+    if password_secret.is_none() && private_key_secret.is_none() {
+        return Err(fields.map.contradiction("SFTP needs `credentials` with a `password` or a `private_key`"));
+    }
+    // A line of `ssh-keyscan` begins with the host, and one of a `.pub` file ends with a comment.
+    let line = fields.text("host_key")?.unwrap_or_default();
+    let is_type = |word: &&str| word.starts_with("ssh-") || word.starts_with("ecdsa-");
+    let key: Vec<&str> = line.split_whitespace().skip_while(|word| !is_type(word)).take(2).collect();
+    if key.len() < 2 {
+        return Err(fields.get("host_key").unwrap_or(fields.map.clone()).contradiction(
+            "`host_key` must be the server's public key, `ssh-ed25519 AAAA...`; `ssh-keyscan HOST` prints it",
+        ));
+    }
+    Ok(RemoteStore::Sftp {
+        host: word(fields, "host")?,
+        port: port(fields)?.unwrap_or(22),
+        user: word(fields, "user")?,
+        host_key: key.join(" "),
+        root: fields.read("path", |field| plain_path(field, field.text()?))?.unwrap_or_default(),
+        password_secret,
+        private_key_secret,
+    })
+}
+
+fn azure(fields: &Fields<'_>, service: &str, container: &str) -> Result<AzureStorage, SpecError> {
+    let keys = credentials!(fields, "account_key", "sas_token", "tenant_id", "client_id", "client_secret");
+    keys.together(&["tenant_id", "client_id", "client_secret"])?;
+    let schemes = [("https", "https"), ("wasbs", "https"), ("abfss", "https"), ("http", "http")];
+    let scheme = fields.read("protocol", |field| field.choice(&schemes, str::to_lowercase))?.unwrap_or("https");
+    let account = word(fields, "account_name")?;
+    // Azure ML's `endpoint` is the domain of a cloud. An emulator needs a whole URL.
+    let endpoint = match fields.get("endpoint") {
+        Some(field) if field.text()?.contains("://") => url(&field)?,
+        Some(_) => format!("{scheme}://{account}.{service}.{}", word(fields, "endpoint")?),
+        None => format!("{scheme}://{account}.{service}.core.windows.net"),
+    };
+    Ok(AzureStorage {
+        account,
+        container: word(fields, container)?,
+        endpoint,
+        account_key_secret: keys.secret("account_key")?,
+        sas_token_secret: keys.secret("sas_token")?,
+        tenant_id: keys.text("tenant_id")?,
+        client_id: keys.text("client_id")?,
+        client_secret: keys.secret("client_secret")?,
+    })
+}

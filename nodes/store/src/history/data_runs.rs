@@ -1,0 +1,63 @@
+//! Finds runs by the data that they use and publish. Admission names both in a job's properties, which get rows among the tags.
+
+use rusqlite::{OptionalExtension, params};
+use tidegate_scheduler::ids::RunId;
+
+use super::{HistoryError, RunHistory};
+
+/// A job has a property of this name for each input that is a data asset, or a path in the workspace's own datastore. The
+/// input's name follows, and the value is `NAME:VERSION` or the address.
+pub const DATA_PROPERTY: &str = "tidegate.data.";
+/// The same for each output that becomes an asset, or goes to the workspace's own datastore.
+pub const PUBLISHES_PROPERTY: &str = "tidegate.publishes.";
+
+/// The tag by which lists find the runs that have used `NAME:VERSION`.
+pub fn tag_of_use(version: &str) -> String {
+    format!("{DATA_PROPERTY}{version}")
+}
+
+/// The tag that a property gives its run.
+pub(super) fn tag_of(key: &str, value: &str) -> Option<String> {
+    if key.starts_with(DATA_PROPERTY) {
+        return Some(tag_of_use(value));
+    }
+    key.starts_with(PUBLISHES_PROPERTY).then(|| PUBLISHES_PROPERTY.to_owned())
+}
+
+impl RunHistory {
+    /// The workspaces with runs that publish outputs, each with the log entry that changed one of them last.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn publishing_workspaces(&self) -> Result<Vec<(String, u64)>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(
+                "SELECT r.workspace, max(r.changed) FROM tags t CROSS JOIN runs r ON r.run = t.run WHERE t.key = ?1 GROUP BY 1",
+            )?
+            .query_map([PUBLISHES_PROPERTY], |row| Ok((row.get(0)?, row.get(1)?)))?
+            .collect()
+        })?)
+    }
+
+    /// The first run that publishes outputs and has completed after another one. Each is given with the log entry of its end.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn next_to_publish(
+        &self,
+        workspace: &str,
+        (index, run): (u64, RunId),
+    ) -> Result<Option<(u64, RunId)>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(
+                "SELECT at, run FROM (
+                    SELECT (SELECT max(e.log_index) FROM elements e WHERE e.run = r.run) AS at, r.run AS run
+                    FROM tags t CROSS JOIN runs r ON r.run = t.run
+                    WHERE t.key = ?1 AND r.workspace = ?2 AND r.completed = r.elements AND r.changed >= ?3
+                ) WHERE (at, run) > (?3, ?4) ORDER BY at, run LIMIT 1",
+            )?
+            .query_row(params![PUBLISHES_PROPERTY, workspace, index, run.0], |row| Ok((row.get(0)?, RunId(row.get(1)?))))
+            .optional()
+        })?)
+    }
+}

@@ -1,0 +1,61 @@
+//! Takes a part out of a folder tree, and puts one in.
+
+use std::collections::BTreeMap;
+
+use super::{FolderTree, TreeEntry, TreeError, TreeKind};
+
+impl FolderTree {
+    /// The folder at `path`, or a folder with the file at `path` and `true`. `None` if no file is there.
+    ///
+    /// # Errors
+    /// When a link leads out of that part.
+    pub fn part(&self, path: &str) -> Result<Option<(FolderTree, bool)>, TreeError> {
+        let is_file = matches!(self.get(path), Some(TreeKind::File { .. }));
+        let below = |entry: &TreeEntry| {
+            let rest = match entry.path.strip_prefix(path)? {
+                rest if path.is_empty() => rest,
+                "" if is_file => path.rsplit('/').next()?,
+                rest => rest.strip_prefix('/')?,
+            };
+            Some(TreeEntry { path: rest.to_owned(), kind: entry.kind.clone() })
+        };
+        let part = FolderTree::new(self.entries.iter().filter_map(below).collect())?;
+        let has_files = part.files().next().is_some();
+        Ok(has_files.then_some((part, is_file)))
+    }
+
+    /// This tree with the content of `part` below `path`, or with its only file at `path`. As in a bucket, files with the same
+    /// names are replaced, and others stay.
+    ///
+    /// # Errors
+    /// When a name is invalid, or a file would take the place of a folder that has content.
+    pub fn with_part(&self, path: &str, part: &FolderTree, is_file: bool) -> Result<FolderTree, TreeError> {
+        let mut all: BTreeMap<String, TreeKind> =
+            self.entries.iter().map(|entry| (entry.path.clone(), entry.kind.clone())).collect();
+        for entry in &part.entries {
+            let at = match path {
+                "" => entry.path.clone(),
+                _ if is_file => path.to_owned(),
+                _ => format!("{path}/{}", entry.path),
+            };
+            for (end, _) in at.match_indices('/') {
+                if !all.contains_key(&at[..end]) {
+                    all.insert(at[..end].to_owned(), TreeKind::Dir);
+                }
+            }
+            all.insert(at, entry.kind.clone());
+        }
+        FolderTree::new(all.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect())
+    }
+
+    /// This tree without `path` and what is below it.
+    ///
+    /// # Errors
+    /// When what is left is no valid tree.
+    pub fn without_part(&self, path: &str) -> Result<FolderTree, TreeError> {
+        let stays = |entry: &&TreeEntry| {
+            entry.path.strip_prefix(path).is_none_or(|rest| !rest.is_empty() && !rest.starts_with('/'))
+        };
+        FolderTree::new(self.entries.iter().filter(stays).cloned().collect())
+    }
+}
