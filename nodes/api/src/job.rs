@@ -80,6 +80,10 @@ pub(crate) struct Job {
     /// How the instances of a distributed run find each other.
     #[schema(required = false)]
     distribution: JobDistribution,
+    /// What the run's owner can open with `tidegate run open`, by name. Each has a `type`: `jupyter_lab`, `tensor_board` with
+    /// `log_dir`, `vs_code`, `ssh`, or `custom` with the `port` at which the command listens.
+    #[schema(required = false, value_type = BTreeMap<String, Object>)]
+    services: serde_json::Value,
     /// Settings that Azure ML does not have.
     #[schema(required = false)]
     tidegate: JobSettings,
@@ -430,6 +434,26 @@ struct JobSettings {
     /// The modification times of `code`, as `blob:sha256-...`: a MessagePack array with nanoseconds since 1970 for each entry.
     #[schema(required = false)]
     code_times: String,
+    /// What is mounted while the command runs, by name. The command finds it in `$TIDEGATE_MOUNTS`.
+    #[schema(required = false)]
+    mounts: BTreeMap<String, JobMount>,
+    /// How long a datastore may be silent while files move. Default: 2 minutes.
+    #[schema(required = false)]
+    data_timeout: JobDuration,
+}
+
+/// A mount, with either `path` or `command`.
+#[derive(Deserialize, ToSchema)]
+struct JobMount {
+    /// A folder in a datastore, written as for an input.
+    #[schema(required = false)]
+    path: String,
+    /// The name of a mount command of the controller's file.
+    #[schema(required = false)]
+    command: String,
+    /// `ro_mount`, the default, or `rw_mount`.
+    #[schema(required = false)]
+    mode: String,
 }
 
 /// The elements of an array: indices such as `1-100` or `1,5,10-50:10`, or a list of values.
