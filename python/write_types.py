@@ -9,7 +9,8 @@ import tidegate
 
 #: The schemas that the client names. Those that they refer to come with them.
 ROOTS = """ElementView Explanation KeepAnswer NodeView OutputView PoolView Preview Problem RunChange RunDetails RunStatus
-RunSummary StatusView Touched UserView AssetView TrackedRun ScheduleStatus""".split()
+RunSummary StatusView Touched UserView AssetView TrackedRun ScheduleStatus
+DataCopied DataEntry DataLineage""".split()
 
 HEAD = '''"""The bodies of the REST API, which `/openapi.json` describes. `make python-types` writes this file."""
 

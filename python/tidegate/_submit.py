@@ -46,6 +46,7 @@ class SubmitOptions(TypedDict, total=False):
     from_checkpoint: str | Run[Any] | None
     after: str | Run[Any] | Iterable[str | Run[Any]] | None
     env: Mapping[str, object] | None
+    input: Mapping[str, str | os.PathLike[str]] | None
     require: Mapping[str, str] | None
     set: Mapping[str, object] | None
 
@@ -98,7 +99,7 @@ def _arguments(key: str, value: Any) -> list[str]:
         return [flag]
     if key == "set" and isinstance(value, Mapping):
         return [f"{flag}={name}={_json(item)}" for name, item in value.items()]
-    if key in ("env", "require") and isinstance(value, Mapping):
+    if key in ("env", "input", "require") and isinstance(value, Mapping):
         return [f"{flag}={name}={item}" for name, item in value.items() if item is not None]
     is_single = isinstance(value, str) or not isinstance(value, Iterable)
     items = [str(_plain(key, item)) for item in ([value] if is_single else value)]

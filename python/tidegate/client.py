@@ -16,15 +16,15 @@ from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
 from ._submit import JobSource, SubmitOptions, command_line, opened
+from .data import DataCalls
 from .errors import Refused
 from .run import Run
-from .tracking import TrackingCalls
 from .types import NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 
 
-class Calls(TrackingCalls[Mode]):
+class Calls(DataCalls[Mode]):
     #: The URLs and tokens of the servers that `up` has started.
     _started: ClassVar[list[tuple[str, str]]] = []
 

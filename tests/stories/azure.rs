@@ -1,5 +1,6 @@
 //! Real job files are accepted unchanged and end as expected.
 
+mod data;
 mod examples;
 mod pipelines;
 mod real_files;

@@ -177,6 +177,7 @@ pages! {
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
     machines: "docs/machines.md",
+    data: "docs/data.md",
     models: "docs/models.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",

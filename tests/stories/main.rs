@@ -10,6 +10,7 @@ mod clouds;
 mod comparing;
 mod configuration;
 mod content_access;
+mod data;
 mod distributed;
 mod docs;
 mod environments;

@@ -83,7 +83,18 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-gateway",
         "nodes/gateway",
-        &["admission", "api", "cloud", "controller", "spec", "store", "transport", "wire", "scheduler"],
+        &[
+            "admission",
+            "api",
+            "cloud",
+            "controller",
+            "remote",
+            "spec",
+            "store",
+            "transport",
+            "wire",
+            "scheduler",
+        ],
     ),
     ("tidegate-client", "nodes/client", &["api", "os", "scheduler", "spec", "store", "transport"]),
     (

@@ -146,6 +146,16 @@ impl HostList {
         self.0.is_empty()
     }
 
+    /// The entries as they were written.
+    pub fn entries(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|rule| rule.text.as_str())
+    }
+
+    /// Whether a name that is not listed can pass by its address.
+    pub fn has_networks(&self) -> bool {
+        self.0.iter().any(|rule| matches!(rule.hosts, RuleHosts::Network(..)))
+    }
+
     /// Whether `host` may be called at an address to which it has resolved. A listed name allows only public addresses.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! What all admissions of one server share.
 
+use crate::data::rules::DataRules;
 use crate::error::AdmissionError;
 use std::sync::Arc;
 use tidegate_controller::Controller;
@@ -16,6 +17,8 @@ pub struct AdmissionConfig {
     pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
+    /// The hosts and folders that workspaces may name.
+    pub data: DataRules,
     /// The largest local file that is stored for an input, in bytes.
     pub file_limit: u64,
     /// The same for a folder.

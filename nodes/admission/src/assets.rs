@@ -1,6 +1,7 @@
 //! Admits versions of assets, and lists their kinds.
 
 mod component;
+pub(crate) mod data;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
@@ -22,6 +23,8 @@ use tidegate_scheduler::command::AssetChange;
 pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<environment::Environment>(),
     AdmittedKind::of::<WebhookDefinition>(),
+    AdmittedKind::of::<data::Datastore>(),
+    AdmittedKind::DATA,
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),

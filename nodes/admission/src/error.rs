@@ -85,6 +85,11 @@ pub enum AdmissionFault {
     SizeOfThisMachine,
     #[error("{0}")]
     NoRentedSize(String),
+    /// Nothing is at an address, or it names no datastore.
+    #[error("{0}")]
+    NoData(String),
+    #[error("{0}")]
+    PlaceNotAllowed(String),
     #[error(transparent)]
     Path(#[from] PathError),
     #[error(transparent)]

@@ -9,6 +9,7 @@
 mod admission;
 mod assets;
 mod content_access;
+mod data;
 mod environment;
 mod error;
 mod gpu_model;
@@ -29,9 +30,14 @@ mod serverless;
 mod stored_content;
 mod submissions;
 mod this_machine;
+mod try_out;
 
 pub use admission::{Admission, AdmissionConfig};
+pub use assets::data::read_data;
 pub use assets::{AdmittedKind, KINDS, model};
+pub use data::own_store::OwnDatastore;
+pub use data::places::{DataPlace, DataPlaces};
+pub use data::rules::DataRules;
 pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };

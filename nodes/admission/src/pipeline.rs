@@ -5,11 +5,12 @@ use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::check_passwords;
 use crate::submissions::{AdmittedJob, Submissions, SubmitPurpose};
+use crate::try_out::try_out;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
-use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Command, Entry, Submit};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
@@ -136,6 +137,7 @@ impl Submissions<'_> {
                 pinned["tidegate"] = settings.clone();
             }
             step.job = pinned;
+            name_remote_outputs(step, &parent.name);
             let new: Vec<String> = more.into_iter().filter(|warning| !warnings.contains(warning)).collect();
             warnings.extend(new);
         }
@@ -153,14 +155,26 @@ pub fn fill_name(job: &mut Value, name: &str) {
     }
 }
 
+/// Later steps read these outputs by their addresses, so the addresses are fixed now.
+fn name_remote_outputs(step: &mut PlannedStep, parent: &str) {
+    let names: Vec<String> =
+        step.job["outputs"].as_object().into_iter().flatten().map(|it| it.0.clone()).collect();
+    for name in names {
+        if let Some(path) = step.remote_output(&name) {
+            step.job["outputs"][&name]["path"] =
+                path.replace("${{name}}", &format!("{parent}-{}", step.name)).into();
+        }
+    }
+}
+
 /// These are no refusals, because a step that is reused brings the files that the version has.
 fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<String> {
     let taken = step.models.iter().filter_map(|model| {
-        let known = state.assets().find(&AssetKey::new(&parent.workspace, AssetKind::MODEL, &model.name))?;
+        let known = state.assets().find(&AssetKey::new(&parent.workspace, model.asset_kind(), &model.name))?;
         let version = &known.version(model.version.as_ref()?)?.version;
         Some(format!(
-            "model {}:{version} exists, so the pipeline will fail unless step {} writes the same files; without `version` the next one is used",
-            model.name, step.name
+            "{} {}:{version} exists, so the pipeline will fail unless step {} writes the same files; without `version` the next one is used",
+            model.asset_kind(), model.name, step.name
         ))
     });
     taken.collect()
@@ -210,21 +224,13 @@ fn check_names(
         )));
     }
     for (index, model) in step.models.iter().enumerate() {
-        let key = AssetKey::new(&parent.workspace, AssetKind::MODEL, &model.name);
+        let key = AssetKey::new(&parent.workspace, model.asset_kind(), &model.name);
         let change = AssetChange::Put { version: None, definition: b"{}".to_vec(), blobs: Vec::new() };
         let at = format!("job.{}", compiled.key_of_model(position, index));
         try_out(state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))
             .map_err(|refusal| AdmissionError::new(refusal, at))?;
     }
     Ok(())
-}
-
-/// Whether the core would accept a command now.
-fn try_out(state: &State, command: ClientCommand) -> Result<(), Refusal> {
-    let commands = vec![Command::Client { key: None, command }];
-    let entry = Entry { now: state.now(), wall: state.wall(), commands };
-    let reply = state.fork().apply(state.applied() + 1, &entry).replies.pop();
-    reply.map_or(Err(Refusal::Uncertain), |(_, reply)| reply.map(drop))
 }
 
 /// Moves an error in the job of a step to the key of the pipeline from which that part comes.

@@ -3,7 +3,9 @@
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use serde_json::Value;
 use std::str::FromStr;
-use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, JobInput, PipelineDocument, PipelinePlan};
+use tidegate_spec::{
+    CommandJob, DataAddress, DataPath, EnvironmentRef, JobInput, PipelineDocument, PipelinePlan,
+};
 use tidegate_store::{Digest, HeldContent};
 
 /// Content in the blob store that a job refers to.
@@ -63,7 +65,11 @@ pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentRefere
 /// Each path of a job, as a reference or as the reason why it is none.
 pub(crate) fn references(job: &CommandJob) -> Vec<Result<ContentReference, AdmissionError>> {
     let code = job.code.iter().map(|code| ("job.code".to_owned(), code));
+    let is_address =
+        |path: &DataPath| matches!(path, DataPath::Uri(uri) if DataAddress::parse(uri).is_some());
     let inputs = job.inputs.iter().filter_map(|(name, input)| match input {
+        // Admission has found it in a datastore, or has refused the job.
+        JobInput::Data(data) if is_address(&data.path) => None,
         JobInput::Data(data) => Some((format!("job.inputs.{name}.path"), &data.path)),
         JobInput::Literal(_) => None,
     });

@@ -1,6 +1,7 @@
 //! The steps of admission, in their order.
 
 use crate::admission::Admission;
+use crate::data::job_paths;
 use crate::environment::complete_environment;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::gpu_model::meet_gpu_model;
@@ -12,7 +13,7 @@ use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::this_machine::choose_this_machine;
 use crate::{local_inputs, model_inputs, programs, serverless};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::Refusal;
@@ -94,8 +95,8 @@ impl<'a> Submissions<'a> {
     ) -> Result<AdmittedJob, AdmissionError> {
         let (admission, controller) = (self.admission, &self.admission.controller);
         // Rare steps are in boxes, since their size would count for each run of a batch.
+        let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
         if !admission.config.outside.mirrors.is_empty() {
-            let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
         if model_inputs::may_have_models(&request.job) {
@@ -104,10 +105,15 @@ impl<'a> Submissions<'a> {
         if programs::are_wanted(&request.job) {
             Box::pin(programs::fill(admission, self.user, &mut request.job)).await?;
         }
+        let mut warnings = Vec::new();
+        if job_paths::may_have_data(&request.job) {
+            warnings =
+                Box::pin(job_paths::pin(admission, &mut request, &default_name, (uploader, is_step))).await?;
+        }
         let password = password_warning(&request.job);
         let image =
             complete_environment(admission, &mut request, &self.images, self.purpose, &default_name).await?;
-        let mut warnings: Vec<String> = image.into_iter().chain(password).collect();
+        warnings.extend(image.into_iter().chain(password));
         warnings.extend(gpu_warning(&request.job));
         let rented = if controller.accounts().is_empty() {
             None
@@ -120,11 +126,15 @@ impl<'a> Submissions<'a> {
             job::read(request, default_name, choices)?;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
         let references = references.collect::<Result<Vec<_>, _>>()?;
-        self.check_secrets(&submit.workspace, secrets).await?;
+        admission
+            .check_secrets(&submit.workspace, secrets)
+            .await
+            .map_err(|it| it.at("job.environment_variables"))?;
         choose_this_machine(controller, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
+        Box::pin(job_paths::add_pool_mounts(admission, &mut submit)).await?;
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
@@ -181,21 +191,6 @@ impl<'a> Submissions<'a> {
                 Ok(reference) => reference.key == LOCK_KEY || reference.key.starts_with(FILES_KEY),
                 Err(error) => matches!(*error.cause, AdmissionFault::Path(PathError::Local(_))),
             }
-    }
-
-    async fn check_secrets(&self, workspace: &str, names: BTreeSet<String>) -> Result<(), AdmissionError> {
-        if names.is_empty() {
-            return Ok(());
-        }
-        let workspace = workspace.to_owned();
-        let unknown = self.admission.controller.read(move |core| {
-            let name =
-                names.into_iter().find(|name| core.state().secrets().get(&workspace, name).is_none())?;
-            Some(Refusal::UnknownSecret { workspace, name })
-        });
-        unknown
-            .await?
-            .map_or(Ok(()), |refusal| Err(AdmissionError::new(refusal, "job.environment_variables")))
     }
 
     /// Returns a warning, if there is one.

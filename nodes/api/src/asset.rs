@@ -1,5 +1,6 @@
 //! Types of the routes of assets, which are the same for every kind.
 
+pub(crate) mod data;
 pub(crate) mod schedule;
 
 use crate::times::Timestamp;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A version with its name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AssetView {
     /// The name that all its versions have.
     pub name: String,
@@ -21,7 +22,7 @@ pub struct AssetView {
     /// When the version was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added_at: Option<Timestamp>,
-    /// What it is. Absent in lists.
+    /// What it is. Lists have it only for datastores and data assets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub definition: Option<serde_json::Value>,

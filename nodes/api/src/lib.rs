@@ -36,6 +36,9 @@ mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use asset::data::{
+    DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
+};
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };

@@ -5,6 +5,7 @@ mod assets;
 mod backup;
 mod capacity;
 mod cluster;
+mod data;
 mod providers;
 mod runs;
 mod tracking;

@@ -235,9 +235,18 @@ impl Client {
         path: &str,
         server_wait: Duration,
     ) -> Result<T, ClientError> {
+        self.post_and_wait(path, &serde_json::json!({}), server_wait)
+    }
+
+    /// The same with a body.
+    pub(crate) fn post_and_wait<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        server_wait: Duration,
+    ) -> Result<T, ClientError> {
         let request = ApiRequest { server_wait, ..self.request(Method::POST, path, &[]) };
-        self.sender
-            .send(&request.with(RequestBody::json(&serde_json::json!({}))?), |answer| self.json(answer))
+        self.sender.send(&request.with(RequestBody::json(body)?), |answer| self.json(answer))
     }
 
     /// Sends a PUT request and ignores the body of the answer.

@@ -48,6 +48,7 @@ impl App {
         let admission = AdmissionConfig {
             gpu_model: config.gpu_model.clone(),
             outside: config.outside.clone(),
+            data: config.data.clone(),
             file_limit: config.limits.blob,
             folder_limit: config.limits.folder,
         };

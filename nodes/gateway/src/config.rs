@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tidegate_admission::DataRules;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 
@@ -18,6 +19,8 @@ pub struct GatewayConfig {
     pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
+    /// The hosts and folders that workspaces may name.
+    pub data: DataRules,
     /// The program that machines without one download.
     pub program: PathBuf,
     /// Settings for the agents of machines that join, which the gateway passes on.
@@ -43,6 +46,7 @@ impl GatewayConfig {
             limits: BodyLimits::default(),
             gpu_model: None,
             outside: OutsideAccess::default(),
+            data: DataRules::default(),
             // This program as it runs, even if its file was replaced.
             program: PathBuf::from("/proc/self/exe"),
             machine_settings: serde_json::Value::Null,

@@ -52,3 +52,4 @@ mod websocket;
 pub use config::{BodyLimits, GatewayConfig, HttpsConfig, ListenError};
 pub use https::machine_addresses;
 pub use server::{Gateway, GatewaySocket, local_url, openapi, url_for_others};
+pub use tidegate_admission::DataRules;

@@ -361,6 +361,10 @@ impl From<AdmissionError> for ApiError {
                 wrong("unknown-size", "There is no such VM size")
             }
             AdmissionFault::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
+            AdmissionFault::NoData(_) => ApiError::new(404, "no-data", "There is no such data", detail),
+            AdmissionFault::PlaceNotAllowed(_) => {
+                wrong("place-not-allowed", "The workspace may not use this place")
+            }
             AdmissionFault::Path(_) => wrong("local-path", "The path is local to another machine"),
             AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no folder"),
             AdmissionFault::MissingBlob(_) => {

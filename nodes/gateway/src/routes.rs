@@ -61,12 +61,14 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         schedules::statuses, schedules::status,
         tree::tree,
         runs::artifacts::list,
+        assets::data::lineage, assets::data::files::list, assets::data::files::content,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
         schedules::run_now,
+        assets::data::files::copy, assets::data::files::remove,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

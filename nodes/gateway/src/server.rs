@@ -185,6 +185,7 @@ impl Gateway {
                 tokio::select! {
                     ended = server => ended,
                     () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
+                    () = while_leading(&of_trees, crate::trees::published::lead) => Ok(()),
                     () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
                 }
             };

@@ -6,6 +6,7 @@ pub(crate) mod explain;
 mod models;
 pub(crate) mod pipeline;
 pub(crate) mod preview;
+pub(crate) mod published;
 mod results;
 pub(crate) mod reuse;
 pub(crate) mod run_token;

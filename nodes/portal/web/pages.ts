@@ -1,5 +1,6 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
+import { Data, DataAsset, Datastore } from "./pages/Data";
 import type { IconName } from "./parts";
 
 type Entry = {
@@ -13,5 +14,8 @@ type Entry = {
 export const PAGES: Entry[] = [
   // Work
   // Assets
+  { path: "/data", view: Data, nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
+  { path: "/data/:name", view: DataAsset },
+  { path: "/datastores/:name", view: Datastore },
   // Cluster
 ];

@@ -39,6 +39,15 @@ impl ProviderSettings {
         }
     }
 
+    /// What is mounted for each run, by name.
+    pub fn mounts(self) -> serde_json::Map<String, serde_json::Value> {
+        match self {
+            ProviderSettings::Local(LocalSettings { mounts, .. })
+            | ProviderSettings::Rented(RentedSettings { mounts, .. })
+            | ProviderSettings::Machines(MachineSettings { mounts, .. }) => mounts,
+        }
+    }
+
     /// The shell command that each node executes before its first run.
     pub fn setup(&self) -> Option<&str> {
         match self {

@@ -43,15 +43,17 @@ const TYPES: [(&str, (&MapSchema, ReadStore)); 8] = [
     ("sftp", (keys!["host", "port", "user", "host_key", "path", "credentials"], sftp)),
     (
         "azure_blob",
-        (keys!["account_name", "container_name", "prefix", "endpoint", "protocol", "credentials"], |fields| {
-            azure(fields, "blob", "container_name").map(RemoteStore::AzureBlob)
-        }),
+        (
+            keys!["account_name", "container_name", "prefix", "endpoint", "protocol", "credentials"],
+            |fields| azure(fields, "blob", "container_name").map(RemoteStore::AzureBlob),
+        ),
     ),
     (
         "azure_file",
-        (keys!["account_name", "file_share_name", "prefix", "endpoint", "protocol", "credentials"], |fields| {
-            azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles)
-        }),
+        (
+            keys!["account_name", "file_share_name", "prefix", "endpoint", "protocol", "credentials"],
+            |fields| azure(fields, "file", "file_share_name").map(RemoteStore::AzureFiles),
+        ),
     ),
     // Such an account also answers as Blob Storage.
     (
@@ -83,7 +85,8 @@ impl DatastoreSpec {
     pub fn move_to_secrets(name: &str, definition: &mut Value) -> Vec<(String, String)> {
         let credentials = definition.get_mut("credentials").and_then(Value::as_object_mut);
         let moved = |(key, value): (&String, &mut Value)| {
-            let text = value.as_str().filter(|text| !PUBLIC.contains(&key.as_str()) && !text.contains("${{"))?;
+            let text =
+                value.as_str().filter(|text| !PUBLIC.contains(&key.as_str()) && !text.contains("${{"))?;
             let (secret, text) = (format!("datastore.{name}.{key}"), text.to_owned());
             *value = format!("${{{{secrets.{secret}}}}}").into();
             Some((secret, text))
@@ -192,7 +195,9 @@ fn sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     let keys = credentials!(fields, "password", "private_key");
     let (password_secret, private_key_secret) = (keys.secret("password")?, keys.secret("private_key")?);
     if password_secret.is_none() && private_key_secret.is_none() {
-        return Err(fields.map.contradiction("SFTP needs `credentials` with a `password` or a `private_key`"));
+        return Err(fields
+            .map
+            .contradiction("SFTP needs `credentials` with a `password` or a `private_key`"));
     }
     // A line of `ssh-keyscan` begins with the host, and one of a `.pub` file ends with a comment.
     let line = fields.text("host_key")?.unwrap_or_default();
@@ -218,7 +223,8 @@ fn azure(fields: &Fields<'_>, service: &str, container: &str) -> Result<AzureSto
     let keys = credentials!(fields, "account_key", "sas_token", "tenant_id", "client_id", "client_secret");
     keys.together(&["tenant_id", "client_id", "client_secret"])?;
     let schemes = [("https", "https"), ("wasbs", "https"), ("abfss", "https"), ("http", "http")];
-    let scheme = fields.read("protocol", |field| field.choice(&schemes, str::to_lowercase))?.unwrap_or("https");
+    let scheme =
+        fields.read("protocol", |field| field.choice(&schemes, str::to_lowercase))?.unwrap_or("https");
     let account = word(fields, "account_name")?;
     // Azure ML's `endpoint` is the domain of a cloud. An emulator needs a whole URL.
     let endpoint = match fields.get("endpoint") {

@@ -300,9 +300,10 @@ fn alternative(kind: &str) -> &'static str {
             "instead, write that work as a job, and name it under `create_job`"
         }
         "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
-        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" => {
-            "instead, give a local `path` under the job's `inputs` (examples/inputs.yml)"
+        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" => {
+            "register it with `tidegate data apply FILE`, and name it under `inputs` in a job"
         }
+        "datastore" => "register it with `tidegate datastore apply FILE`",
         kind if kind.starts_with("compute.") => {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }

@@ -60,7 +60,7 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 43] = [
+const TYPES: [(&str, &str); 47] = [
     ("command", COMMAND_JOB),
     ("webhook", "webhook"),
     ("quota", "quota"),
@@ -84,6 +84,10 @@ const TYPES: [(&str, &str); 43] = [
     ("custom_model", "model"),
     ("mlflow_model", "model"),
     ("triton_model", "model"),
+    ("folder", "datastore"),
+    ("nfs", "datastore"),
+    ("gcs", "datastore"),
+    ("sftp", "datastore"),
     ("azure_blob", "datastore"),
     ("azure_file", "datastore"),
     ("azure_data_lake_gen1", "datastore"),
@@ -150,6 +154,8 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
         (Some(("schedule", field)), _) if has("import_data") => ("schedule.import", field),
         (Some((schema, _)), Some((kind, field))) if is_more_specific(schema, kind) => (kind, field),
         (Some(decided), _) => decided,
+        // Azure ML has the type `s3` for connections.
+        (None, Some(("connection", field))) if has("bucket") => ("datastore", field),
         (None, Some((COMMAND_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
             (COMMAND_COMPONENT, field)
         }

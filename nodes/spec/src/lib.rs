@@ -14,7 +14,9 @@
 
 mod azure_environments;
 mod credentials;
+mod data_address;
 mod data_path;
+mod datastore;
 mod document;
 mod duration;
 mod error;
@@ -49,7 +51,9 @@ mod tree;
 
 pub use azure_environments::{AzureEnvironment, azure_environment};
 pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
+pub use data_address::{DataAddress, OWN_DATASTORE};
 pub use data_path::DataPath;
+pub use datastore::DatastoreSpec;
 pub use document::{Document, FileKind, file_kind, read_file, read_keys, read_str};
 pub use duration::{iso8601, parse_duration};
 pub use error::{ErrorLocation, SpecError, SpecProblem};

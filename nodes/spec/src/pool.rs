@@ -247,6 +247,11 @@ impl PoolSpec {
         &self.sharing.mounts
     }
 
+    /// The mounts as a pool stores them among the settings of its provider.
+    pub fn stored_mounts(&self) -> Map<String, Value> {
+        self.mounts().iter().map(|(name, mount)| (name.clone(), serde_json::json!(mount))).collect()
+    }
+
     /// The VM size, [`DEFAULT_SIZE`] by default.
     pub fn size(&self) -> &str {
         self.size.as_deref().unwrap_or(DEFAULT_SIZE)
@@ -296,10 +301,13 @@ impl PoolSpec {
         &self.sharing.policy
     }
 
-    /// The provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`].
+    /// The provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`], and the mounts.
     pub fn provider(&self) -> Option<Map<String, Value>> {
         let own = self.tidegate.as_ref()?.iter().filter(|(key, _)| !POOL_SETTINGS.contains(&key.as_str()));
-        let own: Map<String, Value> = own.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut own: Map<String, Value> = own.map(|(key, value)| (key.clone(), value.clone())).collect();
+        if !self.mounts().is_empty() {
+            own.insert("mounts".to_owned(), self.stored_mounts().into());
+        }
         (!own.is_empty()).then_some(own)
     }
 }

@@ -1,9 +1,10 @@
 //! Refuses valid settings that Tidegate cannot run yet, instead of ignoring them.
 
+use crate::data_address::{DataAddress, OWN_DATASTORE};
 use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
 use crate::job::{
-    CommandJob, ContainerOptions, DataInput, Distribution, DistributionKind, InputMode, JobInput, JobOutput,
+    CommandJob, ContainerOptions, DataInput, Distribution, DistributionKind, JobInput, JobOutput,
     JobResources, JobTier, OutputMode, PREPARE, UnknownContainerOption,
 };
 use crate::pool::{PoolSpec, machines};
@@ -54,7 +55,6 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     if job.identity.is_some() {
         findings.add("identity", "an identity for a single run", Some("remove `identity`"));
     }
-    findings.0.retain(|(key, _)| !is_resolved(job, key));
     let mut errors: Vec<SpecError> =
         findings.0.into_iter().map(|(key, problem)| job.source_map.error(&key, problem)).collect();
     errors.extend(invalid_name(job.name.as_deref()).map(|problem| job.source_map.error("name", problem)));
@@ -67,15 +67,6 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     errors.extend(job.preparation().err());
     errors.extend(job.variable_errors());
     errors
-}
-
-/// Whether this is the path or the mode of an input or output that admission has found in a datastore.
-fn is_resolved(job: &CommandJob, key: &str) -> bool {
-    match (&job.tidegate.data, &key.split('.').collect::<Vec<_>>()[..]) {
-        (Some(data), ["inputs", name, "path" | "mode"]) => data.inputs.contains_key(*name),
-        (Some(data), ["outputs", name, "path" | "mode"]) => data.outputs.contains_key(*name),
-        _ => false,
-    }
 }
 
 /// An input whose path is an address. A server may have a local file or folder for it; otherwise `error` is right.
@@ -188,6 +179,7 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
     if let DataPath::Uri(uri) = &data.path
         && !data.is_registered_model()
         && !crate::is_logged_address(uri)
+        && DataAddress::parse(uri).is_none()
     {
         let kind = data.kind().name();
         let what = format!("an input of type {kind} from `{uri}`");
@@ -195,20 +187,12 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
             || kind.ends_with("_model") && uri.starts_with("azureml:") && !uri.contains('/')
         {
             "name a version or an alias too, as in `azureml:NAME:3` or `models:/NAME@champion`"
+        } else if uri.starts_with("azureml:") {
+            "write `azureml:NAME:1` or `azureml:NAME@latest` for a data asset, or `azureml://datastores/NAME/paths/PATH`"
         } else {
-            "give a local file or folder, or map the address to one below `mirrors` in the server's configuration"
+            "give a local file or folder or a path in a datastore, or map the address to one below `mirrors` in the server's configuration"
         };
         findings.add(&child("path"), what, Some(advice));
-    }
-    match data.mode {
-        Some(InputMode::Direct) => {
-            findings.add(&child("mode"), "the mode `direct`", Some("use `ro_mount` or `download`"));
-        }
-        Some(InputMode::EvalMount | InputMode::EvalDownload) => {
-            let what = "evaluating an MLTable before the run";
-            findings.add(&child("mode"), what, Some("use `ro_mount` or `download`"));
-        }
-        Some(InputMode::RoMount | InputMode::Download) | None => {}
     }
     if data.path_on_compute.is_some() {
         findings.add(
@@ -217,25 +201,29 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
             Some("remove `path_on_compute`"),
         );
     }
-    if data.datastore.is_some() {
-        findings.add(&child("datastore"), "choosing the datastore of an upload", Some("remove `datastore`"));
+    if data.datastore.as_deref().is_some_and(|name| crate::job::compute_name(name) != OWN_DATASTORE) {
+        let advice =
+            Some("remove `datastore`, or copy the files there with `tidegate data cp` and name that path");
+        findings.add(&child("datastore"), "choosing the datastore of an upload", advice);
     }
 }
 
 fn check_output(key: &str, output: &JobOutput, findings: &mut UnsupportedKeys) {
     let child = |name: &str| format!("{key}.{name}");
-    if let Some(path) = &output.path {
-        findings.add(&child("path"), format!("storing an output at `{path}`"), Some("remove `path`"));
-    }
-    if output.mode == Some(OutputMode::Direct) {
-        findings.add(&child("mode"), "the mode `direct`", Some("use `rw_mount` or `upload`"));
-    }
-    if output.name.is_some() {
-        findings.add(
-            &child("name"),
-            "registering an output as an asset",
-            Some("remove `name` and `version`; `tidegate model register --run` registers a model afterwards"),
-        );
+    let is_place = |path: &str| !matches!(DataAddress::parse(path), None | Some(DataAddress::Asset { .. }));
+    match &output.path {
+        Some(path) if !is_place(path) => {
+            let advice = Some("write `azureml://datastores/NAME/paths/PATH`, or remove `path`");
+            findings.add(&child("path"), format!("storing an output at `{path}`"), advice);
+        }
+        None if output.mode == Some(OutputMode::Direct) => {
+            findings.add(
+                &child("mode"),
+                "the mode `direct` without a `path`",
+                Some("use `rw_mount` or `upload`"),
+            );
+        }
+        _ => {}
     }
 }
 

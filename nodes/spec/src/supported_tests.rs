@@ -44,21 +44,17 @@ fn a_zero_byte_is_refused_at_its_key() {
 }
 
 /// Unsupported settings, and the key of the error.
-const REFUSED: [(&str, &str); 28] = [
+const REFUSED: [(&str, &str); 24] = [
     ("code: https://h/x", "code"),
     ("code: azureml:c:1", "code"),
-    ("inputs: {a: {path: 'https://h/x'}}", "inputs.a.path"),
+    ("inputs: {a: {path: 'ftp://h/x'}}", "inputs.a.path"),
     ("inputs: {a: {path: 'wasbs://c@h/x'}}", "inputs.a.path"),
-    ("inputs: {a: {path: azureml:d:1}}", "inputs.a.path"),
-    ("inputs: {a: {path: d@latest}}", "inputs.a.path"),
-    ("inputs: {a: {path: 'azureml://datastores/d/paths/p', type: mltable}}", "inputs.a.path"),
-    ("inputs: {a: {path: x, mode: direct}}", "inputs.a.mode"),
-    ("inputs: {a: {path: x, type: mltable, mode: eval_mount}}", "inputs.a.mode"),
+    ("inputs: {a: {path: azureml:d}}", "inputs.a.path"),
+    ("inputs: {a: {path: 'azureml://datastores/d/p', type: mltable}}", "inputs.a.path"),
     ("inputs: {a: {path: x, path_on_compute: /mnt}}", "inputs.a.path_on_compute"),
     ("inputs: {a: {path: x, datastore: d}}", "inputs.a.datastore"),
-    ("outputs: {a: {path: 'azureml://datastores/d/paths/p'}}", "outputs.a.path"),
+    ("outputs: {a: {path: ./here}}", "outputs.a.path"),
     ("outputs: {a: {mode: direct}}", "outputs.a.mode"),
-    ("outputs: {a: {name: n, version: 1}}", "outputs.a.name"),
     ("resources: {max_instance_count: 2}", "resources.max_instance_count"),
     ("compute: p\nresources: {instance_type: Standard_D2}", "resources.instance_type"),
     ("resources: {shm_size: large}", "resources.shm_size"),

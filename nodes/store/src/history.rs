@@ -9,6 +9,7 @@
 
 mod checkpoints;
 mod copy;
+mod data_runs;
 mod elements;
 mod gap;
 mod holdings;
@@ -38,6 +39,7 @@ use tidegate_scheduler::event::{Event, What};
 
 pub use checkpoints::CheckpointRow;
 pub use copy::{CopyError, CopyPiece};
+pub use data_runs::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use holdings::{ContentOfJob, HeldContent};
 pub use pinned::PinnedHistory;
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};

@@ -40,6 +40,7 @@ pub use history::{
     HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,
     RunHistory, RunRow, SelectExpired,
 };
+pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::is_recreated;

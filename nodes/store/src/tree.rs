@@ -2,6 +2,7 @@
 
 mod check;
 mod links;
+mod parts;
 
 #[cfg(test)]
 mod tests;

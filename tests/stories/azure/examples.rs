@@ -78,6 +78,7 @@ const EXPECTED: &[ExampleJob] = &[
     completes("part-of-a-node.yml", |text| text.ends_with(" processors available\n")),
     completes("prepare.yml", |text| text == "prepared\n"),
     completes("priority.yml", |text| text == "important\n"),
+    completes("publish.yml", str::is_empty),
     completes("retries.yml", |text| text.ends_with("attempt 3\nsucceeded\n")),
     completes("services.yml", |text| text == "waiting for visitors\n"),
     completes("several-processes.yml", |text| text.contains("member 0 of 4 had 0, and all have 15.0\n")),

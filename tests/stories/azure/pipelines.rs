@@ -100,11 +100,7 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
         ("{command: x, compute: none}", "p.yml:2:19: ", "no pool named none"),
         ("{command: x, resources: {cpus: 9999}}", "p.yml:2:3: ", "9999"),
         ("{component: ./c.yml}", "c.yml:2:1: ", "tidegate secret set"),
-        (
-            "{command: x, inputs: {a: {path: 'azureml:data:1'}}}",
-            "p.yml:2:32: ",
-            "give a local file or folder",
-        ),
+        ("{command: x, inputs: {a: {path: 'azureml:data:1'}}}", "p.yml:2:32: ", "no data data:1"),
         ("{command: x, outputs: {m: {type: custom_model, name: 'a/b'}}}", "p.yml:2:53: ", "name of a model"),
         ("{command: x, code: none}", "p.yml:2:19: ", "cannot be read"),
         ("{component: 'azureml:none:1'}", "p.yml:2:7: ", "tidegate component apply"),

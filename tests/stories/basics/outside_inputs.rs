@@ -36,8 +36,8 @@ fn an_address_stands_for_its_local_copy() -> Result<()> {
     }
     submit(file, list, "--dry-run")?.succeeded()?;
 
-    let refused = submit("{path: 'https://elsewhere.example/x'}", list, "--wait")?.ended_with(2)?;
-    assert!(refused.stderr.contains(":4:") && refused.stderr.contains("`mirrors`"), "{refused}");
+    let refused = submit("{path: 'https://elsewhere.example/x'}", list, "--wait")?.ended_with(3)?;
+    assert!(refused.stderr.contains("data.allow") && refused.stderr.contains("`mirrors`"), "{refused}");
     let absent = submit("{path: 'https://data.example/sets/none'}", list, "--wait")?.ended_with(3)?;
     assert!(absent.stderr.contains("sets/none") && absent.stderr.contains("No such file"), "{absent}");
     Ok(())

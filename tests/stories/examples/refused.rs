@@ -4,16 +4,13 @@
 use tidegate_spec::{Document, read_str, unsupported, unsupported_pool};
 
 /// Place, key, and a part of a job that is refused only because of this key.
-pub(crate) const JOB: [(&str, &str, &str); 10] = [
+pub(crate) const JOB: [(&str, &str, &str); 7] = [
     ("services", "ssh_public_keys", "services: {a: {type: ssh, ssh_public_keys: k}}"),
     ("", "identity", "identity: {type: user_identity}"),
     ("resources", "locations", "resources: {locations: [westus]}"),
     ("resources", "properties", "resources: {properties: {a: {b: 1}}}"),
     ("inputs", "path_on_compute", "inputs: {a: {path: x, path_on_compute: /mnt}}"),
     ("inputs", "datastore", "inputs: {a: {path: x, datastore: d}}"),
-    ("outputs", "path", "outputs: {a: {path: 'azureml://datastores/d/paths/p'}}"),
-    ("outputs", "name", "outputs: {a: {name: n}}"),
-    ("outputs", "version", "outputs: {a: {name: n, version: 1}}"),
     ("distribution", "address", "distribution: {type: ray, address: a}"),
 ];
 

@@ -49,7 +49,9 @@ impl Definition for DataDefinition {
 
 /// Reads the keys of a data asset. What Azure ML's service adds to a downloaded file is left out.
 pub fn read_data(definition: &Value) -> Result<DataDefinition, AdmissionError> {
-    let wrong = |key: &str, why: String| AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"));
+    let wrong = |key: &str, why: String| {
+        AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"))
+    };
     let Some(mut keys) = definition.as_object().filter(|keys| keys.contains_key("path")).cloned() else {
         return Err(AdmissionError::new(AdmissionFault::NoDefinition("`path`"), "definition"));
     };

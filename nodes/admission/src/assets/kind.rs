@@ -54,6 +54,9 @@ impl AdmittedKind {
     /// MLflow's routes add versions of this kind too.
     pub const MODEL: AdmittedKind = AdmittedKind::of::<tidegate_api::ModelDefinition>();
 
+    /// The leader adds versions of this kind for the outputs of runs.
+    pub const DATA: AdmittedKind = AdmittedKind::of::<tidegate_api::DataDefinition>();
+
     pub(crate) const fn of<D: Definition>() -> AdmittedKind {
         AdmittedKind { rules: D::KIND, schema: D::schema, schemas: D::schemas, check: D::check }
     }

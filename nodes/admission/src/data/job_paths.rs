@@ -14,7 +14,7 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_spec::{
     CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobOutput, MountMode, MountRequest,
-    OWN_DATASTORE, OutputMode, RemoteData, RemoteMount, RemotePath, RemoteStore,
+    OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 
@@ -25,7 +25,8 @@ pub(crate) fn may_have_data(job: &Value) -> bool {
     entries("inputs").any(|(_, input)| is_address(&input["path"]) || input.get("mode").is_some())
         || entries("outputs").any(|(_, output)| output.get("path").or(output.get("name")).is_some())
         || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts")
-        || entries("properties").any(|(key, _)| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
+        || entries("properties")
+            .any(|(key, _)| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
 }
 
 /// One job that is being pinned.
@@ -55,10 +56,12 @@ pub(crate) async fn pin(
     let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
     admission.await_published(workspace).await?;
     let run = request.name.clone().or(job.name.clone()).unwrap_or_else(default_name);
-    let (earlier, places) = (earlier_job(admission, workspace, run).await?, admission.data_places(workspace).await?);
+    let (earlier, places) =
+        (earlier_job(admission, workspace, run).await?, admission.data_places(workspace).await?);
     let remote = RemoteData { allowed: places.allowed.clone(), ..RemoteData::default() };
     let mut pinner = DataPinner { admission, places, earlier, is_step, remote, warnings: Vec::new() };
-    let (is_array, json) = (request.count.is_some_and(|it| it > 1) || job.tidegate.array.is_some(), &mut request.job);
+    let (is_array, json) =
+        (request.count.is_some_and(|it| it > 1) || job.tidegate.array.is_some(), &mut request.job);
     pinner.drop_outdated(json);
     let at = |key: String| move |error: AdmissionError| error.at(format!("job.{key}"));
     for (name, input) in job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
@@ -75,11 +78,12 @@ pub(crate) async fn pin(
         pinner.output(json, name, output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
     }
     for (name, wanted) in &job.tidegate.mounts {
-        let mount = mount(admission, &pinner.places, wanted).map_err(at(format!("tidegate.mounts.{name}")))?;
+        let mount =
+            mount(admission, &pinner.places, wanted).map_err(at(format!("tidegate.mounts.{name}")))?;
         pinner.remote.mounts.insert(name.clone(), mount);
     }
     if pinner.remote.paths().next().is_some() {
-        check_secrets(admission, &pinner.places.workspace, &pinner.remote).await?;
+        admission.check_secrets(&pinner.places.workspace, pinner.remote.secrets()).await?;
         json["tidegate"]["data"] = json!(pinner.remote);
     }
     Ok(pinner.warnings)
@@ -103,7 +107,9 @@ fn version_in<'a>(job: &'a Value, input: &str) -> Option<(&'a str, &'a str)> {
 /// Nodes give the path of a folder's only file for the type `uri_file` alone.
 fn set_kind(json: &mut Value, input: &DataInput, is_file: bool) -> Result<(), AdmissionError> {
     match (input.kind, is_file) {
-        (Some(DataKind::UriFile), false) => Err(wrong("this is a folder, but the input's type is `uri_file`")),
+        (Some(DataKind::UriFile), false) => {
+            Err(wrong("this is a folder, but the input's type is `uri_file`"))
+        }
         (Some(kind @ (DataKind::UriFolder | DataKind::Mltable)), true) => {
             Err(wrong(format!("this is a file, but the input's type is `{}`", kind.name())))
         }
@@ -122,14 +128,18 @@ impl DataPinner<'_> {
         let holds = |input: &str| {
             let path = given["inputs"][input]["path"].as_str().unwrap_or_default();
             // A local copy of a version's address is stored content too.
-            let is_copy = |address: &str| path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some();
+            let is_copy = |address: &str| {
+                path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some()
+            };
             match version_in(&given, input).map(|(name, version)| self.places.data(name, version)) {
                 Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
                 Some(Err(_)) | None => path.starts_with("tree:"),
             }
         };
         if let Some(properties) = job.get_mut("properties").and_then(Value::as_object_mut) {
-            properties.retain(|key, _| !key.starts_with(PUBLISHES_PROPERTY) && key.strip_prefix(DATA_PROPERTY).is_none_or(holds));
+            properties.retain(|key, _| {
+                !key.starts_with(PUBLISHES_PROPERTY) && key.strip_prefix(DATA_PROPERTY).is_none_or(holds)
+            });
         }
     }
 
@@ -155,11 +165,13 @@ impl DataPinner<'_> {
         let address = input.path.as_str();
         let is_address = matches!(input.path, DataPath::Uri(_)) && DataAddress::parse(address).is_some();
         let is_folder = matches!(input.kind, Some(DataKind::UriFolder | DataKind::Mltable));
-        let mirror = self.admission.config.outside.mirror(address).filter(|it| DataAddress::parse(it).is_some());
+        let mirror =
+            self.admission.config.outside.mirror(address).filter(|it| DataAddress::parse(it).is_some());
         let place = is_address.then(|| self.places.place(mirror.as_deref().unwrap_or(address), is_folder));
         match place.transpose()? {
             Some(DataPlace::Remote(mut path)) => {
-                let version = version_in(job, name).and_then(|(name, version)| self.places.data(name, version).ok());
+                let version =
+                    version_in(job, name).and_then(|(name, version)| self.places.data(name, version).ok());
                 path.listing = version.and_then(|(_, data)| data.origin?.listing);
                 self.remote.inputs.insert(name.to_owned(), *path);
                 return Ok(());
@@ -176,14 +188,22 @@ impl DataPinner<'_> {
     }
 
     /// The run gets the files as they are now.
-    async fn own_input(&mut self, job: &mut Value, name: &str, input: &DataInput, path: &str) -> Result<(), AdmissionError> {
+    async fn own_input(
+        &mut self,
+        job: &mut Value,
+        name: &str,
+        input: &DataInput,
+        path: &str,
+    ) -> Result<(), AdmissionError> {
         let (property, address) = (format!("{DATA_PROPERTY}{name}"), input.path.as_str());
         if self.earlier["properties"][&property] == address {
             job["inputs"][name] = self.earlier["inputs"][name].clone();
         } else {
             let (tree, is_file) = match self.admission.own_files(&self.places, path).await {
                 Err(error) if self.is_step && matches!(*error.cause, AdmissionFault::NoData(_)) => {
-                    self.warnings.push(format!("{OWN_DATASTORE} has no file at `{path}` now; an earlier step must write it"));
+                    self.warnings.push(format!(
+                        "{OWN_DATASTORE} has no file at `{path}` now; an earlier step must write it"
+                    ));
                     return Ok(());
                 }
                 Ok(_) if self.is_step => return Ok(()),
@@ -191,13 +211,20 @@ impl DataPinner<'_> {
             };
             let json = &mut job["inputs"][name];
             set_kind(json, input, is_file)?;
-            json["path"] = format!("tree:{}", self.admission.store_tree(&self.places.workspace, &tree).await?).into();
+            json["path"] =
+                format!("tree:{}", self.admission.store_tree(&self.places.workspace, &tree).await?).into();
         }
         job["properties"][&property] = address.into();
         Ok(())
     }
 
-    async fn output(&mut self, job: &mut Value, name: &str, output: &JobOutput, is_array: bool) -> Result<(), AdmissionError> {
+    async fn output(
+        &mut self,
+        job: &mut Value,
+        name: &str,
+        output: &JobOutput,
+        is_array: bool,
+    ) -> Result<(), AdmissionError> {
         let (mut targets, is_model) = (Vec::new(), output.kind().name().ends_with("_model"));
         if let Some(path) = &output.path {
             let address = path.replace("${{output_name}}", name);
@@ -206,11 +233,15 @@ impl DataPinner<'_> {
                     return Err(wrong("an output cannot go to a web address; name a datastore"));
                 }
                 DataPlace::Remote(_) if is_model && output.name.is_some() => {
-                    return Err(wrong("a registered model keeps its files in the cluster's store; remove `path` or `name`"));
+                    return Err(wrong(
+                        "a registered model keeps its files in the cluster's store; remove `path` or `name`",
+                    ));
                 }
                 DataPlace::Remote(path) => drop(self.remote.outputs.insert(name.to_owned(), *path)),
                 DataPlace::Own(_) if output.mode == Some(OutputMode::Direct) => {
-                    return Err(wrong(format!("{OWN_DATASTORE} has no address for other tools; remove `mode: direct`")));
+                    return Err(wrong(format!(
+                        "{OWN_DATASTORE} has no address for other tools; remove `mode: direct`"
+                    )));
                 }
                 DataPlace::Own(_) => targets.push(address.clone()),
             }
@@ -218,12 +249,15 @@ impl DataPinner<'_> {
         }
         if let Some(asset) = &output.name {
             let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
-            self.check_free(AssetKey::new(&self.places.workspace, kind, asset), output.version.clone()).await?;
+            self.check_free(AssetKey::new(&self.places.workspace, kind, asset), output.version.clone())
+                .await?;
             targets.push(format!("{kind} {asset}"));
         }
         if !targets.is_empty() {
             if is_array {
-                return Err(wrong("each element of an array has its own outputs, so they cannot share this place; remove the key"));
+                return Err(wrong(
+                    "each element of an array has its own outputs, so they cannot share this place; remove the key",
+                ));
             }
             job["properties"][format!("{PUBLISHES_PROPERTY}{name}")] = targets.join(", ").into();
         }
@@ -232,7 +266,9 @@ impl DataPinner<'_> {
 
     /// Refuses now what the core would refuse when the run has completed.
     async fn check_free(&self, key: AssetKey, version: Option<String>) -> Result<(), AdmissionError> {
-        if key.kind == AssetKind::MODEL && version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0)) {
+        if key.kind == AssetKind::MODEL
+            && version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0))
+        {
             return Err(wrong("the version of a model is a number from 1 on"));
         }
         if self.earlier.is_null() {
@@ -244,7 +280,11 @@ impl DataPinner<'_> {
     }
 }
 
-pub(crate) fn mount(admission: &Admission, places: &DataPlaces, wanted: &MountRequest) -> Result<RemoteMount, AdmissionError> {
+fn mount(
+    admission: &Admission,
+    places: &DataPlaces,
+    wanted: &MountRequest,
+) -> Result<RemoteMount, AdmissionError> {
     let source = if let Some(name) = &wanted.command {
         let mut commands = admission.config.data.commands(&places.workspace);
         let known = commands.keys().copied().collect::<Vec<_>>().join(", ");
@@ -265,7 +305,9 @@ pub(crate) fn mount(admission: &Admission, places: &DataPlaces, wanted: &MountRe
         match (!address.starts_with("tree:")).then(|| places.place(&address, true)).transpose()? {
             Some(DataPlace::Remote(path)) => *path,
             Some(DataPlace::Own(_)) | None => {
-                return Err(wrong("files in the cluster's store cannot be mounted; name them in an input or an output"));
+                return Err(wrong(
+                    "files in the cluster's store cannot be mounted; name them in an input or an output",
+                ));
             }
         }
     };
@@ -273,14 +315,18 @@ pub(crate) fn mount(admission: &Admission, places: &DataPlaces, wanted: &MountRe
 }
 
 /// Adds the mounts of the run's pool to its body. One of the job with the same name takes its place.
-pub(crate) async fn add_pool_mounts(admission: &Admission, submit: &mut Submit) -> Result<(), AdmissionError> {
+pub(crate) async fn add_pool_mounts(
+    admission: &Admission,
+    submit: &mut Submit,
+) -> Result<(), AdmissionError> {
     if submit.scheduling.serverless.is_some() {
         return Ok(());
     }
     let (of, pool) = (submit.workspace.clone(), submit.pool.clone());
     let find = move |core: &Core| {
         let (state, workspace) = (core.state(), core.state().workspace(&of)?);
-        let (id, pool) = pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
+        let (id, pool) =
+            pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
         let mounts = ProviderSettings::of(state, id).ok()?.mounts();
         (!mounts.is_empty()).then(|| (pool.settings.name.clone(), mounts))
     };
@@ -289,31 +335,43 @@ pub(crate) async fn add_pool_mounts(admission: &Admission, submit: &mut Submit) 
     let mut job = CommandJob::from_json_bytes(&submit.body).map_err(AdmissionError::internal)?;
     let remote = job.tidegate.data.get_or_insert_default();
     remote.allowed = places.allowed.clone();
-    for (name, wanted) in &wanted {
-        if !remote.mounts.contains_key(name) {
-            let in_pool = |error| wrong(format!("the mount `{name}` of pool {pool}: {error}")).at("job.compute");
+    for (name, wanted) in wanted {
+        if !remote.mounts.contains_key(&name) {
+            let wanted = &serde_json::from_value(wanted).map_err(AdmissionError::internal)?;
+            let in_pool =
+                |error| wrong(format!("the mount `{name}` of pool {pool}: {error}")).at("job.compute");
             remote.mounts.insert(name.clone(), mount(admission, &places, wanted).map_err(in_pool)?);
         }
     }
-    check_secrets(admission, &submit.workspace, remote).await?;
+    admission.check_secrets(&submit.workspace, remote.secrets()).await?;
     submit.body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
     submit.digest = Digest::of(&submit.body).into();
     Ok(())
 }
 
-async fn check_secrets(admission: &Admission, workspace: &str, remote: &RemoteData) -> Result<(), AdmissionError> {
-    admission.check_secrets(workspace, remote.secrets()).await
-}
-
 impl Admission {
+    /// Refuses a mount with which the pool would refuse every run.
+    pub async fn check_pool_mounts(&self, workspace: &str, pool: &PoolSpec) -> Result<(), AdmissionError> {
+        for (name, wanted) in pool.mounts() {
+            let found = mount(self, &self.data_places(workspace).await?, wanted);
+            found.map_err(|error| error.at(format!("tidegate.mounts.{name}")))?;
+        }
+        Ok(())
+    }
+
     /// Refuses the name of a secret that the workspace does not have.
-    pub async fn check_secrets(&self, workspace: &str, names: BTreeSet<String>) -> Result<(), AdmissionError> {
+    pub async fn check_secrets(
+        &self,
+        workspace: &str,
+        names: BTreeSet<String>,
+    ) -> Result<(), AdmissionError> {
         if names.is_empty() {
             return Ok(());
         }
         let workspace = workspace.to_owned();
         let unknown = self.controller.read(move |core| {
-            let name = names.into_iter().find(|name| core.state().secrets().get(&workspace, name).is_none())?;
+            let name =
+                names.into_iter().find(|name| core.state().secrets().get(&workspace, name).is_none())?;
             Some(Refusal::UnknownSecret { workspace, name })
         });
         unknown.await?.map_or(Ok(()), |refusal| Err(refusal.into()))

@@ -31,7 +31,8 @@ pub struct OwnDatastore {
 
 impl OwnDatastore {
     fn of(places: &DataPlaces) -> Result<OwnDatastore, AdmissionError> {
-        let version = places.asset(AssetKind::DATASTORE, OWN_DATASTORE).and_then(|asset| asset.version(LATEST));
+        let version =
+            places.asset(AssetKind::DATASTORE, OWN_DATASTORE).and_then(|asset| asset.version(LATEST));
         let read = version.map(|version| serde_json::from_slice(&version.definition)).transpose();
         Ok(read.map_err(AdmissionError::internal)?.unwrap_or_default())
     }
@@ -58,9 +59,15 @@ impl Admission {
     }
 
     /// The folder at `path`, or a folder with the file at `path` and `true`. Only the top may be empty.
-    pub async fn own_files(&self, places: &DataPlaces, path: &str) -> Result<(FolderTree, bool), AdmissionError> {
+    pub async fn own_files(
+        &self,
+        places: &DataPlaces,
+        path: &str,
+    ) -> Result<(FolderTree, bool), AdmissionError> {
         let whole = self.own_tree(&OwnDatastore::of(places)?).await?;
-        let part = whole.part(path).map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
+        let part = whole
+            .part(path)
+            .map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
         part.or_else(|| path.is_empty().then(|| (whole, false))).ok_or_else(|| {
             AdmissionFault::NoData(format!(
                 "{OWN_DATASTORE} has no file at `{path:.300}`; `tidegate data ls {OWN_DATASTORE}` shows what it has, and \
@@ -78,22 +85,29 @@ impl Admission {
         change: impl Fn(&mut OwnDatastore, FolderTree) -> Result<FolderTree, AdmissionError>,
     ) -> Result<(), AdmissionError> {
         let key = AssetKey::new(workspace, AssetKind::DATASTORE, OWN_DATASTORE);
-        let command = |expected, change| ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
+        let command = |expected, change| {
+            ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }))
+        };
         loop {
             let places = self.data_places(workspace).await?;
             let (known, mut store) = (places.asset(key.kind, OWN_DATASTORE), OwnDatastore::of(&places)?);
             let before = self.own_tree(&store).await?;
             let bytes = change(&mut store, before)?.encode();
             if bytes.len() > MAX_TREE_BYTES {
-                return Err(wrong(format!("{OWN_DATASTORE} has too many files; remove some, or use another datastore")));
+                return Err(wrong(format!(
+                    "{OWN_DATASTORE} has too many files; remove some, or use another datastore"
+                )));
             }
             let tree = Digest::of(&bytes);
             self.controller.blobs().put_many(vec![bytes]).await?;
             store.tree = Some(tree);
             let definition = serde_json::to_vec(&store).map_err(AdmissionError::internal)?;
-            let is_same = known.and_then(|it| it.version(LATEST)).is_some_and(|it| it.definition == definition);
-            let expected = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
-            let put = AssetChange::Put { version: None, definition, blobs: vec![KeptBlob::Folder(tree.into())] };
+            let is_same =
+                known.and_then(|it| it.version(LATEST)).is_some_and(|it| it.definition == definition);
+            let expected =
+                known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
+            let put =
+                AssetChange::Put { version: None, definition, blobs: vec![KeptBlob::Folder(tree.into())] };
             let put = by.clone().into_iter().fold(command(Some(expected), put), ClientCommand::requested_by);
             match self.controller.ask_leader(None, put).await {
                 Err(Refusal::AssetChanged { .. }) => continue,

@@ -34,7 +34,11 @@ pub(crate) fn wrong(why: impl Into<String>) -> AdmissionError {
 impl Admission {
     pub async fn data_places(&self, workspace: &str) -> Result<DataPlaces, AdmissionError> {
         let assets = self.controller.read(|core| core.state().assets().clone()).await?;
-        Ok(DataPlaces { workspace: workspace.to_owned(), assets, allowed: self.config.data.allowed(workspace) })
+        Ok(DataPlaces {
+            workspace: workspace.to_owned(),
+            assets,
+            allowed: self.config.data.allowed(workspace),
+        })
     }
 }
 
@@ -49,7 +53,10 @@ impl DataPlaces {
             let key = AssetKey::new(&self.workspace, AssetKind::DATA, name);
             return Err(Refusal::unknown_asset(&key, (version != LATEST).then_some(version)).into());
         };
-        Ok((found.version.clone(), serde_json::from_slice(&found.definition).map_err(AdmissionError::internal)?))
+        Ok((
+            found.version.clone(),
+            serde_json::from_slice(&found.definition).map_err(AdmissionError::internal)?,
+        ))
     }
 
     /// Checks the definition of a datastore against the controller's file. Returns the names of its secrets.
@@ -69,7 +76,9 @@ impl DataPlaces {
                 let DatastoreSpec { store, prefix } = self.datastore(&name)?;
                 (store, format!("{prefix}/{path}").trim_matches('/').to_owned())
             }
-            Some(DataAddress::Bucket { store, path }) => (self.with_credentials(&store, &path)?.unwrap_or(store), path),
+            Some(DataAddress::Bucket { store, path }) => {
+                (self.with_credentials(&store, &path)?.unwrap_or(store), path)
+            }
             Some(DataAddress::Web) => self.on_the_web(address, is_folder || address.ends_with('/'))?,
             Some(DataAddress::Asset { .. }) | None => {
                 return Err(wrong(format!(
@@ -80,7 +89,12 @@ impl DataPlaces {
         };
         self.permit(&store)?;
         let path = checked(path)?;
-        Ok(DataPlace::Remote(Box::new(RemotePath { address: address.to_owned(), store, path, listing: None })))
+        Ok(DataPlace::Remote(Box::new(RemotePath {
+            address: address.to_owned(),
+            store,
+            path,
+            listing: None,
+        })))
     }
 
     fn on_the_web(&self, url: &str, is_folder: bool) -> Result<(RemoteStore, String), AdmissionError> {
@@ -109,16 +123,26 @@ impl DataPlaces {
                 || "`tidegate datastore apply FILE` adds one".to_owned(),
                 |near| format!("did you mean `{near}`?"),
             );
-            wrong(format!("workspace {} has no datastore {name:.100}; {advice}", self.workspace))
+            AdmissionFault::NoData(format!(
+                "workspace {} has no datastore {name:.100}; {advice}",
+                self.workspace
+            ))
+            .into()
         })
     }
 
     /// The store of the datastore that has this bucket and the longest prefix of this path.
-    fn with_credentials(&self, bare: &RemoteStore, path: &str) -> Result<Option<RemoteStore>, AdmissionError> {
+    fn with_credentials(
+        &self,
+        bare: &RemoteStore,
+        path: &str,
+    ) -> Result<Option<RemoteStore>, AdmissionError> {
         let has_it = |spec: &DatastoreSpec| {
             let is_bucket = match (&spec.store, bare) {
                 (RemoteStore::S3 { bucket, .. }, RemoteStore::S3 { bucket: other, .. })
-                | (RemoteStore::Gcs { bucket, .. }, RemoteStore::Gcs { bucket: other, .. }) => bucket == other,
+                | (RemoteStore::Gcs { bucket, .. }, RemoteStore::Gcs { bucket: other, .. }) => {
+                    bucket == other
+                }
                 (RemoteStore::AzureBlob(one), RemoteStore::AzureBlob(other)) => {
                     (&one.account, &one.container) == (&other.account, &other.container)
                 }
@@ -140,7 +164,9 @@ impl DataPlaces {
     fn permit(&self, store: &RemoteStore) -> Result<(), AdmissionError> {
         let Some((key, entry)) = forbidden(&self.allowed, store) else { return Ok(()) };
         let other = match store {
-            RemoteStore::S3 { endpoint: None, .. } => "; for a bucket elsewhere, add a datastore with its `endpoint`",
+            RemoteStore::S3 { endpoint: None, .. } => {
+                "; for a bucket elsewhere, add a datastore with its `endpoint`"
+            }
             RemoteStore::Web { .. } => ", or by a local copy below `mirrors`",
             _ => "",
         };
@@ -155,7 +181,9 @@ impl DataPlaces {
 
 /// No path leads out of its datastore.
 fn checked(path: String) -> Result<String, AdmissionError> {
-    if !path.is_empty() && path.split('/').any(|part| ["", ".", ".."].contains(&part) || part.contains(char::is_control)) {
+    if !path.is_empty()
+        && path.split('/').any(|part| ["", ".", ".."].contains(&part) || part.contains(char::is_control))
+    {
         return Err(wrong("a path in a datastore has no `..`, `.` or `//`"));
     }
     Ok(path)

@@ -36,7 +36,11 @@ impl TryFrom<PathBuf> for AllowedFolder {
     type Error = RelativeFolder;
 
     fn try_from(path: PathBuf) -> Result<AllowedFolder, RelativeFolder> {
-        if path.is_absolute() { Ok(AllowedFolder(path)) } else { Err(RelativeFolder(path.display().to_string())) }
+        if path.is_absolute() {
+            Ok(AllowedFolder(path))
+        } else {
+            Err(RelativeFolder(path.display().to_string()))
+        }
     }
 }
 
@@ -68,7 +72,8 @@ impl DataRules {
     /// The mount commands that a workspace may name.
     pub(crate) fn commands(&self, workspace: &str) -> BTreeMap<&str, RemoteStore> {
         let own = self.mount_commands.iter().filter(|(_, it)| covers(it.workspaces.as_ref(), workspace));
-        let store = |it: &MountCommand| RemoteStore::Command { mount: it.mount.clone(), unmount: it.unmount.clone() };
+        let store =
+            |it: &MountCommand| RemoteStore::Command { mount: it.mount.clone(), unmount: it.unmount.clone() };
         own.map(|(name, command)| (name.as_str(), store(command))).collect()
     }
 }
@@ -105,7 +110,8 @@ pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<
         Ok(address) => list.check(&host, SocketAddr::new(address, port)).is_ok(),
         // A name that is listed is refused as private at this address. Another name may resolve into a listed network.
         Err(_) => {
-            list.check(&host, (Ipv4Addr::LOCALHOST, port).into()) != Err(HostRefusal::NotListed) || list.has_networks()
+            list.check(&host, (Ipv4Addr::LOCALHOST, port).into()) != Err(HostRefusal::NotListed)
+                || list.has_networks()
         }
     };
     (!may_pass).then_some(("hosts", host))

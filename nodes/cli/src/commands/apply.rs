@@ -75,6 +75,9 @@ impl ApplyArgs {
         let done = items.iter().zip(previews).try_for_each(|(item, preview)| {
             let is_needed = !self.dry_run && preview.result != ItemResult::Unchanged;
             let report = if is_needed { item.apply(preview, &client)? } else { preview };
+            if !is_needed && !self.dry_run {
+                item.renew_secrets(&client)?;
+            }
             if format == OutputFormat::Table {
                 format.print(&report, |report| {
                     format!("{report}{}", if self.dry_run { " (dry run)" } else { "" })

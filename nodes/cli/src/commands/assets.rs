@@ -1,5 +1,6 @@
 //! `tidegate KIND apply|list|show|delete`, for every kind of asset.
 
+pub(super) mod data;
 mod environment;
 mod file;
 pub(super) mod model;
@@ -39,11 +40,17 @@ impl AssetApplyArgs {
             return Err(CliError::Usage(format!("{file} has no `name`; give one with `--name NAME`")));
         };
         file.put.version = self.version.or(file.put.version);
+        if kind == AssetKind::DATASTORE {
+            file.protect_credentials(&name);
+        }
         let is_unchanged = kind == AssetKind::COMPONENT
             && client.dry_run_asset(kind, &name, &file.put)?.effect == PutEffect::Unchanged;
         let applied = file.send(&name, client)?;
         let AssetView { name, version, .. } = &applied;
-        format.print(&applied, |_| format!("{name}:{version}"))?;
+        format.print(&applied, |_| {
+            if kind == AssetKind::DATASTORE { name.clone() } else { format!("{name}:{version}") }
+        })?;
+        data::note_use(kind, &applied);
         if is_unchanged {
             note(format_args!("{kind} {name}:{version} is unchanged"));
         } else if kind == AssetKind::ENVIRONMENT {
@@ -101,6 +108,9 @@ impl AssetShowArgs {
         }
         // As in a file for `apply`.
         let mut file = json!({"name": found.name, "version": found.version});
+        if kind == AssetKind::DATASTORE {
+            file = json!({"name": found.name});
+        }
         if let (Some(file), Some(Value::Object(definition))) = (file.as_object_mut(), found.definition) {
             file.extend(definition);
             let labels = [
@@ -120,7 +130,8 @@ impl AssetShowArgs {
             let is_set = |(_, value): &(_, Value)| ![Value::Null, json!([]), json!({})].contains(value);
             file.extend(labels.into_iter().filter(is_set).map(|(key, value)| (key.to_owned(), value)));
         }
-        OutputFormat::Yaml.print(&file, |_| String::new())
+        OutputFormat::Yaml.print(&file, |_| String::new())?;
+        if kind == AssetKind::DATA { data::note_runs(&found.name, &found.version, client) } else { Ok(()) }
     }
 }
 
@@ -133,6 +144,9 @@ pub(crate) struct AssetDeleteArgs {
 
 impl AssetDeleteArgs {
     fn run(&self, kind: AssetKind, client: &Client) -> Result<(), CliError> {
+        if kind == AssetKind::DATASTORE {
+            return self.assets.iter().try_for_each(|named| data::delete_datastore(&named.name, client));
+        }
         let lacks_version = |named: &&NamedVersion| named.version.is_none() && kind != AssetKind::WEBHOOK;
         if let Some(NamedVersion { name, .. }) = self.assets.iter().find(lacks_version) {
             return Err(CliError::Usage(format!(
@@ -168,6 +182,9 @@ fn list(
     format.print(&page, |page| {
         if kind == AssetKind::MODEL {
             return model::list(&page.items);
+        }
+        if [AssetKind::DATA, AssetKind::DATASTORE].contains(&kind) {
+            return data::list(kind, &page.items);
         }
         let row = |asset: &AssetView| {
             [

@@ -5,6 +5,7 @@ mod build;
 mod change;
 mod command_line;
 mod command_warnings;
+mod data_inputs;
 mod dry_run;
 mod environment;
 mod git_commit;
@@ -58,6 +59,7 @@ Without a job file, the words after `--` are the command, and the current folder
   tidegate submit --gpus 1 --memory 16Gi --stream -- python3 train.py
   tidegate submit --environment requirements.txt -- python3 train.py
   tidegate submit --pool lab --gpus A100:2 --time 12h -- 'make data && python3 train.py'
+  tidegate submit --input data=s3://lab/images -- python3 train.py --data '${{inputs.data}}'
   tidegate submit --array 1-40 -- python3 train.py --seed '$TIDEGATE_ARRAY_INDEX'
   tidegate submit --each 0.1,0.01,0.001 -- python3 train.py --lr '$TIDEGATE_ARRAY_VALUE'
 
@@ -98,6 +100,10 @@ pub(crate) struct SubmitArgs {
     /// Label that the run's machine must have, such as `gpu=A100`; can be repeated
     #[arg(long, value_name = "LABEL=VALUE")]
     require: Vec<String>,
+    /// Give the command a file or folder as `${{inputs.NAME}}`: a local path, `azureml:DATA:1`, `s3://BUCKET/PATH` or
+    /// another address; can be repeated
+    #[arg(long, value_name = "NAME=PATH")]
+    input: Vec<String>,
     /// Set a key of the job, such as `inputs.rate=0.1`; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -222,6 +228,7 @@ impl SubmitArgs {
         }
         let without_effect = ignored(&job);
         let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
+        let job = data_inputs::with_inputs(job, &self.input)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
         job.tidegate.after.extend(self.after.iter().map(|after| after.0.clone()));
         job.tidegate.array.take_if(|_| self.count.is_some());

@@ -1,5 +1,6 @@
 //! Lists, shows, adds and deletes versions of assets. The handlers are written once, and each kind has its own routes to them.
 
+pub(crate) mod data;
 mod document;
 pub(crate) mod models;
 mod route;
@@ -22,19 +23,26 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_scheduler::{Outcome, Refusal, State};
-use tidegate_spec::ModelChoice;
+use tidegate_spec::{ModelChoice, OWN_DATASTORE};
 
 async fn list(
     app: web::Data<App>,
     kind: web::ThinData<AdmittedKind>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
+    await_outputs(&app, kind.rules, &scope.name()).await?;
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
     let mut views = Vec::new();
     for (name, asset) in assets.of_kind(&workspace, kind.rules) {
         views.extend(
             asset.versions().iter().map(|version| view(&workspace, kind.rules, name, asset, version)),
         );
+    }
+    if kind.rules == AssetKind::DATASTORE {
+        views.retain(|view| view.latest);
+        if !views.iter().any(|view| view.name == OWN_DATASTORE) {
+            views.push(data::empty_own(&workspace));
+        }
     }
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
@@ -47,7 +55,21 @@ async fn show(
 ) -> ApiResult {
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
-    Ok(HttpResponse::Ok().json(app.read(move |core| find(core.state(), &asset, &version)).await??))
+    await_outputs(&app, kind.rules, &asset.workspace).await?;
+    match app.read(move |core| find(core.state(), &asset, &version)).await? {
+        Err(_) if kind.rules == AssetKind::DATASTORE && name == OWN_DATASTORE => {
+            Ok(HttpResponse::Ok().json(data::empty_own(&scope.name())))
+        }
+        found => Ok(HttpResponse::Ok().json(found?)),
+    }
+}
+
+/// Whoever has seen a run complete finds the versions that its outputs become.
+async fn await_outputs(app: &App, kind: AssetKind, workspace: &str) -> ApiResult<()> {
+    if [AssetKind::DATA, AssetKind::DATASTORE, AssetKind::MODEL].contains(&kind) {
+        app.admission.await_published(workspace).await?;
+    }
+    Ok(())
 }
 
 async fn put(
@@ -63,6 +85,7 @@ async fn put(
     let mut wanted = wanted.into_inner().0;
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
     models::owners::sign(&app, &caller, &asset, &version).await?;
@@ -89,9 +112,12 @@ async fn dry_run(
     let mut wanted = wanted.into_inner().0;
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
-    let replaces = !known && schedules::check_owner(&app, &caller, &asset).await?.is_some();
+    let is_replaced_store = asset.kind == AssetKind::DATASTORE && version != "1";
+    let replaces =
+        !known && (is_replaced_store || schedules::check_owner(&app, &caller, &asset).await?.is_some());
     let effect = if !known && !replaces {
         PutEffect::Created
     } else if replaces || differ(&app, &asset, &version, &labels).await? {
@@ -113,6 +139,7 @@ async fn delete(
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     schedules::check_owner(&app, &caller, &asset).await?;
+    data::check_changeable(&asset)?;
     let change = AssetChange::Delete { version: Some(version) };
     models::owners::permit(&app, &caller, &asset, &change).await?;
     app.ask(&caller, key, command(asset, change)).await?;
@@ -169,7 +196,14 @@ fn view(workspace: &str, kind: AssetKind, name: &str, asset: &Asset, version: &A
         workspace: workspace.to_owned(),
         latest: asset.version(LATEST).is_some_and(|latest| latest.version == version.version),
         added_at: Timestamp::of(version.added),
-        definition: None,
+        definition: [AssetKind::DATA, AssetKind::DATASTORE]
+            .contains(&kind)
+            .then(|| serde_json::from_slice(&version.definition).ok())
+            .flatten()
+            .map(|mut definition| {
+                tidegate_spec::hide_passwords_in(&mut definition);
+                definition
+            }),
         aliases: labels_below(&version.labels, ALIAS).map(|(alias, _)| alias.to_owned()).collect(),
         stage: Some(model::stage(version)).filter(|stage| *stage != STAGES[0]).map(str::to_owned),
         tags: Default::default(),

@@ -82,6 +82,7 @@ pub(crate) async fn put(
     body: JsonBody<Value>,
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
+    app.admission.check_pool_mounts(&scope.name(), &spec).await?;
     app.ask(&caller, key, command(&app, &caller, scope.name(), &spec).await?).await?;
     answer(&app, scope.name(), spec.name).await
 }

@@ -1,10 +1,10 @@
-//! Registers the output of a step as a version of a model, once.
+//! Registers the output of a step as a version of a model or of a data asset, once.
 
 use super::pipeline::OpenPipeline;
 use super::results::output_of;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
-use crate::routes::assets::{added, command, models};
+use crate::routes::assets::{added, command, data, models};
 use serde_json::json;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
 use tidegate_api::AssetPut;
@@ -27,15 +27,20 @@ pub(super) async fn register(
         Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
     };
     let (run, is_reused, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
-    let key = AssetKey::new(&pipeline.submit.workspace, AssetKind::MODEL, &wanted.name);
+    let key = AssetKey::new(&pipeline.submit.workspace, wanted.asset_kind(), &wanted.name);
     let caller = Caller(Requester { user: pipeline.owner.clone(), from: format!("run {run}") });
     let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
     let definition = json!({"type": wanted.kind, "path": path});
     let mut put = AssetPut { version: wanted.version.clone(), definition };
+    let result = pipeline.results([position as usize].into()).await?.into_values().next();
+    let tree = result.and_then(|result| output_of(&result, wanted.output.as_deref()));
+    if key.kind == AssetKind::DATA {
+        let version = data::register_output(app, &caller, &key, put, tree).await?;
+        return Ok(format!("registered as data {}:{version}", wanted.name));
+    }
     models::complete(app, &caller, &key, &mut put).await?;
     // That is the folder of the first instance alone.
-    let result = pipeline.results([position as usize].into()).await?.into_values().next();
-    if let Some(tree) = result.and_then(|result| output_of(&result, wanted.output.as_deref())) {
+    if let Some(tree) = tree {
         put.definition["path"] = format!("tree:{tree}").into();
     }
     put.definition["is_file"] = wanted.is_file.into();

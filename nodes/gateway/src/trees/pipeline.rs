@@ -181,7 +181,12 @@ impl<'a> OpenPipeline<'a> {
                 }
                 match models::register(self, position as u32, model).await {
                     Err(problem) if !is_passing(&problem) => {
-                        refused.push(format!("model {} was not registered: {}", model.name, problem.detail));
+                        refused.push(format!(
+                            "{} {} was not registered: {}",
+                            model.asset_kind(),
+                            model.name,
+                            problem.detail
+                        ));
                     }
                     done => self.registered.extend([((position, index), done?)]),
                 }

@@ -41,7 +41,9 @@ pub(crate) async fn lead(app: &App) {
 
 /// `seen` has, for each workspace, the last change of such a run that is dealt with.
 async fn look(app: &App, seen: &mut BTreeMap<String, u64>) -> ApiResult<()> {
-    for (workspace, changed) in history_view::query(app, |history| Ok(history.publishing_workspaces()?)).await? {
+    for (workspace, changed) in
+        history_view::query(app, |history| Ok(history.publishing_workspaces()?)).await?
+    {
         if seen.get(&workspace) == Some(&changed) {
             continue;
         }
@@ -77,9 +79,10 @@ async fn publish(app: &App, workspace: &str, (index, id): (u64, RunId)) -> ApiRe
         let tree = output_of(&result, Some(name));
         let done = async {
             if let Some(path) = output.path.as_deref().and_then(DataAddress::own_path) {
-                let tree = app.admission.whole_tree(tree.ok_or_else(|| not_found("it was not kept"))?).await?;
+                let tree =
+                    app.admission.whole_tree(tree.ok_or_else(|| not_found("it was not kept"))?).await?;
                 let is_file = output.kind() == DataKind::UriFile && tree.entries().len() == 1;
-                parts.push((path.replace("${{name}}", &run), tree, is_file));
+                parts.push((name, path.replace("${{name}}", &run), tree, is_file));
             }
             register(app, &caller, (workspace, &run), (name, output), tree).await
         };
@@ -88,12 +91,20 @@ async fn publish(app: &App, workspace: &str, (index, id): (u64, RunId)) -> ApiRe
             done => done?,
         }
     }
-    let problem = (!problems.is_empty()).then(|| format!("run {run}, output {:.1000}", problems.join("; ")));
-    problem.iter().for_each(|problem| tracing::warn!(workspace, reason = problem, "an output was not published"));
-    let add = |store: &mut OwnDatastore, whole: FolderTree| {
-        (store.published, store.last_problem) = ((index, id.0), problem.clone().or(store.last_problem.take()));
-        let added = parts.iter().try_fold(whole, |whole, (path, tree, is_file)| whole.with_part(path, tree, *is_file));
-        added.map_err(data::files::conflict)
+    let add = |store: &mut OwnDatastore, mut whole: FolderTree| {
+        let mut problems = problems.clone();
+        for (name, path, tree, is_file) in &parts {
+            match whole.with_part(path, tree, *is_file) {
+                Ok(larger) => whole = larger,
+                Err(error) => problems.push(format!("`{name}`: {}", data::files::conflict(error))),
+            }
+        }
+        if !problems.is_empty() {
+            tracing::warn!(workspace, run, reason = problems.join("; "), "an output was not published");
+            store.last_problem = Some(format!("run {run}, output {:.1000}", problems.join("; ")));
+        }
+        store.published = (index, id.0);
+        Ok(whole)
     };
     Ok(app.admission.change_own_files(workspace, None, add).await?)
 }
@@ -106,7 +117,8 @@ async fn register(
     tree: Option<Digest>,
 ) -> ApiResult<()> {
     let Some(asset) = &output.name else { return Ok(()) };
-    let definition = json!({"type": output.kind().name(), "path": format!("azureml://jobs/{run}/outputs/{name}")});
+    let definition =
+        json!({"type": output.kind().name(), "path": format!("azureml://jobs/{run}/outputs/{name}")});
     let mut put = AssetPut { version: output.version.clone(), definition };
     if !output.kind().name().ends_with("_model") {
         let key = AssetKey::new(workspace, AssetKind::DATA, asset);
@@ -118,7 +130,9 @@ async fn register(
     if let Some(tree) = tree {
         put.definition["path"] = format!("tree:{tree}").into();
     }
-    let change = app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
-    let outcome = app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
+    let change =
+        app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
+    let outcome =
+        app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
     models::owners::sign(app, caller, &key, &added(outcome)?.0).await
 }

@@ -81,6 +81,8 @@ pub(crate) async fn look_up(
         "it has `is_deterministic: false`".to_owned()
     } else if let Some(why) = step.why_it_differs() {
         why.to_owned()
+    } else if let Some(why) = outside_data(&job) {
+        why
     } else if submit.count > 1 && submit.scheduling.gang.is_none() {
         "it is an array".to_owned()
     } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
@@ -119,6 +121,19 @@ impl EarlierStep {
             has_children,
         })
     }
+}
+
+/// Files in a datastore can change while their address stays. A version of a data asset counts as unchanged.
+fn outside_data(job: &CommandJob) -> Option<String> {
+    let data = job.tidegate.data.as_ref()?;
+    let unpinned = data.inputs.iter().find(|(_, path)| path.listing.is_none());
+    let input =
+        unpinned.map(|(name, _)| format!("its input `{name}` is in a datastore, so it may have changed"));
+    let output =
+        || data.outputs.keys().next().map(|name| format!("it writes its output `{name}` to a datastore"));
+    input
+        .or_else(output)
+        .or_else(|| job.tidegate.mounts.keys().next().map(|name| format!("it has the mount `{name}`")))
 }
 
 fn mark(described: Value) -> ContentId {

@@ -99,6 +99,9 @@ pub(super) fn fill(
 ) -> ApiResult<(Value, bool)> {
     let (empty, mut needs_empty) = (FolderTree::default(), false);
     let job = step.fill(|StepOutput { step, output }| {
+        if let Some(address) = output.as_ref().and_then(|output| plan.steps[*step].remote_output(output)) {
+            return Ok(address.to_owned());
+        }
         match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
             (Some(tree), Some(output))
                 if tree == empty.digest()

@@ -52,6 +52,9 @@ pub struct LocalSettings {
     /// The same for container images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<bool>,
+    /// What is mounted for each run, by name. Admission reads it.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub mounts: serde_json::Map<String, serde_json::Value>,
 }
 
 /// 30 seconds, as in Azure.
@@ -82,6 +85,7 @@ impl Default for LocalSettings {
             seed: 0,
             conda: None,
             containers: None,
+            mounts: serde_json::Map::new(),
         }
     }
 }

@@ -191,7 +191,7 @@ impl RemotePath {
 }
 
 /// An entry of `tidegate.mounts` in a job or a pool. It has either `path` or `command`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountRequest {
     /// A folder in a datastore, written as for an input.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,7 +203,7 @@ pub struct MountRequest {
 }
 
 /// Whether a run can write through a mount.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MountMode {
     #[default]

@@ -7,13 +7,14 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
-use super::outputs::{self, OWN_DATASTORE};
+use super::outputs;
 use super::ports::OutputKinds;
 use super::step::{DEFAULTS, StepOrigin};
 use super::{
     NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, joined,
     not_yet, order, present, too_deep, too_many_steps,
 };
+use crate::data_address::OWN_DATASTORE;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::job::{CommandJob, check_name, compute_name, malformed};
@@ -328,7 +329,7 @@ impl PlanCompiler<'_> {
             return Err(not_yet(
                 &field,
                 "storing outputs in another datastore",
-                "remove `default_datastore`",
+                "remove `default_datastore`, and give outputs a `path` in that datastore",
             ));
         }
         if let Some(field) = setting("default_compute").or_else(|| present(job, "compute")) {

@@ -1,16 +1,14 @@
-//! What a pipeline says about outputs: which step writes one of its own, and which become models.
+//! What a pipeline says about outputs: which step writes one of its own, and which become assets.
 
 use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions, is_expression};
 use super::ports::agreed_kind;
 use super::{ModelToRegister, entries_of, instead, not_yet};
+use crate::data_address::DataAddress;
 use crate::error::SpecError;
 use crate::fields::{Field, Fields};
 use crate::job::{DataKind, JobOutput, OutputMode};
 use crate::tree::Value;
-
-/// The datastore that every workspace of Azure ML has. Here it means the cluster's store.
-pub(super) const OWN_DATASTORE: &str = "workspaceblobstore";
 
 /// The output of the pipeline that a step's output is bound to, by its value or by its `path`.
 pub(super) fn bound_to(output: &Field<'_>) -> Option<String> {
@@ -64,7 +62,7 @@ impl PlanCompiler<'_> {
         Ok(())
     }
 
-    /// Checks the keys of an output against what is written to it, and notes its model. Returns its type.
+    /// Checks the keys of an output against what is written to it, and notes its path and its asset. Returns its type.
     pub(super) fn settle(
         &mut self,
         field: &Field<'_>,
@@ -74,32 +72,41 @@ impl PlanCompiler<'_> {
         let kind = agreed_kind(field, kind, output.kind)?;
         let below =
             |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
-        if output.mode == Some(OutputMode::Direct) {
-            return Err(not_yet(&below("mode"), "the mode `direct`", "use `rw_mount` or `upload`"));
-        }
+        let GivenSource::Step(from) = &data.source else { return Ok(kind) };
         if let Some(path) = &output.path {
-            // No other run knows a path with this run's name before it, so the place does not matter.
-            let store =
-                path.strip_prefix("azureml://datastores/").and_then(|rest| rest.split_once("/paths/"));
-            let is_own = |store| [OWN_DATASTORE, "${{default_datastore}}"].contains(&store);
-            if !store.is_some_and(|(store, rest)| is_own(store) && rest.contains("${{name}}")) {
-                return Err(not_yet(
-                    &below("path"),
-                    format!("storing an output at `{path}`"),
-                    "remove `path`",
-                ));
+            if matches!(DataAddress::parse(path), None | Some(DataAddress::Asset { .. })) {
+                let advice = "write `azureml://datastores/NAME/paths/PATH`, or remove `path`";
+                return Err(not_yet(&below("path"), format!("storing an output at `{path}`"), advice));
             }
-            let what =
-                "has no effect here: the output is stored with its run, and `tidegate run download` gets it";
-            self.warn(below("path").contradiction(what));
+            let Some(name) = &from.output else {
+                return Err(
+                    below("path").contradiction("`artifacts` stay with their run; write to a named output")
+                );
+            };
+            let of_job = &mut self.steps[from.step].job["outputs"][name];
+            if of_job["path"].as_str().is_some_and(|other| other != path) {
+                return Err(
+                    below("path").contradiction("the step gives this output another `path`; remove one")
+                );
+            }
+            of_job["path"] = path.as_str().into();
+            if let Some(mode) = output.mode {
+                of_job["mode"] = serde_json::json!(mode);
+            }
+            self.origins[from.step].moved.push((format!("outputs.{name}.path"), below("path").key));
+        } else if output.mode == Some(OutputMode::Direct) {
+            return Err(not_yet(
+                &below("mode"),
+                "the mode `direct` without a `path`",
+                "use `rw_mount` or `upload`",
+            ));
         }
-        let (Some(name), GivenSource::Step(from)) = (output.name, &data.source) else { return Ok(kind) };
+        let Some(name) = output.name else { return Ok(kind) };
         let is_model = |kind: &DataKind| kind.name().ends_with("_model");
-        let Some(model) = output.kind.into_iter().chain(kind).find(is_model) else {
-            let advice = "for a model, give it the `type` custom_model, mlflow_model or triton_model";
-            return Err(not_yet(&below("name"), "registering an output as a data asset", advice));
-        };
-        if output.version.as_ref().is_some_and(|version| !version.parse::<u32>().is_ok_and(|it| it > 0)) {
+        let model =
+            output.kind.into_iter().chain(kind).find(is_model).or(kind).unwrap_or(DataKind::UriFolder);
+        let is_number = |version: &String| version.parse::<u32>().is_ok_and(|it| it > 0);
+        if is_model(&model) && !output.version.iter().all(is_number) {
             return Err(
                 below("version").invalid("a whole number from 1; without `version` the next one is used")
             );

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tidegate_scheduler::asset::AssetKind;
 
 use super::expression::expressions;
 
@@ -62,7 +63,7 @@ pub struct StepInput {
     pub mode: Option<String>,
 }
 
-/// An output of a step that becomes a version of a model.
+/// An output of a step that becomes a version of a model or of a data asset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelToRegister {
     /// As in [`StepOutput::output`].
@@ -70,10 +71,16 @@ pub struct ModelToRegister {
     pub name: String,
     /// Without one, the next number is meant.
     pub version: Option<String>,
-    /// The `type` of the model.
+    /// The `type` of the asset.
     pub kind: String,
     /// The output is a folder with one file, which is the model.
     pub is_file: bool,
+}
+
+impl ModelToRegister {
+    pub fn asset_kind(&self) -> AssetKind {
+        if self.kind.ends_with("_model") { AssetKind::MODEL } else { AssetKind::DATA }
+    }
 }
 
 impl PipelinePlan {
@@ -91,6 +98,11 @@ impl PlannedStep {
     /// The positions of the steps that must have completed before this one starts.
     pub fn needs(&self) -> BTreeSet<usize> {
         self.holes.values().map(|hole| hole.from.step).chain(self.depends_on.iter().copied()).collect()
+    }
+
+    /// The address of an output that its node writes to a datastore, and that is not stored with the run.
+    pub fn remote_output(&self, name: &str) -> Option<&str> {
+        self.job["outputs"][name]["path"].as_str().filter(|path| crate::DataAddress::own_path(path).is_none())
     }
 
     /// Why the same job may have another effect, if its file shows that.

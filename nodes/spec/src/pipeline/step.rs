@@ -50,7 +50,7 @@ const ARTIFACTS: &str = "artifacts";
 pub(super) struct StepOrigin {
     step: String,
     /// Keys of the job with their keys in the document. A later one overrides an earlier one.
-    moved: Vec<(String, String)>,
+    pub(super) moved: Vec<(String, String)>,
     /// The key of each of the step's models.
     pub(super) models: Vec<String>,
 }

@@ -1,5 +1,6 @@
 //! Compares REST bodies with those that the Azure ML client sent for the same example files.
 
+mod data;
 mod pipelines;
 
 use std::path::{Path, PathBuf};

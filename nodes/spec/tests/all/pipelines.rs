@@ -153,7 +153,11 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         ("  b: {type: parallel}".to_owned(), "p.yml:4", "not supported yet: a step of type `parallel`"),
         ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
         ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
-        ("  b: {command: x, outputs: {o: {name: n}}}".to_owned(), "p.yml:4", "as a data asset; for a model"),
+        (
+            "  b: {command: x, outputs: {o: {path: here}}}".to_owned(),
+            "p.yml:4",
+            "storing an output at `here`",
+        ),
         (train(&format!("{data}, rat: 1")), "p.yml:6", "no such input; did you mean `rate`?"),
         (
             train("data: '${{jobs.a.outputs.file}}'"),

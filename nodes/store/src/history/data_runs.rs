@@ -56,7 +56,9 @@ impl RunHistory {
                     WHERE t.key = ?1 AND r.workspace = ?2 AND r.completed = r.elements AND r.changed >= ?3
                 ) WHERE (at, run) > (?3, ?4) ORDER BY at, run LIMIT 1",
             )?
-            .query_row(params![PUBLISHES_PROPERTY, workspace, index, run.0], |row| Ok((row.get(0)?, RunId(row.get(1)?))))
+            .query_row(params![PUBLISHES_PROPERTY, workspace, index, run.0], |row| {
+                Ok((row.get(0)?, RunId(row.get(1)?)))
+            })
             .optional()
         })?)
     }

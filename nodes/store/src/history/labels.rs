@@ -16,19 +16,24 @@ pub(super) struct RunLabels {
 struct BodyFields {
     display_name: Option<Value>,
     tags: Option<Value>,
+    properties: Option<Value>,
 }
 
 /// Reads the labels; empty if the specification is not a JSON object.
 pub(super) fn read(body: &[u8]) -> RunLabels {
-    let Ok(BodyFields { display_name, tags }) = serde_json::from_slice(body) else {
+    let Ok(BodyFields { display_name, tags, properties }) = serde_json::from_slice(body) else {
         return RunLabels::default();
     };
-    let tags = match tags {
+    let mut tags: Vec<_> = match tags {
         Some(Value::Object(tags)) => {
             tags.into_iter().map(|(key, value)| (key, value.as_str().map(str::to_owned))).collect()
         }
         _ => Vec::new(),
     };
+    let properties = properties.iter().filter_map(Value::as_object).flatten();
+    tags.extend(
+        properties.filter_map(|(key, value)| Some((super::data_runs::tag_of(key, value.as_str()?)?, None))),
+    );
     RunLabels { display_name: display_name.and_then(|name| name.as_str().map(str::to_owned)), tags }
 }
 

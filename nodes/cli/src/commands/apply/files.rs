@@ -121,9 +121,12 @@ pub(super) fn read(
         (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
         (_, Some(FileKind::Other(kind))) if kind == quota::QUOTA => quota::read(path)?,
         (Some(kind), _) => {
-            let asset = AssetFile::read(*kind, path)?;
+            let mut asset = AssetFile::read(*kind, path)?;
             // A job can name such a file as its environment.
             let Some(name) = asset.name.clone() else { return skip("it has no `name`", "add one") };
+            if *kind == AssetKind::DATASTORE {
+                asset.protect_credentials(&name);
+            }
             Content::Asset(name, asset)
         }
         // The reader refuses other kinds, and says what to use instead.

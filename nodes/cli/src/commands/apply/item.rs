@@ -58,7 +58,7 @@ impl fmt::Display for ItemReport {
         let version = self
             .version
             .as_ref()
-            .filter(|_| self.kind != AssetKind::SCHEDULE.name)
+            .filter(|_| ![AssetKind::SCHEDULE.name, AssetKind::DATASTORE.name].contains(&self.kind))
             .map(|version| format!(":{version}"))
             .unwrap_or_default();
         let result = match self.result {
@@ -165,6 +165,14 @@ impl ApplyItem {
         }
     }
 
+    /// The file of an unchanged datastore may have a new key.
+    pub(super) fn renew_secrets(&self, client: &Client) -> Result<(), CliError> {
+        match &self.content {
+            Content::Asset(name, asset) => asset.send_secrets(name, client),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn apply(&self, preview: ItemReport, client: &Client) -> Result<ItemReport, CliError> {
         let apply = || match &self.content {
             Content::Quota(_, wanted) => {
@@ -196,6 +204,10 @@ impl ItemReport {
         let is_in_pipeline = |it: &PipelineDocument| it.json.to_string().contains(&format!("azureml:{name}"));
         self.result != ItemResult::Unchanged
             && match problem {
+                "no-data" | "place-not-allowed" => self.kind == AssetKind::DATASTORE.name,
+                "unknown-asset" if self.kind == AssetKind::DATA.name => {
+                    file.json().to_string().contains(name)
+                }
                 "unknown-environment" | "unknown-asset" | "bad-specification" if file.pipeline.is_some() => {
                     ![POOL, RUN].contains(&self.kind) && file.pipeline.as_ref().is_some_and(is_in_pipeline)
                 }

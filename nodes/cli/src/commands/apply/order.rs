@@ -4,7 +4,7 @@ use super::item::{ApplyItem, Content};
 use crate::error::CliError;
 use tidegate_scheduler::asset::AssetKind;
 
-/// Quotas, pools, then assets in the order of their kinds, then jobs in the order of their `after`.
+/// Quotas, datastores, pools, then other assets in the order of their kinds, then jobs in the order of their `after`.
 pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
     items.sort_by_key(|item| match &item.content {
@@ -12,7 +12,9 @@ pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem
         Content::Quota(_, quota) => {
             (-3 + i32::from(quota.workspace.is_some()) + i32::from(quota.team.is_some()), None, false, None)
         }
-        Content::Pool(..) => (0, None, false, None),
+        // A pool may mount a datastore.
+        Content::Asset(_, asset) if asset.kind == AssetKind::DATASTORE => (0, None, false, None),
+        Content::Pool(..) => (0, Some(0), false, None),
         // The version that is added last is the latest. A file without one is compared with the latest: if it came first,
         // the next `apply` would add it again.
         Content::Asset(_, asset) => {

@@ -6,10 +6,10 @@ use crate::output::note;
 use crate::upload::{gather_files, gather_pipeline, send_files};
 use serde_json::{Value, json};
 use std::path::Path;
-use tidegate_api::{AssetPut, AssetView};
+use tidegate_api::{AssetPut, AssetView, SecretPut};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DataPath, PipelineDocument, ScheduleFile, read_keys};
+use tidegate_spec::{CommandJob, DataPath, DatastoreSpec, PipelineDocument, ScheduleFile, read_keys};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -19,6 +19,8 @@ pub(crate) struct AssetFile {
     upload: Upload,
     /// The job of a schedule, with content of its own.
     pub(crate) job: Option<Box<JobFile>>,
+    /// The names and values of the credentials that a datastore's file has in plain text.
+    secrets: Vec<(String, String)>,
 }
 
 impl AssetFile {
@@ -41,6 +43,7 @@ impl AssetFile {
                 put: AssetPut { version: None, definition },
                 upload: Upload::default(),
                 job,
+                secrets: Vec::new(),
             });
         }
         let (mut keys, upload) = if kind == AssetKind::COMPONENT {
@@ -53,8 +56,9 @@ impl AssetFile {
                 .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         };
         let [_schema, name, version] = ["$schema", "name", "version"].map(&mut take);
-        if kind == AssetKind::MODEL {
-            let model = AssetFile::of_model(Value::Object(keys), file.parent().unwrap_or(Path::new("")))?;
+        if [AssetKind::MODEL, AssetKind::DATA].contains(&kind) {
+            let model =
+                AssetFile::with_path(kind, Value::Object(keys), file.parent().unwrap_or(Path::new("")))?;
             return Ok(AssetFile { name, put: AssetPut { version, ..model.put }, ..model });
         }
         Ok(AssetFile {
@@ -63,36 +67,61 @@ impl AssetFile {
             put: AssetPut { version, definition: Value::Object(keys) },
             upload,
             job: None,
+            secrets: Vec::new(),
         })
     }
 
     /// A local `path`, which starts at `folder`, is uploaded as an input of a job is.
-    pub(super) fn of_model(mut definition: Value, folder: &Path) -> Result<AssetFile, CliError> {
+    pub(super) fn with_path(
+        kind: AssetKind,
+        mut definition: Value,
+        folder: &Path,
+    ) -> Result<AssetFile, CliError> {
         let mut upload = Upload::default();
         if let Some(path) = definition["path"].as_str().and_then(|path| DataPath::parse(path).resolve(folder))
         {
             if let Err(error) = path.metadata() {
                 return Err(CliError::Usage(format!(
-                    "the model `{}` cannot be read: {error}",
+                    "the {kind} `{}` cannot be read: {error}",
                     path.display()
                 )));
             }
             if path.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
-                return Err(CliError::Usage(format!("the model `{}` is an empty folder", path.display())));
+                return Err(CliError::Usage(format!("the {kind} `{}` is an empty folder", path.display())));
             }
             let input = json!({"path": format!("file:{}", path.display())});
             let mut job = CommandJob::from_json(&json!({"command": "true", "inputs": {"model": input}}))?;
             (upload, _) = gather_files(&mut job, Path::new(""))?;
             definition["path"] = json!(job)["inputs"]["model"]["path"].take();
-            definition["is_file"] = path.is_file().into();
+            if kind == AssetKind::MODEL {
+                definition["is_file"] = path.is_file().into();
+            } else {
+                super::data::set_local_type(&mut definition, &path)?;
+            }
         }
         Ok(AssetFile {
-            kind: AssetKind::MODEL,
+            kind,
             name: None,
             put: AssetPut { version: None, definition },
             upload,
             job: None,
+            secrets: Vec::new(),
         })
+    }
+
+    /// Takes the credentials out of a datastore's definition, so that they are sent as secrets alone.
+    pub(crate) fn protect_credentials(&mut self, name: &str) {
+        self.secrets = DatastoreSpec::move_to_secrets(name, &mut self.put.definition);
+    }
+
+    pub(crate) fn send_secrets(&self, name: &str, client: &Client) -> Result<(), CliError> {
+        for (secret, value) in &self.secrets {
+            // A file that is refused must not replace a key that works.
+            client.dry_run_asset(self.kind, name, &self.put)?;
+            client.set_secret(secret, &SecretPut { value: value.clone() })?;
+            note(format_args!("a credential of the file is stored as the secret {secret}"));
+        }
+        Ok(())
     }
 
     pub(crate) fn send(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
@@ -100,6 +129,7 @@ impl AssetFile {
             job.send_for_schedule(client)?;
         }
         send_files(&self.upload, client)?;
+        self.send_secrets(name, client)?;
         if self.kind == AssetKind::SCHEDULE {
             return super::schedule::put(name, &self.put, client);
         }
@@ -131,7 +161,7 @@ fn read_environment(file: &Path) -> Result<AssetFile, CliError> {
     }
     let (upload, _) = gather_files(&mut job, folder)?;
     let put = AssetPut { version, definition: json!(job)["environment"].take() };
-    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload, job: None })
+    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload, job: None, secrets: Vec::new() })
 }
 
 /// The keys with which a schedule overrides its job have line 0, since they are not in the job's file.

@@ -180,7 +180,8 @@ impl ModelRegisterArgs {
             definition["type"] = "mlflow_model".into();
         }
         let before = client.asset(AssetKind::MODEL, &self.name, LATEST);
-        let view = AssetFile::of_model(definition, Path::new(""))?.send(&self.name, client)?;
+        let view =
+            AssetFile::with_path(AssetKind::MODEL, definition, Path::new(""))?.send(&self.name, client)?;
         if before.is_ok_and(|before| before.version == view.version) {
             note("the latest version has these files already, so none was added");
         }

@@ -1,6 +1,8 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
-use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, schedule, webhook};
+use super::{
+    AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, data, environment, list, model, schedule, webhook,
+};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -17,6 +19,7 @@ pub(crate) enum AssetSubcommand {
     Delete(AssetKind, AssetDeleteArgs),
     BuildEnvironment(EnvironmentBuildArgs),
     Model(model::ModelSubcommand),
+    Data(data::DataSubcommand),
     Schedule(schedule::ScheduleSubcommand),
     TestWebhook(String),
     WebhookStatus(Option<String>),
@@ -35,6 +38,7 @@ impl AssetSubcommand {
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Data(command) => command.run(format, &global.client()?),
             AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
             AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
             AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),
@@ -74,6 +78,10 @@ fn command_of(kind: AssetKind) -> Command {
         webhook::explain(command)
     } else if kind == AssetKind::MODEL {
         model::explain(command)
+    } else if kind == AssetKind::DATA {
+        data::explain(command)
+    } else if kind == AssetKind::DATASTORE {
+        data::explain_datastore(command)
     } else {
         command
     }
@@ -124,6 +132,10 @@ impl FromArgMatches for AssetSubcommand {
                 AssetSubcommand::TestWebhook(args.get_one("name").cloned().unwrap_or_default())
             }
             Some((_, ("status", args))) => AssetSubcommand::WebhookStatus(args.get_one("name").cloned()),
+            Some((AssetKind::DATA, _)) => {
+                let args = matches.subcommand().map_or(matches, |(_, args)| args);
+                AssetSubcommand::Data(FromArgMatches::from_arg_matches(args)?)
+            }
             _ => match matches.subcommand_matches(AssetKind::MODEL.name) {
                 Some(args) => AssetSubcommand::Model(FromArgMatches::from_arg_matches(args)?),
                 None => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),

@@ -209,6 +209,7 @@ fn page(details: &RunDetails) -> String {
         ("services", services(details)),
         ("git commit", commit_of(details)),
         ("models", Some(crate::commands::assets::model::models_of(details))),
+        ("data", Some(crate::commands::assets::data::data_of(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need))),
         ("requires", Some(labels(&details.settings.require))),
         ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),

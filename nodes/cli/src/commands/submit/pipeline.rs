@@ -113,7 +113,7 @@ impl SubmitArgs {
             Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()))
         };
         let known = names(&document.json);
-        let mut changed = Vec::new();
+        let mut changed = super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         for change in &self.set {
             let change = in_document(&document.json, change, &self.set)?;
             set_all(&mut document.json, std::slice::from_ref(&change), scalar)?;

@@ -13,7 +13,9 @@ use actix_web::{HttpResponse, get, web};
 use serde_json::{Value, json};
 use source::FoundFiles;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, read_data};
-use tidegate_api::{AssetPut, AssetView, DataDefinition, DataLineage, DataOrigin, DataUse, RunState, Timestamp};
+use tidegate_api::{
+    AssetPut, AssetView, DataDefinition, DataLineage, DataOrigin, DataUse, RunState, Timestamp,
+};
 use tidegate_remote::{ListDepth, RemoteFault};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::job::Ending;
@@ -35,7 +37,8 @@ pub(super) async fn complete(
         if wanted.version.is_some() {
             return Err(bad_request("a datastore has no versions; remove the key").at("version"));
         }
-        let secrets = app.admission.data_places(&asset.workspace).await?.check_datastore(&wanted.definition)?;
+        let secrets =
+            app.admission.data_places(&asset.workspace).await?.check_datastore(&wanted.definition)?;
         // A client stores the credentials of a file after its dry run.
         if purpose == SubmitPurpose::Run {
             app.admission.check_secrets(&asset.workspace, secrets.into_iter().collect()).await?;
@@ -43,8 +46,10 @@ pub(super) async fn complete(
     } else if asset.kind == AssetKind::DATA {
         app.admission.await_published(&asset.workspace).await?;
         let mut data = read_data(&wanted.definition)?;
+        // A dry run comes before the upload, and before the datastores of the same `apply`.
+        let is_early = |kind: &str| kind.ends_with("missing-blob") || kind.ends_with("no-data");
         match describe(app, caller, &asset.workspace, &mut data, None).await {
-            Err(problem) if purpose == SubmitPurpose::DryRun && problem.kind().ends_with("missing-blob") => {}
+            Err(problem) if purpose == SubmitPurpose::DryRun && is_early(&problem.kind) => {}
             described => described.map_err(|problem| problem.at("definition.path"))?,
         }
         wanted.definition = json!(data);
@@ -81,9 +86,12 @@ async fn describe(
     data: &mut DataDefinition,
     united: Option<Digest>,
 ) -> ApiResult<()> {
-    let (given, said_file) = (data.path.clone(), data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name()));
+    let (given, said_file) =
+        (data.path.clone(), data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name()));
     if matches!(DataAddress::parse(&given), Some(DataAddress::Asset { .. })) {
-        return Err(bad_request("this names another data asset; give the `path` that `tidegate data show` has for it"));
+        return Err(bad_request(
+            "this names another data asset; give the `path` that `tidegate data show` has for it",
+        ));
     }
     let mut origin = DataOrigin::default();
     // Jobs get the local copy, so the address itself is not asked.
@@ -101,7 +109,10 @@ async fn describe(
             };
             data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
             (origin.files, origin.bytes) = (Some(tree.files().count() as u64), Some(tree.total_bytes()));
-            Some((is_file || (said_file == Some(true) && tree.entries().len() == 1), tree.get("MLTable").is_some()))
+            Some((
+                is_file || (said_file == Some(true) && tree.entries().len() == 1),
+                tree.get("MLTable").is_some(),
+            ))
         }
         FoundFiles::Remote(path) => {
             data.path.clone_from(&path.address);
@@ -180,16 +191,23 @@ pub(crate) async fn register_output(
     let meant = known.and_then(|known| known.version(put.version.as_deref().unwrap_or(LATEST)));
     for version in known.iter().flat_map(|known| known.versions()).rev() {
         let stored: DataDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
-        let [(was, by), (is, of)] = [&stored, &data].map(|it| it.origin.clone().map(|it| (it.listing, it.run)).unwrap_or_default());
+        let [(was, by), (is, of)] =
+            [&stored, &data].map(|it| it.origin.clone().map(|it| (it.listing, it.run)).unwrap_or_default());
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
-        if stored.path == data.path && was == is && (is_meant || (of.is_some() && by == of && put.version.is_none())) {
+        if stored.path == data.path
+            && was == is
+            && (is_meant || (of.is_some() && by == of && put.version.is_none()))
+        {
             return Ok(version.version.clone());
         }
     }
     let put = AssetPut { definition: json!(data), ..put };
-    let change = app.admission.admit_asset(caller.user(), &AdmittedKind::DATA, put, SubmitPurpose::Run).await?;
+    let change =
+        app.admission.admit_asset(caller.user(), &AdmittedKind::DATA, put, SubmitPurpose::Run).await?;
     let change = command(key.clone(), change).requested_by(caller.requester());
-    Ok(added(app.controller.ask_leader(None, change).await?)?.0)
+    let (version, _) = added(app.controller.ask_leader(None, change).await?)?;
+    super::models::owners::sign(app, caller, key, &version).await?;
+    Ok(version)
 }
 
 /// Lists the runs that have made and used a version of a data asset.
@@ -217,7 +235,8 @@ pub(crate) async fn lineage(
         submitted_from: Some(found.added),
         ..RunFilter::default()
     };
-    let runs = history_view::query(&app, move |history| Ok(history.runs(&filter, None, LISTED_RUNS)?)).await?;
+    let runs =
+        history_view::query(&app, move |history| Ok(history.runs(&filter, None, LISTED_RUNS)?)).await?;
     let used_by = runs.items.into_iter().map(|row| DataUse {
         name: row.submit.name,
         state: row.ending.map(|ending| match ending {

@@ -267,7 +267,8 @@ fn overlay(value: &mut Value, over: Value) {
 /// Frees the content of the versions that a schedule had before.
 pub(super) async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let schedule = assets.find(asset).filter(|_| asset.kind == AssetKind::SCHEDULE);
+    let schedule =
+        assets.find(asset).filter(|_| [AssetKind::SCHEDULE, AssetKind::DATASTORE].contains(&asset.kind));
     for earlier in schedule.iter().flat_map(|it| it.versions().iter().rev().skip(1)) {
         let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
         match app.controller.ask_leader(None, command(asset.clone(), change)).await {

@@ -39,7 +39,14 @@ pub(super) async fn command(
     // The size of a pool that was made for its first machine has another name.
     let size = known.filter(|known| known.capacity == size.capacity).unwrap_or(size);
     let MachinePool { setup, conda, containers, .. } = machines.clone();
-    let provider = MachineSettings { setup, conda, containers, ..MachineSettings::default() }.to_json();
+    let provider = MachineSettings {
+        setup,
+        conda,
+        containers,
+        mounts: spec.stored_mounts(),
+        ..MachineSettings::default()
+    }
+    .to_json();
     Ok(ClientCommand::ApplyMachinePool(Box::new(PoolSettings {
         workspace,
         team: spec.team().map(str::to_owned),
@@ -86,11 +93,14 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
 }
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
-pub(super) fn file_settings(MachineSettings { setup, conda, containers, .. }: MachineSettings) -> Value {
+pub(super) fn file_settings(
+    MachineSettings { setup, conda, containers, mounts, .. }: MachineSettings,
+) -> Value {
     let given = [
         ("setup", setup.map(Value::from)),
         ("conda", conda.map(Value::from)),
         ("containers", containers.map(Value::from)),
+        ("mounts", (!mounts.is_empty()).then(|| mounts.into())),
     ];
     let given = given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
     [("provider".to_owned(), json!("static"))].into_iter().chain(given).collect()

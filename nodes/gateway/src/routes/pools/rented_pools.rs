@@ -105,6 +105,7 @@ fn provider_settings(
         power_off_after_s: rented.power_off_after.unwrap_or(usual.power_off_after_s),
         conda: rented.conda,
         containers: rented.containers,
+        mounts: spec.stored_mounts(),
     })
 }
 
@@ -131,6 +132,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
         "provider": provider, "image": Some(&terms.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
         "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
         "boot_timeout": format!("{}s", terms.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
+        "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
     });
     all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));

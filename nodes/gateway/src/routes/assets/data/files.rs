@@ -48,7 +48,8 @@ async fn find(app: &App, caller: &Caller, workspace: &str, query: &DataPathQuery
         files if below.is_empty() => files,
         FoundFiles::Stored(tree, _) => {
             let part = tree.part(below).map_err(|error| bad_request(error.to_string()))?;
-            let (tree, is_file) = part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
+            let (tree, is_file) =
+                part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
             FoundFiles::Stored(tree, is_file)
         }
         FoundFiles::Remote(path) => {
@@ -88,7 +89,12 @@ pub(crate) async fn list(
         FoundFiles::Stored(tree, is_file) => {
             let entry = |entry: &TreeEntry| {
                 let size = if let TreeKind::File { size, .. } = entry.kind { size } else { 0 };
-                DataEntry { path: entry.path.clone(), is_folder: entry.kind == TreeKind::Dir, size, modified: None }
+                DataEntry {
+                    path: entry.path.clone(),
+                    is_folder: entry.kind == TreeKind::Dir,
+                    size,
+                    modified: None,
+                }
             };
             let shown = tree.entries().iter().filter(|entry| is_recursive || !entry.path.contains('/'));
             (listing.items, listing.is_file) = (shown.map(entry).collect(), is_file);
@@ -98,7 +104,8 @@ pub(crate) async fn list(
         }
         FoundFiles::Remote(path) => {
             let depth = if is_recursive { ListDepth::All } else { ListDepth::One };
-            let found = source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
+            let found =
+                source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
             let found = found.map_err(|error| source::problem(&error))?;
             listing.is_file = found.is_file;
             listing.items.extend(found.entries.into_iter().map(|entry| DataEntry {
@@ -141,7 +148,8 @@ pub(crate) async fn content(
 ) -> ApiResult {
     let path = match find(&app, &caller, &scope.name(), &at).await? {
         FoundFiles::Stored(tree, is_file) => {
-            let digest = tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a folder"))?.1;
+            let digest =
+                tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a folder"))?.1;
             let opened = blob_body(&app, digest, 0).await?;
             let (length, body) = opened.ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
             return Ok(HttpResponse::Ok().content_type(BINARY).no_chunking(length).streaming(body));
@@ -174,7 +182,9 @@ pub(crate) async fn copy(
     let (DataCopy { from, is_file: said_file, mut to }, workspace) = (wanted.into_inner().0, scope.name());
     let found = find(&app, &caller, &workspace, &DataPathQuery { path: from, below: None }).await;
     let FoundFiles::Stored(tree, is_file) = found.map_err(|problem| problem.at("from"))? else {
-        return Err(bad_request("files go from one datastore to another by a run, or by a local folder").at("from"));
+        return Err(
+            bad_request("files go from one datastore to another by a run, or by a local folder").at("from")
+        );
     };
     let is_file = is_file || said_file;
     let file = match (tree.entries(), is_file) {
@@ -183,7 +193,9 @@ pub(crate) async fn copy(
         (_, false) => None,
     };
     let is_top = |it| matches!(it, DataAddress::Datastore { path, .. } | DataAddress::Bucket { path, .. } if path.is_empty());
-    if let Some(name) = file.as_ref().filter(|_| to.ends_with('/') || DataAddress::parse(&to).is_some_and(is_top)) {
+    if let Some(name) =
+        file.as_ref().filter(|_| to.ends_with('/') || DataAddress::parse(&to).is_some_and(is_top))
+    {
         to = format!("{}/{name}", to.trim_end_matches('/'));
     }
     let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
@@ -202,7 +214,10 @@ pub(crate) async fn copy(
 }
 
 pub(crate) fn conflict(error: TreeError) -> AdmissionError {
-    AdmissionFault::Definition(format!("{OWN_DATASTORE} cannot have a file and a folder of one name, or this name: {error}")).into()
+    AdmissionFault::Definition(format!(
+        "{OWN_DATASTORE} cannot have a file and a folder of one name, or this name: {error}"
+    ))
+    .into()
 }
 
 async fn upload(
@@ -213,7 +228,9 @@ async fn upload(
 ) -> ApiResult<Vec<String>> {
     let limit = app.config.limits.folder;
     if tree.total_bytes() > limit {
-        return Err(too_large(format!("the server copies at most {limit} bytes at once; a run's output has no limit")));
+        return Err(too_large(format!(
+            "the server copies at most {limit} bytes at once; a run's output has no limit"
+        )));
     }
     if let Some(digest) = app.controller.blobs().hold(tree.contents()).await?.first() {
         return Err(internal(format!("blob {digest} is not stored")));
@@ -244,7 +261,9 @@ pub(crate) async fn remove(
 ) -> ApiResult {
     let address = format!("{}/{}", at.path.trim_end_matches('/'), at.below.as_deref().unwrap_or_default());
     let Some(path) = DataAddress::own_path(&address).filter(|path| !path.is_empty()) else {
-        return Err(bad_request(format!("name a file or folder in {OWN_DATASTORE}; Tidegate deletes no file of another datastore")));
+        return Err(bad_request(format!(
+            "name a file or folder in {OWN_DATASTORE}; Tidegate deletes no file of another datastore"
+        )));
     };
     app.admission.await_published(&scope.name()).await?;
     let remove = |_: &mut _, whole: FolderTree| whole.without_part(&path).map_err(conflict);

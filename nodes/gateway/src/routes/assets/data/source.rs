@@ -44,10 +44,13 @@ pub(super) async fn find(
     } else if is_logged_address(&address) && !address.starts_with("models:") {
         let mut files = ModelDefinition { path: Some(address), ..ModelDefinition::default() };
         models::source::fill(app, caller, workspace, &mut files).await?;
-        (address, is_file, run) = (files.path.unwrap_or_default(), files.is_file, files.lineage.and_then(|it| it.run));
+        (address, is_file, run) =
+            (files.path.unwrap_or_default(), files.is_file, files.lineage.and_then(|it| it.run));
     }
     let files = if let Some(digest) = address.strip_prefix("tree:").and_then(|digest| digest.parse().ok()) {
-        admission.check_content(caller.user(), &ContentReference { key: "path".to_owned(), digest, tree: true }).await?;
+        admission
+            .check_content(caller.user(), &ContentReference { key: "path".to_owned(), digest, tree: true })
+            .await?;
         FoundFiles::Stored(admission.whole_tree(digest).await?, is_file)
     } else {
         match places.place(&address, is_folder)? {
@@ -62,15 +65,24 @@ pub(super) async fn find(
 }
 
 /// The run and the address in a datastore, if `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` names an output that went there.
-pub(crate) async fn remote_output(app: &App, workspace: &str, address: &str) -> ApiResult<Option<(String, String)>> {
-    let parts: Vec<&str> = address.strip_prefix("azureml://jobs/").unwrap_or_default().splitn(5, '/').collect();
+pub(crate) async fn remote_output(
+    app: &App,
+    workspace: &str,
+    address: &str,
+) -> ApiResult<Option<(String, String)>> {
+    let parts: Vec<&str> =
+        address.strip_prefix("azureml://jobs/").unwrap_or_default().splitn(5, '/').collect();
     let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
     // The name may also be an id of MLflow's API.
     let Ok(run) = live_view::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
     let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).ok();
-    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output)) else { return Ok(None) };
+    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output)) else {
+        return Ok(None);
+    };
     if run.state != RunState::Completed {
-        return Err(bad_request(format!("run {name} has not completed, so its output `{output}` may be incomplete")));
+        return Err(bad_request(format!(
+            "run {name} has not completed, so its output `{output}` may be incomplete"
+        )));
     }
     let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
     Ok(Some((name.to_owned(), whole.trim_end_matches('/').replace("${{name}}", name))))
@@ -80,7 +92,9 @@ pub(crate) async fn remote_output(app: &App, workspace: &str, address: &str) -> 
 pub(super) fn only_for_nodes(app: &App, caller: &Caller, store: &RemoteStore) -> Option<&'static str> {
     match store {
         RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => Some("only nodes mount this kind of store"),
-        RemoteStore::Folder { root } if !Path::new(root).is_dir() => Some("the server's machine does not have this folder"),
+        RemoteStore::Folder { root } if !Path::new(root).is_dir() => {
+            Some("the server's machine does not have this folder")
+        }
         RemoteStore::Folder { .. } if app.controller.users().unix_user(caller.user()).is_some() => {
             Some("your runs have a Unix user, and the server would use this folder with other rights")
         }
@@ -99,17 +113,24 @@ pub(super) async fn with_remote<T: Send + 'static>(
 }
 
 /// The same work, which goes on without its future.
-pub(super) async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static>(
+pub(super) async fn start<
+    T: Send + 'static,
+    W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
+>(
     app: &App,
     workspace: &str,
     path: RemotePath,
     work: W,
-) -> ApiResult<impl Future<Output = Result<Result<T, RemoteError>, actix_web::error::BlockingError>> + use<T, W>> {
+) -> ApiResult<
+    impl Future<Output = Result<Result<T, RemoteError>, actix_web::error::BlockingError>> + use<T, W>,
+> {
     let allowed = app.admission.data_places(workspace).await?.allowed;
     let mut access = RemoteAccess { allowed, patience: PATIENCE, ..RemoteAccess::default() };
     for name in path.store.secrets() {
         let value = app.controller.secret(workspace, &name).await?.ok_or_else(|| {
-            bad_request(format!("the datastore needs the secret {name}; store it with `tidegate secret set {name}`"))
+            bad_request(format!(
+                "the datastore needs the secret {name}; store it with `tidegate secret set {name}`"
+            ))
         })?;
         access.secrets.insert(name, value.0);
     }

@@ -4,6 +4,7 @@ use super::source;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
+use crate::routes::assets::data::source::remote_output;
 use crate::routes::mlflow::artifacts::folder_of;
 use serde_json::{Value, json};
 use tidegate_api::{MODEL_PROPERTY, ModelDefinition, SubmitRequest};
@@ -59,8 +60,11 @@ async fn pin(app: &App, caller: &Caller, workspace: &str, job: &mut Value, key: 
     Ok(true)
 }
 
-/// The address of a folder with the files, and whether `address` names its only file.
+/// The address of a folder with the files or of their place in a datastore, and whether `address` names its only file.
 async fn content(app: &App, caller: &Caller, workspace: &str, address: &str) -> ApiResult<(String, bool)> {
+    if let Some((_, remote)) = remote_output(app, workspace, address).await? {
+        return Ok((remote, false));
+    }
     if address.starts_with("azureml:") {
         let mut files = ModelDefinition { path: Some(address.to_owned()), ..ModelDefinition::default() };
         source::fill(app, caller, workspace, &mut files).await?;

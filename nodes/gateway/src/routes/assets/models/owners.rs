@@ -70,7 +70,9 @@ fn foreign(model: &Asset, user: &str, change: &AssetChange) -> Option<String> {
 /// Makes the caller the author of a version that has none yet, since `Put` carries no labels.
 pub(crate) async fn sign(app: &App, caller: &Caller, key: &AssetKey, version: &str) -> ApiResult<()> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let asset = assets.find(key).filter(|_| [AssetKind::MODEL, AssetKind::COMPONENT].contains(&key.kind));
+    let asset = assets
+        .find(key)
+        .filter(|_| [AssetKind::MODEL, AssetKind::COMPONENT, AssetKind::DATA].contains(&key.kind));
     if asset.is_some_and(|asset| asset.version(version).is_some_and(|it| !it.labels.contains_key(AUTHOR))) {
         label(app, caller, key, Some(version.to_owned()), (AUTHOR, caller.user())).await?;
     }

@@ -10,11 +10,11 @@ use serde_json::Value;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::DataKind;
+use tidegate_store::Digest;
 use tidegate_store::tracking::{job_of_run_id, job_run_id};
-use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
-pub(super) async fn fill(
+pub(crate) async fn fill(
     app: &App,
     caller: &Caller,
     workspace: &str,
@@ -49,7 +49,8 @@ pub(super) async fn fill(
     let is_default = ["artifacts", "default"].contains(&output);
     let whole = stored.iter().find(|(known, _)| known == output || is_default && known == "default");
     let part = match whole {
-        Some((_, whole)) => part_of(&outputs::tree(app, *whole).await?.0, path)?,
+        Some((_, whole)) => (outputs::tree(app, *whole).await?.0.part(path))
+            .map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))?,
         None => None,
     };
     let Some((tree, is_file)) = part else {
@@ -108,23 +109,6 @@ async fn keep(
     // The folder is new, so admission would not know whose it is.
     let content = tree.contents().into_iter().chain([digest]).collect();
     Ok(app.admission.note_upload(caller.user(), Some(workspace), content).await?)
-}
-
-/// The folder at `path`, or a folder with the file at `path` and `true`.
-fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool)>> {
-    let is_file = matches!(whole.get(path), Some(TreeKind::File { .. }));
-    let below = |entry: &TreeEntry| {
-        let rest = match entry.path.strip_prefix(path)? {
-            rest if path.is_empty() => rest,
-            "" if is_file => path.rsplit('/').next()?,
-            rest => rest.strip_prefix('/')?,
-        };
-        Some(TreeEntry { path: rest.to_owned(), kind: entry.kind.clone() })
-    };
-    let part = FolderTree::new(whole.entries().iter().filter_map(below).collect());
-    let part = part.map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))?;
-    let has_files = part.files().next().is_some();
-    Ok(has_files.then_some((part, is_file)))
 }
 
 /// What a run has logged outlasts it, so only its name may be left.

@@ -1,0 +1,152 @@
+//! `tidegate data cp`. The files pass through a controller, which alone has the credentials.
+
+use crate::commands::run::download::list_blob;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::{count, size};
+use crate::upload::{gather_files, progress, send_files};
+use anyhow::Context as _;
+use indicatif::ProgressBar;
+use serde_json::json;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use tidegate_api::{DataCopied, DataCopy, DataEntry};
+use tidegate_client::{Client, ServerBlobs};
+use tidegate_spec::{CommandJob, DataPath};
+use tidegate_store::{FolderTree, MissingEntries, TreeEntry};
+
+/// So many files of a datastore are fetched at once.
+const AT_ONCE: usize = 8;
+
+pub(super) fn run(from: &str, to: &str, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    let is_local = |path: &str| matches!(DataPath::parse(path), DataPath::Local(_));
+    let done = match (is_local(from), is_local(to)) {
+        (true, true) => {
+            return Err(CliError::Usage(
+                "both paths are local; write a datastore's as `azureml://datastores/NAME/paths/PATH`"
+                    .to_owned(),
+            ));
+        }
+        (false, true) if to == "-" => {
+            let copied = io::copy(&mut client.data_file(from, "")?, &mut io::stdout().lock());
+            return match copied {
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(interrupted(from, &error)),
+                _ => Ok(()),
+            };
+        }
+        (false, true) => download(from, to, client)?,
+        (true, false) => upload(Path::new(from), to, client)?,
+        (false, false) => {
+            client.copy_data(&DataCopy { from: from.to_owned(), is_file: false, to: to.to_owned() })?
+        }
+    };
+    done.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    note(format_args!("{}, {}", count(done.files as usize, "file"), size(done.bytes)));
+    format.print(&done, |done| done.to.clone())
+}
+
+fn upload(from: &Path, to: &str, client: &Client) -> Result<DataCopied, CliError> {
+    let found = from
+        .metadata()
+        .map_err(|error| CliError::Usage(format!("`{}` cannot be read: {error}", from.display())))?;
+    let input = json!({"path": format!("file:{}", from.display())});
+    let mut job = CommandJob::from_json(&json!({"command": "true", "inputs": {"data": input}}))?;
+    let (upload, _) = gather_files(&mut job, Path::new(""))?;
+    send_files(&upload, client)?;
+    let from = json!(job)["inputs"]["data"]["path"].as_str().unwrap_or_default().to_owned();
+    Ok(client.copy_data(&DataCopy { from, is_file: found.is_file(), to: to.to_owned() })?)
+}
+
+/// No local file is replaced, and a second call goes on where the first one ended.
+fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliError> {
+    let listing = client.data_files(from, true, usize::MAX)?;
+    let (path, first) = (Path::new(to), listing.items.first().filter(|_| listing.is_file));
+    // A single file gets the name that `to` has.
+    let (folder, name) = match (first, path.parent().zip(path.file_name())) {
+        (Some(_), Some((parent, name))) if !to.ends_with('/') && !path.is_dir() => {
+            (Path::new(".").join(parent), Some(name.to_string_lossy().into_owned()))
+        }
+        _ => (path.to_owned(), first.map(|file| file.path.clone())),
+    };
+    let files: Vec<&DataEntry> = listing.items.iter().filter(|entry| !entry.is_folder).collect();
+    let mut done = DataCopied {
+        to: name.as_ref().map_or(path.to_owned(), |name| folder.join(name)).display().to_string(),
+        files: files.len() as u64,
+        bytes: files.iter().map(|file| file.size).sum(),
+        warnings: Vec::new(),
+    };
+    if let Some(digest) = listing.tree.as_ref().and_then(|tree| tree.parse().ok()) {
+        let tree = FolderTree::decode(&list_blob(client, from, digest)?).map_err(anyhow::Error::from)?;
+        let named = |entry: &TreeEntry| TreeEntry {
+            path: name.clone().unwrap_or(entry.path.clone()),
+            ..entry.clone()
+        };
+        let tree =
+            FolderTree::new(tree.entries().iter().map(named).collect()).map_err(anyhow::Error::from)?;
+        let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
+        let bar = progress("downloading", missing.bytes());
+        missing
+            .write(&ServerBlobs { client, received: &|bytes| bar.inc(bytes) })
+            .map_err(anyhow::Error::from)?;
+        bar.finish_and_clear();
+        return Ok(done);
+    }
+    let mut wanted = Vec::new();
+    for file in &files {
+        if !Path::new(&file.path).components().all(|part| matches!(part, Component::Normal(_))) {
+            return Err(anyhow::anyhow!("`{}` cannot be the name of a file", file.path).into());
+        }
+        let target = folder.join(name.as_ref().unwrap_or(&file.path));
+        match target.symlink_metadata() {
+            Ok(there) if there.is_file() && there.len() == file.size => {}
+            Ok(_) => {
+                return Err(anyhow::anyhow!(
+                    "{} exists already; move it away, or write to another folder",
+                    target.display()
+                )
+                .into());
+            }
+            Err(_) => wanted.push((if listing.is_file { "" } else { file.path.as_str() }, target)),
+        }
+    }
+    let kept = files.len() - wanted.len();
+    done.warnings.extend(
+        (kept > 0).then(|| format!("{} of the same name and size stayed as before", count(kept, "file"))),
+    );
+    fetch_all(from, &wanted, done.bytes, client)?;
+    Ok(done)
+}
+
+fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client) -> Result<(), CliError> {
+    let bar = &progress("downloading", bytes);
+    let fetched = std::thread::scope(|scope| {
+        let work = |first| {
+            let mut share = wanted.iter().skip(first).step_by(AT_ONCE);
+            scope.spawn(move || share.try_for_each(|(below, target)| fetch(from, below, target, bar, client)))
+        };
+        let threads: Vec<_> = (0..AT_ONCE).map(work).collect();
+        threads
+            .into_iter()
+            .try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    bar.finish_and_clear();
+    fetched
+}
+
+/// A file gets its name when it is whole.
+fn fetch(from: &str, below: &str, target: &Path, bar: &ProgressBar, client: &Client) -> Result<(), CliError> {
+    let (content, cannot) = (client.data_file(from, below)?, || format!("cannot write {}", target.display()));
+    let part = PathBuf::from(format!("{}.tidegate-part", target.display()));
+    fs::create_dir_all(target.parent().unwrap_or(target)).with_context(cannot)?;
+    if let Err(error) = io::copy(&mut bar.wrap_read(content), &mut File::create(&part).with_context(cannot)?)
+    {
+        fs::remove_file(&part).with_context(cannot)?;
+        return Err(interrupted(&target.display().to_string(), &error));
+    }
+    Ok(fs::rename(&part, target).with_context(cannot)?)
+}
+
+fn interrupted(what: &str, error: &io::Error) -> CliError {
+    CliError::Unreachable(format!("the download of {what} was interrupted: {error}; try again"))
+}

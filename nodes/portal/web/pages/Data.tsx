@@ -1,0 +1,282 @@
+// Data assets with their versions and runs, and the files of datastores.
+import {
+  Action,
+  bytes,
+  Card,
+  changed,
+  Command,
+  command,
+  count,
+  download,
+  Empty,
+  Facts,
+  go,
+  inWorkspace,
+  link,
+  Notice,
+  Page,
+  type Paged,
+  param,
+  RunBadge,
+  RunLink,
+  route,
+  type Schema,
+  Search,
+  Sentence,
+  Show,
+  send,
+  Table,
+  Tabs,
+  Time,
+  tellFailure,
+  useGet,
+  visible,
+  workspace,
+} from "../parts";
+
+type Version = Schema<"DataView">;
+type Store = { name: string; definition?: Record<string, unknown> };
+
+const scope = () => ({ workspace: workspace.value });
+const size = (version: Version) => {
+  const amount = version.definition?.origin?.bytes;
+  return typeof amount === "number" ? bytes(amount) : "";
+};
+const source = ({ definition }: Version) =>
+  visible(definition?.origin?.source ?? (definition?.path?.startsWith("tree:") ? "upload" : (definition?.path ?? "")));
+const PLACE_KEYS = ["endpoint", "host", "server", "account_name", "bucket", "container_name", "file_share_name", "filesystem"];
+const place = ({ definition = {} }: Store) =>
+  visible([...PLACE_KEYS, "prefix", "path"].flatMap((key) => definition[key] ?? []).join(" / ")) || "the cluster's store";
+
+export function Data() {
+  const tab = param("tab") ?? "assets";
+  return (
+    <Page title="Data" about={`What jobs of the workspace ${workspace.value ?? "default"} can read and write.`}>
+      <Tabs
+        current={tab}
+        tabs={[
+          ["assets", "Data assets"],
+          ["datastores", "Datastores"],
+        ]}
+      />
+      {tab === "datastores" ? <Datastores /> : <Assets />}
+    </Page>
+  );
+}
+
+function Assets() {
+  const versions = useGet<Paged<Version>>("/data", scope());
+  const isWanted = (version: Version) => version.latest && version.name.toLowerCase().includes(param("text")?.toLowerCase() ?? "");
+  return (
+    <Show of={versions}>
+      {({ items }) =>
+        items.length === 0 ? (
+          <Card>
+            <Empty title="No data asset" commands={["tidegate data register NAME ./folder"]}>
+              A data asset gives files a name and versions, and knows the runs that used them.
+            </Empty>
+          </Card>
+        ) : (
+          <Card actions={<Search name="text" label="Search names" />}>
+            <Table
+              label="Data assets"
+              rows={items.filter(isWanted)}
+              rowKey={(row) => row.name}
+              columns={[
+                { title: "Name", kind: "name", cell: (row) => <a href={link(route`/data/${row.name}`, scope())}>{row.name}</a> },
+                { title: "Latest", cell: (row) => row.version },
+                { title: "Type", minor: true, cell: (row) => row.definition?.type },
+                { title: "Size", kind: "number", cell: size },
+                { title: "Added", cell: (row) => <Time at={row.added_at} /> },
+                { title: "From", kind: "text", minor: true, cell: source },
+              ]}
+            />
+          </Card>
+        )
+      }
+    </Show>
+  );
+}
+
+function Datastores() {
+  const stores = useGet<Paged<Store>>("/datastores", scope());
+  return (
+    <Show of={stores}>
+      {({ items }) => (
+        <Card>
+          <Table
+            label="Datastores"
+            rows={items}
+            rowKey={(row) => row.name}
+            columns={[
+              { title: "Name", kind: "name", cell: (row) => <a href={link(route`/datastores/${row.name}`, scope())}>{row.name}</a> },
+              { title: "Type", cell: (row) => String(row.definition?.type ?? "") },
+              { title: "Place", kind: "text", cell: place },
+            ]}
+          />
+          <Command text="tidegate datastore apply FILE" />
+        </Card>
+      )}
+    </Show>
+  );
+}
+
+export function Datastore({ name }: { name: string }) {
+  const store = useGet<Store>(route`/datastores/${name}/versions/latest`, scope());
+  return (
+    <Page title={name} above={[["Data", "/data"]]}>
+      <Show of={store}>
+        {(found) => (
+          <>
+            {typeof found.definition?.last_problem === "string" && (
+              <Notice tone="warn">
+                <Sentence text={`Not published: ${found.definition.last_problem}`} />
+              </Notice>
+            )}
+            <Card>
+              <Facts
+                items={[
+                  ["Type", String(found.definition?.type ?? "")],
+                  ["Place", place(found)],
+                  ["Description", String(found.definition?.description ?? "")],
+                ]}
+              />
+            </Card>
+            <Files path={`azureml://datastores/${name}/paths`} />
+          </>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+export function DataAsset({ name }: { name: string }) {
+  const all = useGet<Paged<Version>>("/data", scope());
+  const shown = useGet<Version>(route`/data/${name}/versions/${param("version") ?? "latest"}`, scope());
+  const versions = all.data?.items.filter((version) => version.name === name).reverse() ?? [];
+  return (
+    <Page title={name} above={[["Data", "/data"]]} about={shown.data?.definition?.description ?? undefined}>
+      <Show of={shown}>
+        {(version) => (
+          <>
+            <OneVersion of={version} isOnly={versions.length === 1} />
+            <Files path={`azureml:${name}:${version.version}`} />
+            <Card title="Versions">
+              <Table
+                label="Versions"
+                rows={versions}
+                rowKey={(row) => row.version}
+                columns={[
+                  { title: "Version", cell: (row) => <a href={changed({ version: row.version, below: undefined })}>{row.version}</a> },
+                  { title: "Size", kind: "number", cell: size },
+                  { title: "Added", cell: (row) => <Time at={row.added_at} /> },
+                  { title: "From", kind: "text", minor: true, cell: source },
+                ]}
+              />
+            </Card>
+          </>
+        )}
+      </Show>
+    </Page>
+  );
+}
+
+function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
+  const [path, label] = [route`/data/${of.name}/versions/${of.version}`, `${of.name}:${of.version}`];
+  const lineage = useGet<Schema<"DataLineage">>(`${path}/runs`, scope());
+  const origin = of.definition?.origin;
+  const remove = async () => {
+    await send("DELETE", path, undefined, scope());
+    go(link(isOnly ? "/data" : route`/data/${of.name}`, scope()));
+  };
+  const deletion = (
+    <Action
+      label="Delete"
+      title={`Delete ${label}`}
+      look="danger"
+      commands={[command("data", "delete", label, ...inWorkspace(workspace.value))]}
+      run={remove}
+    >
+      Runs that were submitted with it keep it, and files in a datastore stay.
+    </Action>
+  );
+  return (
+    <>
+      <Card title={`Version ${of.version}`} actions={deletion}>
+        <Facts
+          items={[
+            ["Jobs name it", <code key="address">azureml:{label}</code>],
+            ["Type", of.definition?.type],
+            ["Files", typeof origin?.files === "number" && `${count(origin.files)}, ${size(of)}`],
+            ["Not listed", origin?.not_listed],
+            ["From", source(of)],
+            ["Made by", origin?.run && <RunLink name={origin.run} {...scope()} />],
+            ["Author", of.author],
+          ]}
+        />
+      </Card>
+      <Card title="Used by">
+        <Show of={lineage}>
+          {({ used_by }) =>
+            used_by.length === 0 ? (
+              <Empty title="No run has used it" />
+            ) : (
+              <Table
+                label="The newest runs that used it"
+                rows={used_by}
+                rowKey={(row) => row.name}
+                columns={[
+                  { title: "Run", kind: "name", cell: (row) => <RunLink name={row.name} {...scope()} /> },
+                  { title: "Result", cell: (row) => (row.state ? <RunBadge state={row.state} /> : "not ended") },
+                  { title: "Submitted", cell: (row) => <Time at={row.submitted_at} /> },
+                ]}
+              />
+            )
+          }
+        </Show>
+      </Card>
+    </>
+  );
+}
+
+/** A listing may start a program on the server, so it is not repeated by itself. */
+function Files({ path }: { path: string }) {
+  const below = param("below") ?? "";
+  const listing = useGet<Schema<"DataListing">>("/data-files", { ...scope(), path, below }, { live: false });
+  const up = below && <a href={changed({ below: below.split("/").slice(0, -1).join("/") || undefined })}>Up</a>;
+  const entry = (row: Schema<"DataEntry">, isFile: boolean) => {
+    const inner = isFile ? below : [below, row.path].filter(Boolean).join("/");
+    const fetchIt = () => download("/data-files/content", { ...scope(), path, below: inner }, row.path).catch(tellFailure);
+    return row.is_folder ? (
+      <a href={changed({ below: inner })}>{visible(row.path)}/</a>
+    ) : (
+      <button type="button" class="link" onClick={fetchIt}>
+        {visible(row.path)}
+      </button>
+    );
+  };
+  return (
+    <Card title={below ? `Files in ${below}` : "Files"} actions={up}>
+      <Show of={listing}>
+        {({ items, total, is_file }) =>
+          items.length === 0 ? (
+            <Empty title="No file" commands={[`tidegate data cp ./folder ${path}/folder`]} />
+          ) : (
+            <>
+              <Table
+                label="Files"
+                rows={items}
+                rowKey={(row) => row.path}
+                columns={[
+                  { title: "Name", kind: "text", cell: (row) => entry(row, is_file) },
+                  { title: "Size", kind: "number", cell: (row) => (row.is_folder ? "" : bytes(row.size)) },
+                ]}
+              />
+              {total > items.length && <Notice>{`The first ${count(items.length)} of ${count(total)} are shown.`}</Notice>}
+            </>
+          )
+        }
+      </Show>
+    </Card>
+  );
+}

@@ -1,0 +1,200 @@
+//! Data assets, the workspace's own datastore, and what admission makes of addresses.
+
+mod published;
+
+use std::fs;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tidegate_tests::{CommandResult, TestCluster};
+
+pub(crate) const OWN: &str = "azureml://datastores/workspaceblobstore/paths";
+
+/// Runs `tidegate` with the words of a line in the home folder.
+pub(crate) fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+    CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
+}
+
+pub(crate) fn printed(cluster: &TestCluster, line: &str) -> Result<String> {
+    Ok(typed(cluster, line)?.succeeded()?.stdout)
+}
+
+fn refused(cluster: &TestCluster, line: &str, words: &str) -> Result<()> {
+    let said = typed(cluster, line)?;
+    assert!(said.stderr.contains(words), "{line}: {said}");
+    assert!(said.succeeded().is_err(), "{line}");
+    Ok(())
+}
+
+/// A server with this file, in which `FOLDER` is the returned one.
+pub(crate) fn configured(config: &str) -> Result<(TestCluster, TempDir)> {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("server.toml");
+    fs::write(&file, config.replace("FOLDER", &folder.path().display().to_string()))?;
+    Ok((TestCluster::options().argument("--config").argument(file).up()?, folder))
+}
+
+#[test]
+fn a_run_keeps_the_version_that_was_the_latest_at_its_submission() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let home = cluster.home();
+    home.write("job.yml", "command: cat ${{inputs.d}}/a\ninputs: {d: {path: 'azureml:set@latest'}}\n")?;
+    refused(&cluster, "submit job.yml", "no data set")?;
+    home.write("set/a", "one")?;
+    assert_eq!(
+        [printed(&cluster, "data register set set")?, printed(&cluster, "data register set set")?],
+        ["set:1\n"; 2]
+    );
+    printed(&cluster, "submit job.yml --name first --hold")?;
+    home.write("set/a", "two")?;
+    home.write("set.yml", "{name: set, type: uri_folder, path: set}")?;
+    assert_eq!(printed(&cluster, "apply set.yml")?, "data set:2 created\n");
+    assert_eq!(printed(&cluster, "apply set.yml")?, "data set:2 unchanged\n");
+    printed(&cluster, "submit job.yml --name first --hold")?;
+    assert_eq!(printed(&cluster, "submit job.yml --name second --stream")?, "two");
+    assert_eq!(
+        printed(&cluster, "submit --like second --name other --input d=azureml:set:1 --stream")?,
+        "one"
+    );
+    assert_eq!(printed(&cluster, "submit --like second --name local --input d=set --stream")?, "two");
+    assert!(printed(&cluster, "data show set:1")?.ends_with("# used by other, first\n"));
+    assert!(printed(&cluster, "data show set")?.ends_with("# used by second\n"));
+    assert!(printed(&cluster, "run show first")?.contains("d = set:1"));
+    printed(&cluster, "data delete set:1")?;
+    printed(&cluster, "run release first")?;
+    assert_eq!(printed(&cluster, "run logs first --follow")?, "one");
+
+    printed(&cluster, "data register file set/a")?;
+    refused(
+        &cluster,
+        "submit job.yml --input d=azureml:file:1 --set inputs.d.type=mltable",
+        "this is a file",
+    )?;
+    assert_eq!(
+        printed(
+            &cluster,
+            "submit job.yml --input d=azureml:file:1 --set command=cat<${{inputs.d}} --stream"
+        )?,
+        "two"
+    );
+    refused(&cluster, "data register table set --type mltable", "no file `MLTable`")?;
+    refused(&cluster, "data register table set --type uri_file", "needs the type `uri_folder`")
+}
+
+#[test]
+fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let home = cluster.home();
+    home.write("up/deep/a", "a")?;
+    home.write("b", "b")?;
+    assert!(printed(&cluster, "datastore list")?.contains("workspaceblobstore"));
+    printed(&cluster, &format!("data cp up {OWN}/x"))?;
+    std::thread::scope(|scope| {
+        let cluster = &cluster;
+        let copies = ["x/", "x/c", "x/d", "xy"]
+            .map(|to| scope.spawn(move || printed(cluster, &format!("data cp b {OWN}/{to}"))));
+        copies.into_iter().try_for_each(|copy| copy.join().unwrap().map(drop))
+    })?;
+    let names = |path: &str| -> Result<Vec<Value>> {
+        let listing = cluster.json(["data", "ls", "-r", path])?;
+        Ok(listing["items"].as_array().into_iter().flatten().map(|it| it["path"].clone()).collect())
+    };
+    assert_eq!(names("workspaceblobstore/x")?, ["b", "c", "d", "deep", "deep/a"]);
+    printed(&cluster, &format!("data register x {OWN}/x"))?;
+    refused(&cluster, &format!("data cp b {OWN}/x/deep"), "a file and a folder of one name")?;
+    refused(&cluster, &format!("data cp b {OWN}/x/../b"), "`..`")?;
+    refused(&cluster, "data ls workspaceblobstore/z", "has no file at `z`")?;
+    refused(&cluster, "datastore delete workspaceblobstore", "part of every workspace")?;
+    assert_eq!(cluster.json(["data", "ls", "workspaceblobstore", "--workspace", "other"])?["total"], 0);
+    printed(&cluster, "data rm workspaceblobstore/x")?;
+    assert_eq!(names("workspaceblobstore")?, ["xy"]);
+    printed(&cluster, "data cp azureml:x:1 down")?;
+    printed(&cluster, &format!("data cp {OWN}/xy down/renamed"))?;
+    let read = |path| fs::read_to_string(home.path().join(path));
+    assert_eq!([read("down/deep/a")?, read("down/renamed")?], ["a", "b"]);
+    refused(&cluster, &format!("data cp {OWN}/xy down/deep/a"), "exists already")
+}
+
+const RULES: &str = "[[data.allow]]\nworkspaces = ['default']\nhosts = ['127.0.0.1:1']\nfolders = ['FOLDER/files']\n\
+                     [data.mount_commands.scratch]\nmount = ['true']\n";
+
+/// The runs are held, so nothing is dialled.
+#[test]
+fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()> {
+    let (cluster, folder) = configured(RULES)?;
+    let (home, files) = (cluster.home(), folder.path().join("files"));
+    let bucket = "{name: lab, type: s3, bucket: b, prefix: p, endpoint: 'http://127.0.0.1:1', \
+                  credentials: {access_key_id: id, secret_access_key: sesame}}";
+    home.write("all/lab.yml", bucket)?;
+    home.write("all/disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
+    let mounts = "{m: {path: 'azureml://datastores/disk/paths/m'}, s: {command: scratch}}";
+    home.write("all/pool.yml", format!("{{name: near, type: amlcompute, tidegate: {{mounts: {mounts}}}}}"))?;
+    let forged = "data: {allowed: {folders: [/]}, mounts: {f: {is_writable: true, source: {address: f, store: {type: folder, root: /}}}}}";
+    let job = format!(
+        "{{name: j, command: 'true', compute: near, inputs: {{d: {{path: 's3://b/p/q'}}}}, tidegate: {{hold: true, {forged}}}}}"
+    );
+    home.write("all/job.yml", job)?;
+    printed(&cluster, "apply all")?;
+    assert!(printed(&cluster, "apply all")?.lines().all(|line| line.ends_with(" unchanged")));
+    let data = cluster.run("j")?["job"]["tidegate"]["data"].take();
+    assert_eq!(data["allowed"], json!({"hosts": ["127.0.0.1:1"], "folders": [files]}));
+    let (input, mounts) =
+        (&data["inputs"]["d"], data["mounts"].as_object().map(|it| it.keys().collect::<Vec<_>>()));
+    assert_eq!(
+        json!([input["path"], input["store"]["secret_access_key_secret"], mounts]),
+        json!(["p/q", "datastore.lab.secret_access_key", ["m", "s"]])
+    );
+    for line in ["datastore show lab", "datastore list -o json", "run show j -o json", "audit"] {
+        assert!(!printed(&cluster, line)?.contains("sesame"), "{line}");
+    }
+    let plain =
+        json!({"definition": {"type": "gcs", "bucket": "b", "credentials": {"service_account": "sesame"}}});
+    let problem: Value = cluster.caller()?.post("/datastores/g/dry-run", &plain)?.json()?;
+    assert!(
+        problem["key"] == "definition.credentials.service_account" && !problem.to_string().contains("sesame"),
+        "{problem}"
+    );
+
+    home.write("job.yml", "{command: 'true', tidegate: {hold: true}}")?;
+    home.write("other.yml", format!("{{name: other, type: folder, path: {}2}}", files.display()))?;
+    for (line, words) in [
+        ("submit job.yml --input d=http://127.0.0.1:2/x", "`hosts = [\"127.0.0.1\"]`"),
+        ("submit job.yml --input d=azureml://datastores/lap/paths/x", "did you mean `lab`?"),
+        ("submit job.yml --input d=azureml://datastores/disk/paths/../server.toml", "`..`"),
+        ("submit job.yml --set tidegate.mounts.m.command=rm", "which has scratch"),
+        ("datastore apply other.yml", "may not use data at"),
+        ("datastore apply all/lab.yml --workspace other", "workspace other may not use"),
+        ("data rm lab/x", "deletes no file"),
+    ] {
+        refused(&cluster, line, words)?;
+    }
+    printed(&cluster, "secret delete datastore.lab.access_key_id")?;
+    refused(&cluster, "submit job.yml --input d=s3://b/p/q", "tidegate secret set")
+}
+
+#[test]
+fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Result<()> {
+    let (cluster, folder) = configured(RULES)?;
+    let (home, files, disk) =
+        (cluster.home(), folder.path().join("files"), "azureml://datastores/disk/paths");
+    fs::create_dir(&files)?;
+    home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
+    home.write("up/deep/a", "one")?;
+    printed(&cluster, "datastore apply disk.yml")?;
+    printed(&cluster, &format!("data cp up {disk}/set"))?;
+    assert_eq!(printed(&cluster, &format!("data cp {disk}/set/deep/a -"))?, "one");
+    let register = format!("data register set {disk}/set");
+    assert_eq!([printed(&cluster, &register)?, printed(&cluster, &register)?], ["set:1\n"; 2]);
+    fs::write(files.join("set/b"), "two")?;
+    assert_eq!(printed(&cluster, &register)?, "set:2\n");
+    refused(&cluster, &format!("{register}s"), "nothing is there")?;
+    printed(&cluster, "data cp azureml:set:2 down")?;
+    assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
+    std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
+    refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no folder that")?;
+    printed(&cluster, "data delete set:1 set:2")?;
+    printed(&cluster, "datastore delete disk")?;
+    assert!(files.join("set/b").exists());
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! Outputs that become assets, or files of the workspace's own datastore.
+
+use anyhow::Result;
+use tidegate_tests::TestCluster;
+
+use super::{OWN, printed, refused, typed};
+
+#[test]
+fn the_outputs_of_completed_runs_are_published_once_and_in_order() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    let job = format!(
+        "command: echo $A > ${{{{outputs.o}}}}/f; echo $A > ${{{{outputs.f}}}}; echo $A > ${{{{outputs.m}}}}/w; test $A != bad
+outputs:
+  o: {{name: made, path: '{OWN}/same'}}
+  f: {{type: uri_file, path: '{OWN}/${{{{name}}}}/${{{{output_name}}}}.txt'}}
+  m: {{type: custom_model, name: net}}
+"
+    );
+    cluster.home().write("job.yml", job)?;
+    for (run, code) in [("one", 0), ("two", 0), ("bad", 1)] {
+        typed(&cluster, &format!("submit job.yml --name {run} --env A={run} --wait"))?.ended_with(code)?;
+    }
+    assert_eq!(printed(&cluster, &format!("data cp {OWN}/same/f -"))?, "two\n");
+    assert_eq!(printed(&cluster, &format!("data cp {OWN}/one/f.txt -"))?, "one\n");
+    assert!(printed(&cluster, "data show made:1")?.contains("run: one\n"));
+    assert!(printed(&cluster, "model show net")?.contains("run: two\n"));
+    refused(&cluster, "submit job.yml --set outputs.o.version=2", "made:2 exists")?;
+    refused(&cluster, "submit job.yml --count 2", "each element")?;
+
+    // Neither a change of an old run nor another leader writes its files again.
+    printed(&cluster, "data rm workspaceblobstore/same")?;
+    printed(&cluster, "run keep one")?;
+    cluster.kill_controller()?;
+    cluster.restart()?;
+    refused(&cluster, "data ls workspaceblobstore/same", "has no file")?;
+    assert_eq!(cluster.json(["data", "list"])?["items"].as_array().map(Vec::len), Some(2));
+
+    // A file is in the way of one output.
+    printed(&cluster, &format!("data cp job.yml {OWN}/same"))?;
+    printed(&cluster, "submit job.yml --name late --env A=late --wait")?;
+    assert!(printed(&cluster, "datastore show workspaceblobstore")?.contains("run late, output `o`"));
+    assert_eq!(printed(&cluster, &format!("data cp {OWN}/late/f.txt -"))?, "late\n");
+    Ok(())
+}
+
+#[test]
+fn a_step_reads_the_path_that_an_earlier_step_has_written() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let pipeline = format!(
+        "outputs: {{o: {{name: made, path: '{OWN}/p'}}}}
+jobs:
+  a: {{command: 'echo $A > ${{{{outputs.o}}}}/f', outputs: {{o: '${{{{parent.outputs.o}}}}'}}}}
+  b:
+    command: cat ${{{{inputs.f}}}}
+    inputs: {{f: {{type: uri_file, path: '{OWN}/p/f'}}, o: '${{{{parent.jobs.a.outputs.o}}}}'}}
+"
+    );
+    cluster.home().write("p.yml", pipeline)?;
+    for (run, value) in [("p", "1"), ("q", "2"), ("r", "1")] {
+        printed(&cluster, &format!("submit p.yml --name {run} --env A={value} --wait"))?;
+        assert_eq!(printed(&cluster, &format!("run logs {run}-b"))?, format!("{value}\n"));
+    }
+    assert!(cluster.run("r")?.to_string().contains("all steps were reused"));
+    assert!(printed(&cluster, "data show made:2")?.contains("run: q-a\n"));
+    Ok(())
+}
