@@ -4,4 +4,4 @@ mod data;
 mod examples;
 mod pipelines;
 mod real_files;
-mod stand_ins;
+pub(crate) mod stand_ins;

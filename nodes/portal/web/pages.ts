@@ -1,6 +1,12 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
 import { Data, DataAsset, Datastore } from "./pages/Data";
+import { Compare } from "./pages/Compare";
+import { Model, Models } from "./pages/Models";
+import { Now } from "./pages/Now";
+import { Run } from "./pages/Run";
+import { Runs } from "./pages/Runs";
+import { Submit } from "./pages/Submit";
 import type { IconName } from "./parts";
 
 type Entry = {
@@ -13,9 +19,16 @@ type Entry = {
 
 export const PAGES: Entry[] = [
   // Work
+  { path: "/", view: Now, nav: { title: "Now", group: "Work", icon: "now", key: "h" } },
+  { path: "/runs", view: Runs, nav: { title: "Runs", group: "Work", icon: "runs", key: "r" } },
+  { path: "/runs/:name", view: Run },
+  { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },
+  { path: "/submit", view: Submit },
   // Assets
   { path: "/data", view: Data, nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
   { path: "/data/:name", view: DataAsset },
   { path: "/datastores/:name", view: Datastore },
+  { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
+  { path: "/models/:name", view: Model },
   // Cluster
 ];

@@ -108,7 +108,7 @@ impl Admission {
                 known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
             let put =
                 AssetChange::Put { version: None, definition, blobs: vec![KeptBlob::Folder(tree.into())] };
-            let put = by.clone().into_iter().fold(command(Some(expected), put), ClientCommand::requested_by);
+            let put = command(Some(expected), put).requested_by(by.clone());
             match self.controller.ask_leader(None, put).await {
                 Err(Refusal::AssetChanged { .. }) => continue,
                 done => drop(done?),

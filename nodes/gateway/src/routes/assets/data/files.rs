@@ -157,7 +157,7 @@ pub(crate) async fn content(
         FoundFiles::Remote(path) => *path,
     };
     let (pieces, mut arriving) = mpsc::channel(4);
-    let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces)).map(drop);
+    let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces));
     let reading = source::start(&app, &scope.name(), path, read).await?;
     let end = async { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
     let Some(first) = arriving.recv().await else {
@@ -202,7 +202,7 @@ pub(crate) async fn copy(
     let warnings = match app.admission.data_places(&workspace).await?.place(&to, !is_file)? {
         DataPlace::Own(path) => {
             let add = |_: &mut _, whole: FolderTree| whole.with_part(&path, &tree, is_file).map_err(conflict);
-            app.admission.change_own_files(&workspace, Some(caller.requester()), add).await?;
+            app.admission.change_own_files(&workspace, caller.requester(), add).await?;
             Vec::new()
         }
         DataPlace::Remote(path) => {
@@ -267,6 +267,6 @@ pub(crate) async fn remove(
     };
     app.admission.await_published(&scope.name()).await?;
     let remove = |_: &mut _, whole: FolderTree| whole.without_part(&path).map_err(conflict);
-    app.admission.change_own_files(&scope.name(), Some(caller.requester()), remove).await?;
+    app.admission.change_own_files(&scope.name(), caller.requester(), remove).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -1,8 +1,9 @@
-//! Adds to listed runs what takes longer to find: their commands, and why they wait.
+//! Adds to listed runs what takes longer to find: their commands and costs, and why they wait.
 
 use crate::app::{App, blocking};
 use crate::history_view;
 use crate::problem::ApiError;
+use crate::routes::pools::costs;
 use crate::routes::runs::explain::forecast_fork;
 use crate::trees::pipeline::plan_of_run;
 use serde_json::{Value, json};
@@ -16,6 +17,9 @@ const MAX_EXPLAINED: usize = 100;
 
 pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
+    for ((_, run), cost) in runs.iter_mut().zip(costs::of_runs(app, ids.clone()).await?) {
+        run.total_cost = cost.map(|cost| cost.total);
+    }
     let commands = history_view::query(app, move |history| {
         let of_run = |id| Ok(history.body(id)?.and_then(|body| command(&body)));
         ids.into_iter().map(of_run).collect::<Result<Vec<_>, ApiError>>()
@@ -25,8 +29,10 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     }
     for (id, run) in runs.iter_mut().filter(|(_, run)| run.pool.is_empty()) {
         run.steps = match run.children {
-            Some(steps) if run.state == RunState::Completed => Some(steps.completed),
-            Some(_) => Some(plan_of_run(app, *id).await?.steps.len() as u32),
+            Some(steps) if run.state == RunState::Completed => {
+                Some(steps.completed + steps.failed + steps.canceled)
+            }
+            Some(_) => Some(plan_of_run(app, *id).await?.children()),
             None => None,
         };
     }
@@ -44,19 +50,22 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
             {
                 reasons = forecast::reasons(&mut present, child);
             }
-            reasons.iter().filter_map(kind).collect()
+            reasons
         };
-        Ok::<Vec<Vec<String>>, ApiError>(ids.into_iter().map(of_run).collect())
+        Ok::<Vec<Vec<Blocker>>, ApiError>(ids.into_iter().map(of_run).collect())
     });
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
-        run.waits_for = reasons;
+        run.waits_for = reasons.iter().filter_map(kind).collect();
+        run.wait_reason =
+            reasons.first().map(|reason| forecast::in_workspace(&reason.to_string(), &run.workspace));
     }
     Ok(())
 }
 
 fn command(body: &[u8]) -> Option<String> {
     let job: Value = serde_json::from_slice(body).ok()?;
-    let command = tidegate_spec::hide_passwords(job["command"].as_str()?.trim());
+    let command =
+        tidegate_spec::hide_passwords(job["command"].as_str().or(job["trial"]["command"].as_str())?.trim());
     Some(command.chars().take(COMMAND_CHARACTERS).collect())
 }
 
