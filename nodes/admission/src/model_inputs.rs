@@ -26,6 +26,10 @@ pub(crate) async fn pin(
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(()) };
     let workspace = request.workspace.clone().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+    // Models can be used without history.
+    if admission.controller.check_history().is_ok() {
+        admission.await_published(&workspace).await?;
+    }
     let (of, run) = (workspace.clone(), request.name.clone().or(job.name).unwrap_or_else(default_name));
     let read = admission.controller.read(move |core| {
         (core.state().assets().clone(), core.state().find_run(&of, &run).map(|(run, _)| run))

@@ -114,7 +114,7 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
     assert_eq!(files.len(), EXPECTED.len());
     for (number, file) in files.iter().enumerate() {
         stand_ins::make(&root.join(file), root)?;
-        // That file leaves its input to whoever submits it.
+        // That file leaves its input to the submission.
         let input = if file.starts_with(SCORING) { " --input input_data=azureml:sampledata:1" } else { "" };
         printed(&cluster, &format!("submit {file} --name j{number}{input}"))?;
     }

@@ -22,7 +22,7 @@ use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 pub(crate) fn may_have_data(job: &Value) -> bool {
     let entries = |key| job[key].as_object().into_iter().flat_map(Map::iter);
     let is_address = |path: &Value| path.as_str().and_then(DataAddress::parse).is_some();
-    entries("inputs").any(|(_, input)| is_address(&input["path"]) || input.get("mode").is_some())
+    entries("inputs").any(|(_, input)| is_address(&input["path"]) || input["mode"] == "direct")
         || entries("outputs").any(|(_, output)| output.get("path").or(output.get("name")).is_some())
         || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts")
         || entries("properties")
@@ -54,7 +54,15 @@ pub(crate) async fn pin(
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(Vec::new()) };
     let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
-    admission.await_published(workspace).await?;
+    let may_be_an_output = |path: &str| {
+        matches!(DataAddress::parse(path), Some(DataAddress::Asset { .. }))
+            || DataAddress::own_path(path).is_some()
+    };
+    if job.inputs.values().filter_map(|input| input.data()).any(|input| may_be_an_output(input.path.as_str()))
+        || job.outputs.values().any(|output| output.version.is_some())
+    {
+        admission.await_published(workspace).await?;
+    }
     let run = request.name.clone().or(job.name.clone()).unwrap_or_else(default_name);
     let (earlier, places) =
         (earlier_job(admission, workspace, run).await?, admission.data_places(workspace).await?);

@@ -131,7 +131,7 @@ impl Admission {
         blocking(move || Ok(history.next_to_publish(&workspace, (index, RunId(run)))?)).await
     }
 
-    /// Waits until the outputs of the runs that have completed by now are published. So whoever has seen a run complete finds
+    /// Waits until the outputs of the runs that have completed by now are published. So a user who has seen a run complete finds
     /// its outputs.
     pub async fn await_published(&self, workspace: &str) -> Result<(), AdmissionError> {
         let now = self.controller.read(|core| core.state().applied()).await?;

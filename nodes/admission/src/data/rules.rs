@@ -79,7 +79,7 @@ impl DataRules {
 }
 
 /// What of a store cannot pass, with the key and the entry that would allow it. No name is resolved and no link followed
-/// here: whoever connects checks again.
+/// here: each connection is checked again.
 pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<(&'static str, String)> {
     let of_url = |url: &str| {
         let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();

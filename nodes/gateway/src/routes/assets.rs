@@ -64,9 +64,11 @@ async fn show(
     }
 }
 
-/// Whoever has seen a run complete finds the versions that its outputs become.
+/// A user who has seen a run complete finds the versions that its outputs become.
 async fn await_outputs(app: &App, kind: AssetKind, workspace: &str) -> ApiResult<()> {
-    if [AssetKind::DATA, AssetKind::DATASTORE, AssetKind::MODEL].contains(&kind) {
+    if [AssetKind::DATA, AssetKind::DATASTORE, AssetKind::MODEL].contains(&kind)
+        && app.controller.check_history().is_ok()
+    {
         app.admission.await_published(workspace).await?;
     }
     Ok(())

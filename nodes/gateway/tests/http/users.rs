@@ -50,6 +50,10 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             Some("operator"),
         ),
         ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
+        ("PUT", "/datastores/d", json!({"definition": {}}), Some("contributor")),
+        ("PUT", "/data/d", json!({"definition": {}}), Some("contributor")),
+        ("POST", "/data-files", json!({"from": "a", "to": "b"}), Some("contributor")),
+        ("DELETE", "/data-files?path=a", Value::Null, Some("contributor")),
         ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         (

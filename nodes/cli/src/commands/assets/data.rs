@@ -137,10 +137,18 @@ impl DataSubcommand {
                 let listing = client.data_files(&in_datastore(&path), recursive, limit)?;
                 let row = |it: &DataEntry| {
                     let (slash, size) = if it.is_folder { ("/", String::new()) } else { ("", size(it.size)) };
-                    [format!("{}{slash}", one_line(&it.path)), size, it.modified.clone().unwrap_or_default()]
+                    [
+                        format!("{}{slash}", one_line(&it.path)),
+                        size,
+                        it.modified.clone().unwrap_or("-".to_owned()),
+                    ]
                 };
                 format.print(&listing, |it| {
-                    table_without_empty(["NAME", "SIZE", "CHANGED"], it.items.iter().map(row))
+                    table_without_empty(
+                        ["NAME", "SIZE", "CHANGED"],
+                        it.items.iter().map(row).collect(),
+                        &["CHANGED"],
+                    )
                 })?;
                 if listing.total > listing.items.len() as u64 {
                     note(format_args!(

@@ -181,6 +181,7 @@ impl SubmitArgs {
             set(&mut document.json, &key, value)
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
         }
+        super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         set_all(&mut document.json, &self.set, scalar)?;
         self.add_after(document)?;
         Ok(self.set.iter().filter_map(|change| Some(change.split_once('=')?.0.to_owned())).collect())

@@ -8,11 +8,12 @@ use crate::upload::{gather_files, progress, send_files};
 use anyhow::Context as _;
 use indicatif::ProgressBar;
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use tidegate_api::{DataCopied, DataCopy, DataEntry};
 use tidegate_client::{Client, ServerBlobs};
+use tidegate_os::atomic_file::{self, Durability};
 use tidegate_spec::{CommandJob, DataPath};
 use tidegate_store::{FolderTree, MissingEntries, TreeEntry};
 
@@ -136,15 +137,12 @@ fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client
 
 /// A file gets its name when it is whole.
 fn fetch(from: &str, below: &str, target: &Path, bar: &ProgressBar, client: &Client) -> Result<(), CliError> {
-    let (content, cannot) = (client.data_file(from, below)?, || format!("cannot write {}", target.display()));
-    let part = PathBuf::from(format!("{}.tidegate-part", target.display()));
-    fs::create_dir_all(target.parent().unwrap_or(target)).with_context(cannot)?;
-    if let Err(error) = io::copy(&mut bar.wrap_read(content), &mut File::create(&part).with_context(cannot)?)
-    {
-        fs::remove_file(&part).with_context(cannot)?;
-        return Err(interrupted(&target.display().to_string(), &error));
-    }
-    Ok(fs::rename(&part, target).with_context(cannot)?)
+    let (mut content, folder) =
+        (bar.wrap_read(client.data_file(from, below)?), target.parent().unwrap_or(target));
+    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let written =
+        atomic_file::write_with(target, 0o644, Durability::Unsynced, |file| io::copy(&mut content, file));
+    written.map(drop).map_err(|error| interrupted(&target.display().to_string(), &error))
 }
 
 fn interrupted(what: &str, error: &io::Error) -> CliError {

@@ -159,11 +159,12 @@ pub(crate) async fn content(
     let (pieces, mut arriving) = mpsc::channel(4);
     let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces));
     let reading = source::start(&app, &scope.name(), path, read).await?;
-    let end = async { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
+    let end = async move { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
     let Some(first) = arriving.recv().await else {
         return end.await.map(|()| HttpResponse::Ok().content_type(BINARY).finish());
     };
-    let end = stream::once(end).filter_map(|end| std::future::ready(end.err().map(Err)));
+    let end = stream::once(end)
+        .filter_map(|end| std::future::ready(end.err().map(|it| Err(io::Error::other(it.to_string())))));
     let body = stream::iter([first]).chain(body_of(arriving)).map(Ok).chain(end);
     Ok(HttpResponse::Ok().content_type(BINARY).streaming(body))
 }
@@ -266,7 +267,7 @@ pub(crate) async fn remove(
         )));
     };
     app.admission.await_published(&scope.name()).await?;
-    let remove = |_: &mut _, whole: FolderTree| whole.without_part(&path).map_err(conflict);
-    app.admission.change_own_files(&scope.name(), caller.requester(), remove).await?;
+    let without = |_: &mut _, whole: FolderTree| whole.without_part(&path).map_err(conflict);
+    app.admission.change_own_files(&scope.name(), caller.requester(), without).await?;
     Ok(HttpResponse::NoContent().finish())
 }
