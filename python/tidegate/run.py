@@ -252,7 +252,9 @@ class Run(HasCalls[Mode]):
         self, *, order: Literal["best", "number", "newest"] = "best", state: str | None = None, limit: int | None = None
     ) -> Table[TrialView]:
         """The trials of a sweep that have begun. The `value` of one is the best that it has logged of the objective's metric."""
-        return await self._link.table(self._path + "/trials", "name state value step values", {"order": order, "state": state}, limit)
+        return await self._link.table(
+            self._path + "/trials", "name state value step values", {"order": order, "state": state}, limit
+        )
 
     @call
     async def best(self) -> TrialView:

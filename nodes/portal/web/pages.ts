@@ -1,7 +1,7 @@
 // Every page. To add one, write its file in pages/ and add a line here.
 import type { ComponentType } from "preact";
-import { Data, DataAsset, Datastore } from "./pages/Data";
 import { Compare } from "./pages/Compare";
+import { Data, DataAsset, Datastore } from "./pages/Data";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";

@@ -3,8 +3,8 @@ import {
   Action,
   bytes,
   Card,
-  changed,
   Command,
+  changed,
   command,
   count,
   download,
@@ -66,7 +66,8 @@ export function Data() {
 
 function Assets() {
   const versions = useGet<Paged<Version>>("/data", scope());
-  const isWanted = (version: Version) => version.latest && version.name.toLowerCase().includes(param("text")?.toLowerCase() ?? "");
+  const isWanted = (version: Version) =>
+    version.latest && version.name.toLowerCase().includes(param("text")?.toLowerCase() ?? "");
   return (
     <Show of={versions}>
       {({ items }) =>
@@ -109,7 +110,11 @@ function Datastores() {
             rows={items}
             rowKey={(row) => row.name}
             columns={[
-              { title: "Name", kind: "name", cell: (row) => <a href={link(route`/datastores/${row.name}`, scope())}>{row.name}</a> },
+              {
+                title: "Name",
+                kind: "name",
+                cell: (row) => <a href={link(route`/datastores/${row.name}`, scope())}>{row.name}</a>,
+              },
               { title: "Type", cell: (row) => String(row.definition?.type ?? "") },
               { title: "Place", kind: "text", cell: place },
             ]}
@@ -167,7 +172,10 @@ export function DataAsset({ name }: { name: string }) {
                 rows={versions}
                 rowKey={(row) => row.version}
                 columns={[
-                  { title: "Version", cell: (row) => <a href={changed({ version: row.version, below: undefined })}>{row.version}</a> },
+                  {
+                    title: "Version",
+                    cell: (row) => <a href={changed({ version: row.version, below: undefined })}>{row.version}</a>,
+                  },
                   { title: "Size", kind: "number", cell: size },
                   { title: "Added", cell: (row) => <Time at={row.added_at} /> },
                   { title: "From", kind: "text", minor: true, cell: source },
