@@ -18,6 +18,21 @@ RunState = Literal[
 ]
 
 
+class DataCopied(TypedDict):
+    bytes: int
+    files: int
+    to: str
+    warnings: list[str]
+
+
+class DataEntry(TypedDict):
+    path: str
+
+
+class DataLineage(TypedDict):
+    tag: str
+
+
 class ElementView(TypedDict):
     element: int
     node: NotRequired[str | None]
@@ -564,3 +579,20 @@ class ScheduleStatus(TypedDict):
     paused: bool
     unusable: NotRequired[str | None]
     workspace: str
+
+
+TrialState = Literal["Queued", "Running", "Completed", "Stopped", "Failed", "Canceled"]
+
+
+class TrialView(TypedDict):
+    ended_at: NotRequired[Timestamp | None]
+    name: str
+    number: int
+    reports: int
+    result: NotRequired[str | None]
+    reused_from: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
+    state: TrialState
+    step: NotRequired[int | None]
+    value: NotRequired[float | None]
+    values: dict[str, Any]

@@ -1,5 +1,6 @@
 //! Data assets, the workspace's own datastore, and what admission makes of addresses.
 
+mod buckets;
 mod published;
 
 use std::fs;
@@ -57,6 +58,7 @@ fn a_run_keeps_the_version_that_was_the_latest_at_its_submission() -> Result<()>
         printed(&cluster, "submit --like second --name other --input d=azureml:set:1 --stream")?,
         "one"
     );
+    home.write("set/b", "")?;
     assert_eq!(printed(&cluster, "submit --like second --name local --input d=set --stream")?, "two");
     assert!(printed(&cluster, "data show set:1")?.ends_with("# used by other, first\n"));
     assert!(printed(&cluster, "data show set")?.ends_with("# used by second\n"));
@@ -196,5 +198,32 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
     printed(&cluster, "data delete set:1 set:2")?;
     printed(&cluster, "datastore delete disk")?;
     assert!(files.join("set/b").exists());
+    Ok(())
+}
+
+#[test]
+fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
+    let (cluster, folder) = configured(RULES)?;
+    let (home, files) = (cluster.home(), folder.path().join("files"));
+    fs::create_dir(&files)?;
+    home.write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", files.display()))?;
+    printed(&cluster, "datastore apply disk.yml")?;
+    let pipeline = "jobs:
+  a:
+    command: echo made > ${{outputs.o}}/f
+    outputs: {o: {name: made, path: 'azureml://datastores/disk/paths/${{name}}'}}
+  b: {command: 'cat ${{inputs.o}}/f', inputs: {o: '${{parent.jobs.a.outputs.o}}'}}
+";
+    home.write("p.yml", pipeline)?;
+    printed(&cluster, "submit p.yml --name p --wait")?;
+    assert_eq!([printed(&cluster, "run logs p-b")?, fs::read_to_string(files.join("p-a/f"))?], ["made\n"; 2]);
+    let made = cluster.json(["data", "show", "made"])?["definition"].take();
+    assert_eq!([&made["path"], &made["origin"]["run"]], ["azureml://datastores/disk/paths/p-a", "p-a"]);
+    home.write("job.yml", "command: cat ${{inputs.d}}/f")?;
+    assert_eq!(
+        printed(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
+        "made\n"
+    );
+    assert!(printed(&cluster, "submit p.yml --dry-run")?.contains("to a datastore"));
     Ok(())
 }

@@ -56,6 +56,7 @@ jobs:
 "
     );
     cluster.home().write("p.yml", pipeline)?;
+    printed(&cluster, "submit p.yml --dry-run")?;
     for (run, value) in [("p", "1"), ("q", "2"), ("r", "1")] {
         printed(&cluster, &format!("submit p.yml --name {run} --env A={value} --wait"))?;
         assert_eq!(printed(&cluster, &format!("run logs {run}-b"))?, format!("{value}\n"));

@@ -94,9 +94,11 @@ pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<
         }
         RemoteStore::Nfs { server, port, .. } => (server.clone(), port.unwrap_or(2049)),
         RemoteStore::Sftp { host, port, .. } => (host.clone(), *port),
+        // The host depends on the bucket and its region.
         RemoteStore::S3 { endpoint: None, .. } => {
-            let is_named = allowed.hosts.iter().any(|entry| entry.contains("amazonaws.com"));
-            (if is_named { return None } else { "*.amazonaws.com".to_owned() }, 443)
+            let may_pass =
+                allowed.hosts.iter().any(|entry| entry.contains("amazonaws.com") || entry.ends_with("/0"));
+            return (!may_pass).then(|| ("hosts", "*.amazonaws.com".to_owned()));
         }
         RemoteStore::Gcs { endpoint: None, .. } => ("storage.googleapis.com".to_owned(), 443),
         RemoteStore::S3 { endpoint: Some(url), .. }

@@ -258,7 +258,7 @@ function Files({ path }: { path: string }) {
     return row.is_folder ? (
       <a href={changed({ below: inner })}>{visible(row.path)}/</a>
     ) : (
-      <button type="button" class="link" onClick={fetchIt}>
+      <button type="button" onClick={fetchIt}>
         {visible(row.path)}
       </button>
     );
