@@ -4,6 +4,8 @@ from typing import Any, Literal
 
 from typing_extensions import NotRequired, TypedDict
 
+Timestamp = str
+
 RunState = Literal[
     "Queued",
     "Preparing",
@@ -35,8 +37,11 @@ class DataLineage(TypedDict):
 
 class ElementView(TypedDict):
     element: int
+    ended_at: NotRequired[Timestamp | None]
+    exit_code: NotRequired[int | None]
     node: NotRequired[str | None]
     result: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
     state: RunState
 
 
@@ -85,9 +90,6 @@ class Explanation(AdviceView):
     notes: NotRequired[list[str]]
     state: RunState
     summary: str
-
-
-Timestamp = str
 
 
 class KeepAnswer(TypedDict):
@@ -297,6 +299,8 @@ class RunSummary(TypedDict):
     state: RunState
     steps: NotRequired[int | None]
     submitted_at: NotRequired[Timestamp | None]
+    total_cost: NotRequired[float | None]
+    wait_reason: NotRequired[str | None]
     waits_for: NotRequired[list[str]]
     workspace: str
 
