@@ -206,6 +206,27 @@ class Link:
                 await self.mode.sleep(pause)
         raise AssertionError("the tries do not end")
 
+    async def invoke(self, path: str, body: bytes, headers: Mapping[str, str]) -> AsyncGenerator[bytes, None]:
+        """The pieces of a model's answer. Only a request that has reached no controller goes to the next one."""
+        await self.variables()
+        sent, timeout = {"Authorization": f"Bearer {self._token}", **headers}, httpx.Timeout(None, connect=ANSWER_SECONDS)
+        for left in reversed(range(len(self.servers))):
+            server, http = self.servers[self._at % len(self.servers)], self._http()
+            try:
+                response = await self._send_once(
+                    http, http.build_request("POST", server + path, content=body, headers=sent, timeout=timeout)
+                )
+                async with aclosing(self._body(response)) as pieces:
+                    if not response.is_success:
+                        raise _refusal(server, response, b"".join([piece async for piece in pieces]))
+                    async for piece in pieces:
+                        yield piece
+                return
+            except httpx.TransportError as error:
+                self._at += 1
+                if not left or not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
+                    raise Unreachable(f"no whole answer from {server}{path}: {str(error) or type(error).__name__}") from error
+
     async def _send_once(self, http: Any, request: httpx.Request) -> httpx.Response:
         _is_sending.set(True)
         try:

@@ -585,6 +585,50 @@ class ScheduleStatus(TypedDict):
     workspace: str
 
 
+class DeploymentFailure(TypedDict):
+    at: NotRequired[Timestamp | None]
+    reason: str
+    run: NotRequired[str | None]
+
+
+class InstanceView(TypedDict):
+    latest: bool
+    open_requests: int
+    run: str
+    state: str
+
+
+DeploymentState = Literal["Starting", "Ready", "Updating", "Idle", "Failed", "Deleting"]
+
+
+class DeploymentStatus(TypedDict):
+    collected_data: NotRequired[str | None]
+    errors: int
+    failure: NotRequired[DeploymentFailure | None]
+    instances: list[InstanceView]
+    last_run: NotRequired[str | None]
+    max_instances: int
+    mean_latency_micros: int
+    min_instances: int
+    model: NotRequired[str | None]
+    name: str
+    requests: int
+    state: DeploymentState
+    waiting: int
+
+
+class EndpointStatus(TypedDict):
+    deployments: list[DeploymentStatus]
+    keys: list[str]
+    mirror_traffic: dict[str, int]
+    name: str
+    owner: str
+    scoring_path: str
+    takes_keys: bool
+    traffic: dict[str, int]
+    workspace: str
+
+
 TrialState = Literal["Queued", "Running", "Completed", "Stopped", "Failed", "Canceled"]
 
 

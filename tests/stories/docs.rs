@@ -189,6 +189,7 @@ pages! {
     controllers: "docs/controllers.md",
     distributed: "docs/distributed.md",
     embedding: "docs/embedding.md",
+    endpoints: "docs/endpoints.md",
     environments: "docs/environments.md",
     functions: "docs/functions.md",
     into_a_run: "docs/into-a-run.md",

@@ -13,6 +13,7 @@ mod content_access;
 mod data;
 mod distributed;
 mod docs;
+mod endpoints;
 mod environments;
 mod everyday;
 mod examples;

@@ -2,6 +2,7 @@
 
 mod component;
 pub(crate) mod data;
+mod endpoint;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
@@ -27,6 +28,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::DATA,
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
+    AdmittedKind::of::<endpoint::OnlineEndpoint>(),
+    AdmittedKind::of::<endpoint::OnlineDeployment>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
 ];
 

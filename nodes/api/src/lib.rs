@@ -39,6 +39,10 @@ pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, P
 pub use asset::data::{
     DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
 };
+pub use asset::endpoint::{
+    DEPLOYMENT_HEADER, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey, EndpointStatus,
+    InstanceView, TrafficChange,
+};
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };

@@ -6,6 +6,7 @@ mod backup;
 mod capacity;
 mod cluster;
 mod data;
+mod endpoints;
 mod providers;
 mod runs;
 mod tracking;

@@ -6,6 +6,7 @@ use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
 use crate::request_memory::RequestMemory;
+use crate::serving::table::Serving;
 use actix_web::web;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ pub(crate) struct App {
     /// The files of the operator's certificate for HTTPS, and of its key.
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) memory: RequestMemory,
+    pub(crate) serving: Serving,
     pub(crate) openapi: Arc<OpenApi>,
     /// This controller's samples for charts.
     pub(crate) series: Arc<SeriesStore>,
@@ -63,6 +65,7 @@ impl App {
             url: String::new(),
             https_files: None,
             memory: RequestMemory::default(),
+            serving: Serving::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,

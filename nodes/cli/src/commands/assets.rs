@@ -1,6 +1,7 @@
 //! `tidegate KIND apply|list|show|delete`, for every kind of asset.
 
 pub(super) mod data;
+pub(crate) mod endpoint;
 mod environment;
 mod file;
 pub(super) mod model;
