@@ -42,7 +42,7 @@ pub struct ServerConfig {
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
     /// The hosts and folders that workspaces may use as data, and the commands that mount.
-    pub data: tidegate_gateway::DataRules,
+    pub datastores: tidegate_gateway::DataRules,
 }
 
 /// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.

@@ -8,6 +8,7 @@ use crate::http_settings::HttpSettings;
 use crate::own_file::WebhookSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidegate_gateway::DataRules;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use tidegate_cloud::AccountSettings;
@@ -69,6 +70,8 @@ pub struct ControllerFile {
     providers: BTreeMap<String, AccountSettings>,
     #[serde(default, skip_serializing_if = "WebhookSettings::is_empty")]
     webhooks: WebhookSettings,
+    #[serde(default, skip_serializing_if = "DataRules::is_empty")]
+    datastores: DataRules,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -94,6 +97,7 @@ impl ControllerFile {
             preparation,
             providers,
             webhooks,
+            datastores,
         } = config;
         ControllerFile {
             data,
@@ -117,6 +121,7 @@ impl ControllerFile {
             sizes,
             providers,
             webhooks,
+            datastores,
         }
     }
 
@@ -162,6 +167,7 @@ impl ControllerFile {
             preparation: self.preparation.clone(),
             providers: self.providers.clone(),
             webhooks: self.webhooks.clone(),
+            datastores: self.datastores.clone(),
         }
     }
 }

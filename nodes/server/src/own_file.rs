@@ -50,7 +50,7 @@ impl ServerConfig {
             shared.insert(format!("sizes.{}", size.name), value);
         }
         let compared = given([
-            ("data", json!(Some(&self.data).filter(|rules| !rules.is_empty()))),
+            ("datastores", json!(Some(&self.datastores).filter(|rules| !rules.is_empty()))),
             ("mirrors", json!(self.mirrors)),
             ("outside", json!(self.outside.filter(|allowed| !allowed))),
             ("preparation.limit_mib", json!(self.preparation.limit_mib)),

@@ -198,7 +198,7 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
     GatewayConfig {
         outside,
         machine_settings: config.for_machines(),
-        data: config.data,
+        data: config.datastores,
         names: config.http.names,
         program: served_program(&program),
         ..usual

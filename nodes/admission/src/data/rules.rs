@@ -1,4 +1,4 @@
-//! The table `data` of the controller's file: what workspaces may name.
+//! The table `datastores` of the controller's file: what workspaces may name.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use crate::history_view;
 use crate::problem::{ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
-use serde_json::{Value, json};
+use serde_json::json;
 use source::FoundFiles;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, read_data};
 use tidegate_api::{
@@ -164,19 +164,8 @@ async fn list(
     }
 }
 
-/// Adds a version, unless the latest one has this definition. Returns its number.
-pub(crate) async fn register(
-    app: &App,
-    caller: &Caller,
-    key: &AssetKey,
-    version: Option<String>,
-    definition: Value,
-) -> ApiResult<String> {
-    register_output(app, caller, key, AssetPut { version, definition }, None).await
-}
-
-/// The same for the output of a run, whose instances may have written the folder `united` together. An earlier leader may have
-/// registered it, and a reused step brings no new files: neither adds a version.
+/// Adds a version for the output of a run, whose instances may have written the folder `united` together, and returns its number.
+/// An earlier leader may have registered it, and a reused step brings no new files: neither adds a version.
 pub(crate) async fn register_output(
     app: &App,
     caller: &Caller,
