@@ -21,6 +21,6 @@ def test_data_goes_from_a_folder_to_a_run_and_back(client: tidegate.LocalServer,
     client.copy_data("azureml:words:1", tmp_path / "back")
     assert (tmp_path / "back/a.txt").read_text() == "one\n"
 
-    with pytest.raises(tidegate.Refused, match="data.allow"):
+    with pytest.raises(tidegate.Refused, match="datastores.allow"):
         client.put_datastore("scratch", type="folder", path=str(tmp_path))
     assert [store["name"] for store in client.datastores()] == ["workspaceblobstore"]

@@ -118,8 +118,8 @@ fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
     refused(&cluster, &format!("data cp {OWN}/xy down/deep/a"), "exists already")
 }
 
-const RULES: &str = "[[data.allow]]\nworkspaces = ['default']\nhosts = ['127.0.0.1:1']\nfolders = ['FOLDER/files']\n\
-                     [data.mount_commands.scratch]\nmount = ['true']\n";
+const RULES: &str = "[[datastores.allow]]\nworkspaces = ['default']\nhosts = ['127.0.0.1:1']\nfolders = ['FOLDER/files']\n\
+                     [datastores.mount_commands.scratch]\nmount = ['true']\n";
 
 /// The runs are held, so nothing is dialled.
 #[test]

@@ -179,6 +179,7 @@ pages! {
     machines: "docs/machines.md",
     data: "docs/data.md",
     models: "docs/models.md",
+    mounts: "docs/mounts.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",

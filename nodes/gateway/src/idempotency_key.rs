@@ -33,6 +33,7 @@ pub(crate) const IGNORED_BY: [&str; 23] = [
     "/api/v1/controllers/{id}/lead",
     "/api/v1/data-files",
     "/api/v1/drain",
+    "/api/v1/endpoints/{name}/keys",
     "/api/v1/folders",
     "/api/v1/resume",
     "/api/v1/sessions",

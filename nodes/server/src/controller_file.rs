@@ -8,10 +8,10 @@ use crate::http_settings::HttpSettings;
 use crate::own_file::WebhookSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tidegate_gateway::DataRules;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use tidegate_cloud::AccountSettings;
+use tidegate_gateway::DataRules;
 use tidegate_worker::MappedEnvironment;
 
 /// HTTP address if none is configured.

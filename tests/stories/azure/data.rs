@@ -92,7 +92,10 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
     let hosts = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"];
     let mirrors = hosts.map(|host| format!("'{host}.blob.core.windows.net/' = 'http://{web}/'\n")).concat();
     let (config, python) = (programs.path().join("server.toml"), programs.path().join("python"));
-    fs::write(&config, format!("outside = false\n[[data.allow]]\nhosts = ['{web}']\n[mirrors]\n{mirrors}"))?;
+    fs::write(
+        &config,
+        format!("outside = false\n[[datastores.allow]]\nhosts = ['{web}']\n[mirrors]\n{mirrors}"),
+    )?;
     fs::write(&python, PYTHON)?;
     fs::set_permissions(python, fs::Permissions::from_mode(0o755))?;
     let path = format!("{}:{}", programs.path().display(), std::env::var("PATH")?);
@@ -132,7 +135,7 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
 #[test]
 fn public_datastores_are_added_with_their_keys_as_secrets() -> Result<()> {
     let Some(shared) = shared_folder("public_datastores_are_added", "azureml") else { return Ok(()) };
-    let (cluster, _folder) = configured("[[data.allow]]\nhosts = ['*.core.windows.net']\n")?;
+    let (cluster, _folder) = configured("[[datastores.allow]]\nhosts = ['*.core.windows.net']\n")?;
     let folder = shared.join("examples/cli/resources/datastore");
     let said = printed(&cluster, &format!("apply {}", folder.display()))?;
     assert_eq!(said.lines().filter(|line| line.ends_with(" created")).count(), 6, "{said}");

@@ -12,7 +12,7 @@ fn files_are_copied_listed_and_registered_in_a_bucket() -> Result<()> {
     let Some(store) = Seaweed::start("files_are_copied_listed_and_registered_in_a_bucket")? else {
         return Ok(());
     };
-    let (cluster, _folder) = configured("[[data.allow]]\nhosts = ['127.0.0.1']\n")?;
+    let (cluster, _folder) = configured("[[datastores.allow]]\nhosts = ['127.0.0.1']\n")?;
     let (home, file) = (cluster.home(), Seaweed::datastore("lab", store.0.port, "one"));
     home.write("lab.yml", &file)?;
     home.write("up/deep/a", "one")?;

@@ -298,7 +298,7 @@ fn mount(
         let known = commands.keys().copied().collect::<Vec<_>>().join(", ");
         let store = commands.remove(name.as_str()).ok_or_else(|| {
             wrong(format!(
-                "workspace {} has no mount command `{name:.100}`; an operator defines it below `[data.mount_commands]` in the \
+                "workspace {} has no mount command `{name:.100}`; an operator defines it below `[datastores.mount_commands]` in the \
                  server's configuration, which has {}",
                 places.workspace,
                 if known.is_empty() { "none" } else { &known }

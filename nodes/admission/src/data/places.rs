@@ -172,7 +172,7 @@ impl DataPlaces {
         };
         Err(AdmissionFault::PlaceNotAllowed(format!(
             "workspace {} may not use data at {entry:.300}; an operator allows it by `{key} = [\"{entry:.300}\"]` below \
-             `[[data.allow]]` in the server's configuration{other}",
+             `[[datastores.allow]]` in the server's configuration{other}",
             self.workspace
         ))
         .into())

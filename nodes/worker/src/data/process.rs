@@ -76,7 +76,7 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
         }
         activity.rest();
         // A process that waits for a mount cannot be killed until that mount answers or ends.
-        noticed = noticed.or_else(|| activity.plan.notice.symlink_metadata().ok().map(|_| Instant::now()));
+        noticed = noticed.or_else(|| activity.is_stopped().then(Instant::now));
         if noticed.is_some_and(|at| at.elapsed() > Duration::from_millis(activity.plan.grace_ms) + TICK * 10)
         {
             staging.end_mounts();
@@ -127,5 +127,6 @@ fn clean_up(folder: &TransferFolder) -> io::Result<()> {
         return remove_folder(if fs::rename(&folder.0, &old).is_ok() { &old } else { &folder.0 });
     }
     remove_folder(&folder.inputs())?;
+    let _was_on_another_disk = fs::remove_file(folder.log());
     fs::remove_file(folder.orders())
 }
