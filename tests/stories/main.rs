@@ -36,6 +36,7 @@ mod secrets;
 mod support;
 mod transfers;
 mod trees;
+mod typed_sweeps;
 mod unequal;
 mod unix_users;
 mod usage;

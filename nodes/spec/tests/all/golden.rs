@@ -181,11 +181,23 @@ fn schedules_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
+fn automl_for_tables_is_accepted_and_other_tasks_are_refused_by_name() {
+    let Some(azureml) = shared() else { return };
+    for row in rows(&azureml).iter().filter(|row| row.kind == "job.automl" && row.accepted) {
+        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        let said = document.findings().first().map(ToString::to_string);
+        let is_right = said.as_ref().map_or(row.class == "A1", |said| said.contains("the task `text_"));
+        assert!(is_right && document.kind() == row.kind, "{}: {said:?}", row.path);
+    }
+}
+
+#[test]
 fn files_of_other_kinds_are_refused_with_their_kind() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();
     let is_read = |kind: &str| {
-        ["job.command", "job.sweep", "compute.amlcompute"].contains(&kind) || pipelines::KINDS.contains(&kind)
+        ["job.command", "job.sweep", "job.automl", "compute.amlcompute"].contains(&kind)
+            || pipelines::KINDS.contains(&kind)
     };
     for row in rows(&azureml).iter().filter(|row| !is_read(&row.kind)) {
         let path = azureml.join("examples").join(&row.path);
