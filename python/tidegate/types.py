@@ -20,6 +20,21 @@ RunState = Literal[
 ]
 
 
+class DataCopied(TypedDict):
+    bytes: int
+    files: int
+    to: str
+    warnings: list[str]
+
+
+class DataEntry(TypedDict):
+    path: str
+
+
+class DataLineage(TypedDict):
+    tag: str
+
+
 class ElementView(TypedDict):
     element: int
     ended_at: NotRequired[Timestamp | None]

@@ -21,7 +21,8 @@ impl DataLab {
     fn up(options: ServerOptions, config: &str) -> Result<Self> {
         let home = TestHome::new()?;
         fs::create_dir(home.path().join("allowed"))?;
-        let config = format!("{config}\n[[data.allow]]\nhosts = ['127.0.0.1']\nfolders = ['HOME/allowed']\n");
+        let config =
+            format!("{config}\n[[datastores.allow]]\nhosts = ['127.0.0.1']\nfolders = ['HOME/allowed']\n");
         let file = home.write("server.toml", config.replace("HOME", &home.path().display().to_string()))?;
         let cluster = options.argument("--config").argument(file).up()?;
         cluster.apply(

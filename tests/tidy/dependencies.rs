@@ -90,6 +90,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "api",
             "cloud",
             "controller",
+            "remote",
             "sampler",
             "spec",
             "store",

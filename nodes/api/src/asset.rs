@@ -1,6 +1,7 @@
 //! Types of the routes of assets, which are the same for every kind.
 
 pub(crate) mod batch;
+pub(crate) mod data;
 pub(crate) mod endpoint;
 pub(crate) mod schedule;
 
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A version with its name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AssetView {
     /// The name that all its versions have.
     pub name: String,
@@ -23,7 +24,7 @@ pub struct AssetView {
     /// When the version was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added_at: Option<Timestamp>,
-    /// What it is. Absent in lists.
+    /// What it is. Lists have it only for datastores and data assets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub definition: Option<serde_json::Value>,

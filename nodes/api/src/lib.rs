@@ -37,6 +37,9 @@ mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
 pub use asset::batch::{BatchDefaults, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation};
+pub use asset::data::{
+    DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
+};
 pub use asset::endpoint::{
     DEPLOYMENT_HEADER, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey, EndpointStatus,
     InstanceView, TrafficChange,

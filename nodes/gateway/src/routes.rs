@@ -74,6 +74,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         endpoints::status::list, endpoints::status::show,
         tree::tree, runs::trials::list,
         runs::artifacts::list,
+        assets::data::lineage, assets::data::files::list, assets::data::files::content,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
@@ -81,6 +82,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
         schedules::run_now,
         assets::batch::invoke,
+        assets::data::files::copy, assets::data::files::remove,
         endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
         endpoints::remove_deployment,
     ],

@@ -64,7 +64,7 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 43] = [
+const TYPES: [(&str, &str); 47] = [
     ("command", COMMAND_JOB),
     ("webhook", "webhook"),
     ("quota", "quota"),
@@ -88,6 +88,10 @@ const TYPES: [(&str, &str); 43] = [
     ("custom_model", "model"),
     ("mlflow_model", "model"),
     ("triton_model", "model"),
+    ("folder", "datastore"),
+    ("nfs", "datastore"),
+    ("gcs", "datastore"),
+    ("sftp", "datastore"),
     ("azure_blob", "datastore"),
     ("azure_file", "datastore"),
     ("azure_data_lake_gen1", "datastore"),
@@ -162,6 +166,8 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
             ("deployment.batch", field)
         }
         (None, Some((PARALLEL_JOB, field))) if has("version") => (PARALLEL_COMPONENT, field),
+        // Azure ML has the type `s3` for connections.
+        (None, Some(("connection", field))) if has("bucket") => ("datastore", field),
         (None, Some((COMMAND_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
             (COMMAND_COMPONENT, field)
         }

@@ -23,7 +23,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     };
     let divisor: usize = std::env::var("BENCH_DATA_DIVISOR").map_or(Ok(1), |text| text.parse())?;
     let home = TestHome::new()?;
-    let config = home.write("server.toml", "[[data.allow]]\nhosts = ['127.0.0.1']")?;
+    let config = home.write("server.toml", "[[datastores.allow]]\nhosts = ['127.0.0.1']")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     cluster
         .apply("{name: two, type: amlcompute, size: Standard_D2s_v3, min_instances: 2, max_instances: 2}")?;

@@ -56,8 +56,8 @@ fn pools_and_jobs_have_mounts_and_no_clean_up_crosses_one() -> Result<()> {
     if !has_programs("pools_and_jobs_have_mounts_and_no_clean_up_crosses_one", &["mount"], "mount")? {
         return Ok(());
     }
-    let mut lab = lab("[data.mount_commands.scratch]\nmount = ['mount', '--bind', 'HOME/scratch']\n\
-         [data.mount_commands.lossy]\nmount = ['mount', '--bind', 'HOME/scratch']\nunmount = ['sh', '-c', 'echo disk quota; exit 1']")?;
+    let mut lab = lab("[datastores.mount_commands.scratch]\nmount = ['mount', '--bind', 'HOME/scratch']\n\
+         [datastores.mount_commands.lossy]\nmount = ['mount', '--bind', 'HOME/scratch']\nunmount = ['sh', '-c', 'echo disk quota; exit 1']")?;
     let kept = lab.home.write("scratch/kept", "kept")?;
     let mounts = "{set: {path: 'azureml://datastores/share/paths/set'}}";
     lab.cluster.apply(&format!("{{name: with, type: amlcompute, size: Standard_D2s_v3, max_instances: 1, tidegate: {{mounts: {mounts}}}}}"))?;

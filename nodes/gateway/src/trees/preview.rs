@@ -99,7 +99,7 @@ async fn admit_steps(
         let unknown = planned.needs().into_iter().filter(|need| !reused.contains_key(need));
         let unknown: Vec<&str> = unknown.map(|need| plan.steps[need].name.as_str()).collect();
         let job =
-            if unknown.is_empty() { step::fill(plan, planned, &reused)?.0 } else { planned.job.clone() };
+            if unknown.is_empty() { step::fill(plan, planned, &reused)?.0 } else { before_its_turn(planned) };
         let name = step::free_name(app, parent, planned).await?;
         let (mut job, record, result) =
             step::admit(app, submissions, (parent, plan), position as u32, (&name, job)).await?;
@@ -121,6 +121,17 @@ async fn admit_steps(
         jobs.push((*job, result));
     }
     Ok((views, jobs))
+}
+
+/// The job of a step whose paths in the workspace's own datastore may not be written yet.
+fn before_its_turn(step: &tidegate_spec::PlannedStep) -> serde_json::Value {
+    let mut job = step.job.clone();
+    for input in job["inputs"].as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
+        if input["path"].as_str().and_then(tidegate_spec::DataAddress::own_path).is_some() {
+            *input = input["path"].take();
+        }
+    }
+    job
 }
 
 /// The prices of all pools as one. An amount is unknown if one of its parts is.

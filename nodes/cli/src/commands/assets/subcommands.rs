@@ -2,7 +2,9 @@
 
 use super::batch::{self, BatchDeploymentSubcommand, BatchEndpointSubcommand};
 use super::endpoint::{self, EndpointSubcommand, deployment};
-use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, schedule, webhook};
+use super::{
+    AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, data, environment, list, model, schedule, webhook,
+};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -21,6 +23,7 @@ pub(crate) enum AssetSubcommand {
     BatchDeployment(BatchDeploymentSubcommand),
     BuildEnvironment(EnvironmentBuildArgs),
     Model(model::ModelSubcommand),
+    Data(data::DataSubcommand),
     Schedule(schedule::ScheduleSubcommand),
     Endpoint(EndpointSubcommand),
     Deployment(deployment::DeploymentSubcommand),
@@ -43,6 +46,7 @@ impl AssetSubcommand {
             AssetSubcommand::BatchDeployment(command) => command.run(format, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Data(command) => command.run(format, &global.client()?),
             AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
             AssetSubcommand::Endpoint(command) => command.run(format, global),
             AssetSubcommand::Deployment(command) => command.run(format, &global.client()?),
@@ -93,6 +97,10 @@ fn command_of(kind: AssetKind) -> Command {
         webhook::explain(command)
     } else if kind == AssetKind::MODEL {
         model::explain(command)
+    } else if kind == AssetKind::DATA {
+        data::explain(command)
+    } else if kind == AssetKind::DATASTORE {
+        data::explain_datastore(command)
     } else {
         command
     }
@@ -155,6 +163,10 @@ impl FromArgMatches for AssetSubcommand {
                 AssetSubcommand::TestWebhook(args.get_one("name").cloned().unwrap_or_default())
             }
             Some((_, ("status", args))) => AssetSubcommand::WebhookStatus(args.get_one("name").cloned()),
+            Some((AssetKind::DATA, _)) => {
+                let args = matches.subcommand().map_or(matches, |(_, args)| args);
+                AssetSubcommand::Data(FromArgMatches::from_arg_matches(args)?)
+            }
             _ => match matches.subcommand_matches(AssetKind::MODEL.name) {
                 Some(args) => AssetSubcommand::Model(FromArgMatches::from_arg_matches(args)?),
                 None => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
