@@ -44,7 +44,7 @@ fn a_zero_byte_is_refused_at_its_key() {
 }
 
 /// Unsupported settings, and the key of the error.
-const REFUSED: [(&str, &str); 24] = [
+const REFUSED: &[(&str, &str)] = &[
     ("code: https://h/x", "code"),
     ("code: azureml:c:1", "code"),
     ("inputs: {a: {path: 'ftp://h/x'}}", "inputs.a.path"),
@@ -77,7 +77,7 @@ const REFUSED: [(&str, &str); 24] = [
 
 #[test]
 fn unsupported_job_settings_are_refused_at_their_key() {
-    for (part, key) in REFUSED {
+    for &(part, key) in REFUSED {
         let findings = job(part);
         assert_eq!(findings.len(), 1, "{part}: {findings:?}");
         assert!(findings[0].starts_with("f.yml:"), "{}", findings[0]);

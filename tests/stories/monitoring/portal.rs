@@ -120,7 +120,7 @@ fn the_past_of_runs_and_nodes_can_be_asked_for() -> Result<()> {
         .as_array()
         .into_iter()
         .flatten()
-        .filter(|it| ["held", "boot", "lost"].iter().any(|kind| it == &kind))
+        .filter(|it| ["held", "boot", "lost"].iter().any(|kind| *it == kind))
         .collect();
     assert_eq!(main, ["held", "boot", "lost", "boot"], "{spans:#}");
     let run = get(&cluster, "/runs/long")?;

@@ -122,7 +122,7 @@ impl EarlierStep {
 }
 
 /// Files in a datastore can change while their address stays. A version of a data asset counts as unchanged.
-fn outside_data(job: &CommandJob) -> Option<String> {
+pub(super) fn outside_data(job: &CommandJob) -> Option<String> {
     let data = job.tidegate.data.as_ref()?;
     let unpinned = data.inputs.iter().find(|(_, path)| path.listing.is_none());
     let input =

@@ -119,6 +119,7 @@ impl AdmittedTrial {
         let is_reusable = planned.is_deterministic
             && !parent.plan.force_rerun
             && planned.why_it_differs().is_none()
+            && reuse::outside_data(&read).is_none()
             && app.admission.unpinned_image(workspace, &read).await?.is_none();
         let secrets = Vec::from_iter(
             read.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
