@@ -39,7 +39,7 @@ fn a_container_of_azurite_has_all_modes() -> Result<()> {
         Ok::<_, anyhow::Error>(CommandResult::run(command.args(words))?.succeeded()?.stdout)
     };
     rclone(&["copy", &home.write("a", "first\n")?.display().to_string(), ":azureblob:box/set"])?;
-    let config = home.write("server.toml", "[[data.allow]]\nhosts = ['127.0.0.1']")?;
+    let config = home.write("server.toml", "[[datastores.allow]]\nhosts = ['127.0.0.1']")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     for (name, key) in [("blobs", KEY), ("wrong", "d3Jvbmc=")] {
         cluster.apply_datastore(&format!(

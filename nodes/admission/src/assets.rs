@@ -2,6 +2,7 @@
 
 mod batch;
 mod component;
+pub(crate) mod data;
 mod endpoint;
 pub(crate) mod environment;
 pub(crate) mod kind;
@@ -24,6 +25,8 @@ use tidegate_scheduler::command::AssetChange;
 pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<environment::Environment>(),
     AdmittedKind::of::<WebhookDefinition>(),
+    AdmittedKind::of::<data::Datastore>(),
+    AdmittedKind::DATA,
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
     AdmittedKind::of::<endpoint::OnlineEndpoint>(),

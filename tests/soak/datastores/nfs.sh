@@ -25,7 +25,7 @@ exportfs -o rw,fsid=0,no_root_squash,no_subtree_check 127.0.0.1:$PWD/export
 rpc.mountd -N 2 -N 3
 rpc.nfsd -N 3 --grace-time 10 2
 
-printf '[[data.allow]]\nhosts = ["127.0.0.1"]\n' >server.toml
+printf '[[datastores.allow]]\nhosts = ["127.0.0.1"]\n' >server.toml
 tidegate up --config server.toml >up.log 2>&1 &
 until grep -q 'http://' up.log; do kill -0 $!; sleep 0.2; done
 echo '{name: share, type: nfs, server: 127.0.0.1, path: /}' >share.yml

@@ -55,7 +55,7 @@ const NO_COMPONENT: &str = "a step that is a pipeline needs a `component`: a fil
 pub(super) struct StepOrigin {
     step: String,
     /// Keys of the job with their keys in the document. A later one overrides an earlier one.
-    moved: Vec<(String, String)>,
+    pub(super) moved: Vec<(String, String)>,
     /// The key of each of the step's models.
     pub(super) models: Vec<String>,
 }

@@ -60,7 +60,7 @@ impl fmt::Display for ItemReport {
             .as_ref()
             .filter(|_| !self.kind.starts_with("batch-"))
             .filter(|_| {
-                ![AssetKind::SCHEDULE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT]
+                ![AssetKind::SCHEDULE, AssetKind::DATASTORE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT]
                     .iter()
                     .any(|it| it.name == self.kind)
             })
@@ -177,6 +177,14 @@ impl ApplyItem {
         }
     }
 
+    /// The file of an unchanged datastore may have a new key.
+    pub(super) fn renew_secrets(&self, client: &Client) -> Result<(), CliError> {
+        match &self.content {
+            Content::Asset(name, asset) => asset.send_secrets(name, client),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn apply(&self, preview: ItemReport, client: &Client) -> Result<ItemReport, CliError> {
         let apply = || match &self.content {
             Content::Quota(_, wanted) => {
@@ -217,6 +225,10 @@ impl ItemReport {
         let is_in_pipeline = |it: &PipelineDocument| it.json.to_string().contains(&format!("azureml:{name}"));
         self.result != ItemResult::Unchanged
             && match problem {
+                "no-data" | "place-not-allowed" => self.kind == AssetKind::DATASTORE.name,
+                "unknown-asset" if self.kind == AssetKind::DATA.name => {
+                    file.json().to_string().contains(name)
+                }
                 "unknown-environment" | "unknown-asset" | "bad-specification" if file.pipeline.is_some() => {
                     ![POOL, RUN].contains(&self.kind) && file.pipeline.as_ref().is_some_and(is_in_pipeline)
                 }

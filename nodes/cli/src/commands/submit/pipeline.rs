@@ -120,7 +120,7 @@ impl SubmitArgs {
             Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()))
         };
         let known = names(&document.json);
-        let mut changed = Vec::new();
+        let mut changed = super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         for change in &self.set {
             let change = in_document(&document.json, change, &self.set)?;
             set_all(&mut document.json, std::slice::from_ref(&change), scalar)?;
@@ -181,6 +181,7 @@ impl SubmitArgs {
             set(&mut document.json, &key, value)
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
         }
+        super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         set_all(&mut document.json, &self.set, scalar)?;
         self.add_after(document)?;
         Ok(self.set.iter().filter_map(|change| Some(change.split_once('=')?.0.to_owned())).collect())
