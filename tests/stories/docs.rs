@@ -210,6 +210,7 @@ pages! {
     scoring_scripts: "docs/scoring-scripts.md",
     simulator: "docs/simulator.md",
     steps: "docs/steps.md",
+    sweeps: "docs/sweeps.md",
     this_machine: "docs/this-machine.md",
     tracking: "docs/tracking.md",
     usage: "docs/usage.md",
