@@ -95,6 +95,19 @@ test("reload and back keep the filters, keys lead through rows, and new runs wai
   await shows("late", "tokenize", "export-onnx");
 });
 
+test("the rows of the list do not wait for their reasons", async () => {
+  await filled();
+  const page = await signedIn(cluster, "/models");
+  let release = () => {};
+  const released = new Promise<void>((resolve) => (release = resolve));
+  await page.route(/details=true/, (route) => released.then(() => route.continue()));
+  await visit(page, "/runs");
+  const row = page.getByRole("row", { name: /finetune-llama/ });
+  assert.doesNotMatch(await row.innerText(), /quota/);
+  release();
+  await row.getByText(/quota/).waitFor();
+});
+
 test("a run is submitted again with a change, after a preview that names a wrong key", async () => {
   await filled();
   const page = await signedIn(cluster, "/submit?like=resnet-fast");

@@ -73,6 +73,7 @@ export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
   const files = {
     "train.py": TRAIN,
     "train.yml": JOB,
+    "score.py": "def init(): pass\ndef run(text): return text\n",
     "pipeline.yml": JSON.stringify(PIPELINE),
     "sweep.yml": SWEEP,
     "cpu.yml": poolFile("cpu", "Standard_D8s_v5", 2),
@@ -97,7 +98,10 @@ export async function fill({ sh, write }: Pick<Cluster, "sh" | "write">) {
     for run in export-onnx tokenize; do ! tidegate run wait $run; done
     tidegate model register pets outputs/model --run resnet-fast
     tidegate model register pets outputs/model --run resnet-deep
-    tidegate model set pets:2 --alias champion`);
+    tidegate model set pets:2 --alias champion
+    mkdir -p ../photos/cats; echo tabby > ../photos/cats/labels.txt; echo cats > ../photos/classes.txt
+    tidegate data register photos ../photos
+    tidegate deploy pets@champion --script score.py --pool cpu`);
 }
 
 /** The addresses that show it, besides those of the navigation. */
@@ -114,6 +118,10 @@ export const ADDRESSES = [
   "/compare?runs=resnet-fast,resnet-deep",
   "/submit?like=resnet-deep",
   "/models/pets",
+  "/data?tab=datastores",
+  "/data/photos",
+  "/datastores/workspaceblobstore",
+  "/endpoints/pets",
   "/pools/cpu",
   "/nodes/n1",
 ];

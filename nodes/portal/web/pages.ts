@@ -2,8 +2,6 @@
 import type { ComponentType } from "preact";
 import { later } from "./frame/later";
 import { Compare } from "./pages/Compare";
-import { Data, DataAsset, Datastore } from "./pages/Data";
-import { Endpoint, Endpoints } from "./pages/Endpoints";
 import { Model, Models } from "./pages/Models";
 import { Now } from "./pages/Now";
 import { Run } from "./pages/Run";
@@ -27,13 +25,13 @@ export const PAGES: Entry[] = [
   { path: "/compare", view: Compare, nav: { title: "Compare", group: "Work", icon: "compare" } },
   { path: "/submit", view: Submit },
   // Assets
-  { path: "/data", view: Data, nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
-  { path: "/data/:name", view: DataAsset },
-  { path: "/datastores/:name", view: Datastore },
+  { path: "/data", view: later("Data"), nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
+  { path: "/data/:name", view: later("DataAsset") },
+  { path: "/datastores/:name", view: later("Datastore") },
   { path: "/models", view: Models, nav: { title: "Models", group: "Assets", icon: "model", key: "m" } },
   { path: "/models/:name", view: Model },
-  { path: "/endpoints", view: Endpoints, nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
-  { path: "/endpoints/:name", view: Endpoint },
+  { path: "/endpoints", view: later("Endpoints"), nav: { title: "Endpoints", group: "Assets", icon: "endpoint", key: "e" } },
+  { path: "/endpoints/:name", view: later("Endpoint") },
   // Cluster
   { path: "/pools", view: later("Pools"), nav: { title: "Pools", group: "Cluster", icon: "pools", key: "p" } },
   { path: "/pools/:name", view: later("PoolPage") },

@@ -10,6 +10,7 @@ import {
   command,
   count,
   Empty,
+  Failure,
   get,
   hasEnded,
   inWorkspace,
@@ -41,6 +42,8 @@ const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experime
 const GROUPS = { All: "", Waiting: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 const MOST_COMPARED = 20;
 
+const named = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
+
 /** Rows keep their places: one that no longer fits stays, and new ones wait until they are asked for. */
 function useSteadyRows(query: Query) {
   const [round, setRound] = useState(0);
@@ -52,15 +55,7 @@ function useSteadyRows(query: Query) {
     const shown = new Set(first.page.items.map(keyOf));
     const fitting = new Set(fresh.items.map(keyOf));
     const names = first.page.items.flatMap((run) => (fitting.has(keyOf(run)) ? [] : [run.name])).join();
-    const others = names
-      ? (
-          await get<Paged<RunRow>>(
-            "/runs",
-            { workspace: query.workspace, names, details: true, children: true, limit: 1000 },
-            signal,
-          )
-        ).items
-      : [];
+    const others = names ? (await get<Paged<RunRow>>("/runs", named(names), signal)).items : [];
     const known = new Map([...others, ...fresh.items].map((run) => [keyOf(run), run]));
     const rows = [...shown].flatMap((name) => known.get(name) ?? []);
     return { rows, next: first.page.next_cursor, added: fresh.items.filter((run) => !shown.has(keyOf(run))).length };
@@ -68,9 +63,21 @@ function useSteadyRows(query: Query) {
   return [useLoad(key, ask, { every: 15 }), () => setRound(round + 1)] as const;
 }
 
+/** Reasons and costs take the server long behind a long queue, so the rows do not wait for them. */
+function useDetails(rows: RunRow[]) {
+  const query = { ...named(rows.map((run) => run.name).join()), details: true };
+  const details = useGet<Paged<RunRow>>("/runs", query, { live: 5, every: 15 });
+  const known = new Map(details.data?.items.map((run) => [keyOf(run), run]));
+  const detailed = rows.map((run) => {
+    const { steps, wait_reason, total_cost } = known.get(keyOf(run)) ?? {};
+    return { ...run, steps, wait_reason, total_cost };
+  });
+  return [detailed, details] as const;
+}
+
 export function Runs() {
   const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
-  const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor"), details: true });
+  const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 30 }).data?.items ?? [];
   const [ticks, setTicks] = useState(new Set<string>());
@@ -149,7 +156,7 @@ export function Runs() {
           ) : (
             <>
               <Card>
-                <RunTable rows={rows} ticks={{ keys: ticks, set: setTicks }} />
+                <RunTable runs={rows} ticks={{ keys: ticks, set: setTicks }} />
               </Card>
               <Pager shown={rows.length} total={counts?.total} next={next} />
               {ticked.length > 0 && (
@@ -168,7 +175,8 @@ export function Runs() {
   );
 }
 
-function RunTable({ rows, ticks }: { rows: RunRow[]; ticks: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
+function RunTable({ runs, ticks }: { runs: RunRow[]; ticks: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
+  const [rows, { error, reload }] = useDetails(runs);
   const states = param("state")?.toLowerCase().split(",");
   const detail = (run: RunRow) => {
     if (run.state === "Queued" && run.wait_reason) return <Sentence text={run.wait_reason} />;
@@ -179,40 +187,43 @@ function RunTable({ rows, ticks }: { rows: RunRow[]; ticks: { keys: Set<string>;
     );
   };
   return (
-    <Table
-      label="Runs"
-      rows={rows}
-      rowKey={keyOf}
-      sorted="-submitted"
-      ticks={{ ...ticks, name: (run) => run.name }}
-      faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
-      columns={[
-        { ...nameColumn, sort: "name" },
-        stateColumn,
-        { title: "Progress or cause", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
-        {
-          title: "Experiment",
-          kind: "name",
-          minor: true,
-          cell: (run) => (
-            <a class="quiet" href={changed({ experiment: run.experiment, cursor: undefined })}>
-              {visible(run.experiment)}
-            </a>
-          ),
-        },
-        { title: "Pool", minor: true, cell: (run) => run.pool },
-        new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
-        { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
-        { title: "Took", sort: "took", kind: "number", minor: true, cell: took },
-        rows.some((run) => run.total_cost != null) && {
-          title: "Cost",
-          sort: "cost",
-          kind: "number",
-          minor: true,
-          cell: (run) => run.total_cost != null && money(run.total_cost),
-        },
-      ]}
-    />
+    <>
+      {error && !error.isPassing && <Failure error={error} retry={reload} />}
+      <Table
+        label="Runs"
+        rows={rows}
+        rowKey={keyOf}
+        sorted="-submitted"
+        ticks={{ ...ticks, name: (run) => run.name }}
+        faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
+        columns={[
+          { ...nameColumn, sort: "name" },
+          stateColumn,
+          { title: "Progress or cause", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
+          {
+            title: "Experiment",
+            kind: "name",
+            minor: true,
+            cell: (run) => (
+              <a class="quiet" href={changed({ experiment: run.experiment, cursor: undefined })}>
+                {visible(run.experiment)}
+              </a>
+            ),
+          },
+          { title: "Pool", minor: true, cell: (run) => run.pool },
+          new Set(rows.map((run) => run.owner)).size > 1 && { title: "Owner", minor: true, cell: (run) => run.owner },
+          { title: "Submitted", sort: "submitted", minor: true, cell: (run) => <Time at={run.submitted_at} /> },
+          { title: "Took", sort: "took", kind: "number", minor: true, cell: took },
+          rows.some((run) => run.total_cost != null) && {
+            title: "Cost",
+            sort: "cost",
+            kind: "number",
+            minor: true,
+            cell: (run) => run.total_cost != null && money(run.total_cost),
+          },
+        ]}
+      />
+    </>
   );
 }
 

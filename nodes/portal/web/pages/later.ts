@@ -5,3 +5,5 @@ export { NodePage, Nodes } from "./cluster/Nodes";
 export { Planner } from "./cluster/Planner";
 export { PoolPage, Pools } from "./cluster/Pools";
 export { Quota } from "./cluster/Quota";
+export { Data, DataAsset, Datastore } from "./Data";
+export { Endpoint, Endpoints } from "./Endpoints";
