@@ -77,6 +77,9 @@ impl DeployArgs {
             let path = local
                 .canonicalize()
                 .map_err(|error| CliError::Usage(format!("the model `{model}` cannot be read: {error}")))?;
+            if !model.contains(['.', '/']) {
+                note(format_args!("the model is ./{model}; a registered one is named as {model}@latest"));
+            }
             model = format!("file:{}", path.display());
             path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
         } else {
