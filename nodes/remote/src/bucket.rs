@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::access::{Moved, OnMoved};
 use crate::error::RemoteFault;
-use crate::listing::{ListDepth, ListedFile, Listing};
+use crate::listing::{ListDepth, ListedFile, RemoteListing};
 use crate::rclone::{Rclone, RcloneReport, in_memory, lines_of};
 
 /// How long to wait before each further try of a transfer.
@@ -45,7 +45,7 @@ fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
 }
 
 impl Rclone {
-    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<Listing, RemoteFault> {
+    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
         let mut report = RcloneReport::default();
         let command = |how: &[&str], path: &str| {
             let words = [&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat();
@@ -57,13 +57,13 @@ impl Rclone {
         };
         match self.run(command(&["--stat"], &self.target)?, &mut RcloneReport::default(), on_moved, read) {
             Ok(Some(file)) if !file.is_dir => {
-                return Listing { is_file: true, entries: vec![file.into()] }.checked();
+                return RemoteListing { is_file: true, entries: vec![file.into()] }.checked();
             }
             Ok(_) | Err(RemoteFault::Denied { .. }) => {}
             Err(fault) => return Err(fault),
         }
         let read = |printed: &mut dyn Read| {
-            let mut listing = Listing::default();
+            let mut listing = RemoteListing::default();
             for line in lines_of(printed).filter(|line| line.starts_with('{')) {
                 let entry = serde_json::from_str::<RcloneEntry>(line.trim_end_matches([',', '\n']));
                 listing.add(entry.map_err(RemoteFault::failed)?.into())?;
@@ -79,7 +79,7 @@ impl Rclone {
     /// Files that exist are complete, since rclone renames each when it is.
     pub(crate) fn download(
         &self,
-        listing: &Listing,
+        listing: &RemoteListing,
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {

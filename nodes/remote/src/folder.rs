@@ -10,7 +10,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::access::{Moved, OnMoved, RemoteAccess};
 use crate::error::RemoteFault;
-use crate::listing::{ListDepth, ListedFile, Listing};
+use crate::listing::{ListDepth, ListedFile, RemoteListing};
 use crate::web::complete;
 
 /// How much is copied between two reports.
@@ -55,7 +55,7 @@ impl FolderStore {
         })
     }
 
-    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<Listing, RemoteFault> {
+    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
         let (_, real) = self.resolve()?;
         let _acting = self.access.act().map_err(RemoteFault::at(&real))?;
         // Only a copy of the folder would lack a socket or a device.
@@ -69,7 +69,7 @@ impl FolderStore {
 
     pub(crate) fn download(
         &self,
-        listing: &Listing,
+        listing: &RemoteListing,
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
@@ -122,7 +122,7 @@ impl FolderStore {
     pub(crate) fn upload(
         &self,
         from: &Path,
-        listing: &Listing,
+        listing: &RemoteListing,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
         let (mut moved, mut done) = (Moved::default(), 0);
@@ -204,9 +204,9 @@ pub(crate) fn scan(
     depth: ListDepth,
     on_moved: OnMoved<'_>,
     on_special: &mut dyn FnMut(String) -> Result<(), RemoteFault>,
-) -> Result<Listing, RemoteFault> {
+) -> Result<RemoteListing, RemoteFault> {
     let found = fs::symlink_metadata(root).map_err(RemoteFault::at(root))?;
-    let mut listing = Listing { is_file: found.is_file(), entries: Vec::new() };
+    let mut listing = RemoteListing { is_file: found.is_file(), entries: Vec::new() };
     if !found.is_dir() {
         let name = root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if found.is_file() {

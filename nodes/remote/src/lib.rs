@@ -20,7 +20,7 @@ mod web;
 
 pub use access::{Moved, RemoteAccess, checked_addresses};
 pub use error::{RemoteError, RemoteFault, some_names};
-pub use listing::{ListDepth, ListedFile, Listing};
+pub use listing::{ListDepth, ListedFile, RemoteListing};
 pub use mount::{MountPlaces, RcloneMount, unsent_files};
 pub use rclone::{RCLONE_VERSION, find_rclone};
 pub use remote::Remote;

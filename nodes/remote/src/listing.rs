@@ -19,7 +19,7 @@ pub enum ListDepth {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listing {
+pub struct RemoteListing {
     /// The path names one file, which is the only entry.
     pub is_file: bool,
     /// Sorted by path.
@@ -43,7 +43,7 @@ pub struct ListedFile {
     pub stamp: String,
 }
 
-impl Listing {
+impl RemoteListing {
     pub fn files(&self) -> impl Iterator<Item = &ListedFile> {
         self.entries.iter().filter(|entry| !entry.is_folder)
     }
@@ -73,7 +73,7 @@ impl Listing {
     }
 
     /// Sorts the entries, and refuses names that no folder can hold.
-    pub(crate) fn checked(mut self) -> Result<Listing, RemoteFault> {
+    pub(crate) fn checked(mut self) -> Result<RemoteListing, RemoteFault> {
         self.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         let files: BTreeSet<&str> = self.files().map(|file| file.path.as_str()).collect();
         for ListedFile { path, is_folder, .. } in &self.entries {
@@ -102,7 +102,7 @@ mod tests {
         let check = |paths: &[&str]| {
             let entries =
                 paths.iter().map(|path| ListedFile { path: (*path).to_owned(), ..ListedFile::default() });
-            Listing { is_file: false, entries: entries.collect() }
+            RemoteListing { is_file: false, entries: entries.collect() }
                 .checked()
                 .map_err(|fault| fault.to_string())
         };

@@ -10,7 +10,7 @@ use tidegate_spec::{RemotePath, RemoteStore};
 use crate::access::{Moved, RemoteAccess};
 use crate::error::{RemoteError, RemoteFault, some_names};
 use crate::folder::{FolderStore, scan};
-use crate::listing::{ListDepth, ListedFile, Listing, is_plain};
+use crate::listing::{ListDepth, ListedFile, RemoteListing, is_plain};
 use crate::mount::{MountPlaces, RcloneMount};
 use crate::rclone::Rclone;
 use crate::web::WebFile;
@@ -58,7 +58,7 @@ impl Remote {
     }
 
     /// An empty folder is [`RemoteFault::Missing`] too: a bucket cannot tell it from a mistyped one.
-    pub fn list(&self, depth: ListDepth) -> Result<Listing, RemoteError> {
+    pub fn list(&self, depth: ListDepth) -> Result<RemoteListing, RemoteError> {
         self.list_reporting(depth, &mut |_| ())
     }
 
@@ -67,7 +67,7 @@ impl Remote {
         &self,
         depth: ListDepth,
         on_moved: &mut dyn FnMut(Moved),
-    ) -> Result<Listing, RemoteError> {
+    ) -> Result<RemoteListing, RemoteError> {
         let listed = match &self.driver {
             StoreDriver::Folder(folder) => folder.list(depth, on_moved),
             StoreDriver::Web(web) => web.list(),
@@ -79,7 +79,7 @@ impl Remote {
     /// Copies all that was listed into the folder `to`. A file that exists there is not fetched again.
     pub fn download(
         &self,
-        listing: &Listing,
+        listing: &RemoteListing,
         to: &Path,
         on_moved: &mut dyn FnMut(Moved),
     ) -> Result<(), RemoteError> {
@@ -214,7 +214,7 @@ fn check_arrival(entry: &ListedFile, place: &Path) -> Result<(), RemoteFault> {
 }
 
 /// What a bucket cannot keep.
-fn beyond_buckets(from: &Path, listing: &Listing) -> [(&'static str, Vec<String>); 3] {
+fn beyond_buckets(from: &Path, listing: &RemoteListing) -> [(&'static str, Vec<String>); 3] {
     let place = |entry: &ListedFile| if listing.is_file { from.to_owned() } else { from.join(&entry.path) };
     let names = |test: &dyn Fn(&ListedFile) -> bool| {
         listing.entries.iter().filter(|it| test(it)).map(|it| it.path.clone()).collect()

@@ -12,7 +12,7 @@ use ureq::{Agent, Body};
 use crate::access::{Moved, OnMoved, RemoteAccess};
 use crate::bucket::PAUSES;
 use crate::error::RemoteFault;
-use crate::listing::{ListedFile, Listing, is_plain};
+use crate::listing::{ListedFile, RemoteListing, is_plain};
 
 pub(crate) struct WebFile {
     url: String,
@@ -59,7 +59,7 @@ impl WebFile {
     }
 
     /// Asks for one byte.
-    pub(crate) fn list(&self) -> Result<Listing, RemoteFault> {
+    pub(crate) fn list(&self) -> Result<RemoteListing, RemoteFault> {
         // A server may refuse any range of an empty file.
         let response = match self.get(&[("range", "bytes=0-0")]) {
             Err(RemoteFault::Failed(_)) => self.get(&[]),
@@ -87,7 +87,7 @@ impl WebFile {
             stamp,
             ..ListedFile::default()
         };
-        Ok(Listing { is_file: true, entries: vec![file] })
+        Ok(RemoteListing { is_file: true, entries: vec![file] })
     }
 
     pub(crate) fn download(

@@ -34,7 +34,7 @@ pub(crate) fn send(
 fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
     let run = || json!({"name": "new", "job": job()});
     let nothing = || json!({});
-    vec![
+    let of_runs = vec![
         ("POST", "/runs", run(), Some("contributor")),
         ("POST", "/runs:dry-run", run(), Some("contributor")),
         ("POST", "/blobs:missing", json!([]), Some("contributor")),
@@ -49,6 +49,13 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             json!({"definition": {"format": "slack", "url": "${{secrets.none}}"}}),
             Some("operator"),
         ),
+    ];
+    [of_runs, changes_of_assets_and_cluster()].concat()
+}
+
+fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
+    let nothing = || json!({});
+    vec![
         ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
         ("PUT", "/batch-endpoints/e", json!({"definition": {}}), Some("contributor")),
         ("PUT", "/batch-deployments/e.d", json!({"definition": {"job": 1}}), Some("contributor")),

@@ -14,7 +14,7 @@ use std::{
 
 use rustix::mount::{MountFlags, mount};
 use tidegate_os::closed_folders::remove_folder;
-use tidegate_remote::{ListedFile, Listing, Moved, Remote};
+use tidegate_remote::{ListedFile, Moved, Remote, RemoteListing};
 use tidegate_spec::RemoteStore;
 use tidegate_store::Digest;
 
@@ -40,7 +40,7 @@ pub(super) fn fetch(
     activity: &TransferActivity,
     item: &TransferItem,
     remote: &Remote,
-    listing: &Listing,
+    listing: &RemoteListing,
 ) -> Result<PathBuf, TransferFailure> {
     let (plan, source) = (&activity.plan, &item.source);
     // Who may list need not be allowed to read. So those share an entry who have the same keys, or the same rights in a folder.
@@ -85,7 +85,7 @@ fn fill(
     activity: &TransferActivity,
     item: &TransferItem,
     remote: &Remote,
-    listing: &Listing,
+    listing: &RemoteListing,
     entry: &Path,
     family: &str,
 ) -> Result<u64, TransferFailure> {
@@ -96,7 +96,7 @@ fn fill(
     let lacks = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
     for other in entries(&activity.plan.cache, family)?.iter().filter(|other| *other != entry) {
         // Files of another version that have not changed. That entry may be incomplete, or be deleted just now.
-        let Ok(theirs) = files::read::<Listing>(&other.join("listing")) else { continue };
+        let Ok(theirs) = files::read::<RemoteListing>(&other.join("listing")) else { continue };
         let theirs: HashSet<&ListedFile> = theirs.files().collect();
         for file in listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(lacks)
         {
@@ -193,7 +193,7 @@ fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFail
 pub(super) fn view(
     activity: &TransferActivity,
     files: &Path,
-    listing: &Listing,
+    listing: &RemoteListing,
     own: &Path,
     point: &Path,
 ) -> io::Result<PathBuf> {

@@ -79,7 +79,7 @@ impl TransferItem {
         format!("{:?}-{}", self.role, self.name)
     }
 
-    /// For people.
+    /// How messages name it.
     pub(super) fn title(&self) -> String {
         format!("{} `{}`", format!("{:?}", self.role).to_lowercase(), self.name)
     }

@@ -14,7 +14,7 @@ use std::{
 
 use rustix::process::geteuid;
 use tidegate_remote::{
-    ListDepth, Listing, MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault,
+    ListDepth, MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault, RemoteListing,
     checked_addresses, unsent_files,
 };
 use tidegate_spec::{RemotePath, RemoteStore};
@@ -122,7 +122,7 @@ impl<'a> DataStaging<'a> {
         let listing = if item.is_written {
             let stays = remote.check_writing(item.is_file == Some(true))?;
             stays.into_iter().for_each(|note| self.activity.note(format!("{}: {note}", item.title())));
-            Listing::default()
+            RemoteListing::default()
         } else {
             self.list(item, &remote, can_mount)?
         };
@@ -170,7 +170,7 @@ impl<'a> DataStaging<'a> {
     }
 
     /// A mount of a mistyped prefix, or with a wrong key, would succeed. So each source is listed first.
-    fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<Listing> {
+    fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<RemoteListing> {
         let RemotePath { address, listing: recorded, .. } = &item.source;
         let depth = if can_mount && recorded.is_none() { ListDepth::One } else { ListDepth::All };
         let listing = remote.list_reporting(

@@ -121,6 +121,22 @@ pub(crate) fn variables(
             all.set(name, value);
         }
     }
+    data_paths(&mut all, job, folder, paths);
+    for (name, value) in &job.spec.environment_variables {
+        all.set_with_former(name, &value.to_text());
+    }
+    let of_job = |name: &str| job.spec.environment_variables.get(name).map(|value| value.to_text());
+    for (name, value) in base.gpus.variables(visible, of_job) {
+        all.set(name, value);
+    }
+    let processes = distribution.map_or(1, Distribution::processes_per_instance);
+    for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
+        all.set_unless_known(name, value);
+    }
+    all.0
+}
+
+fn data_paths(all: &mut Variables, job: &JobPlan, folder: &AttemptFolder, paths: &[(String, String)]) {
     for name in job.spec.inputs.keys() {
         if let Some(text) = job.input_text(name, paths) {
             all.set(&format!("AZURE_ML_INPUT_{name}"), text);
@@ -139,18 +155,6 @@ pub(crate) fn variables(
             all.set(name, mounts);
         }
     }
-    for (name, value) in &job.spec.environment_variables {
-        all.set_with_former(name, &value.to_text());
-    }
-    let of_job = |name: &str| job.spec.environment_variables.get(name).map(|value| value.to_text());
-    for (name, value) in base.gpus.variables(visible, of_job) {
-        all.set(name, value);
-    }
-    let processes = distribution.map_or(1, Distribution::processes_per_instance);
-    for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
-        all.set_unless_known(name, value);
-    }
-    all.0
 }
 
 fn identity(all: &mut Variables, assignment: &Assignment) {

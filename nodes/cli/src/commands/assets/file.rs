@@ -68,6 +68,7 @@ impl AssetFile {
                 put: AssetPut { version: None, definition },
                 upload,
                 job: None,
+                secrets: Vec::new(),
             });
         }
         let (mut keys, upload) = if kind == AssetKind::COMPONENT {
