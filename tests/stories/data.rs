@@ -219,7 +219,7 @@ fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
     assert_eq!([printed(&cluster, "run logs p-b")?, fs::read_to_string(files.join("p-a/f"))?], ["made\n"; 2]);
     let made = cluster.json(["data", "show", "made"])?["definition"].take();
     assert_eq!([&made["path"], &made["origin"]["run"]], ["azureml://datastores/disk/paths/p-a", "p-a"]);
-    home.write("job.yml", "command: cat ${{inputs.d}}/f")?;
+    home.write("job.yml", "command: cat $AZURE_ML_INPUT_d/f")?;
     assert_eq!(
         printed(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
         "made\n"

@@ -16,7 +16,7 @@ fn files_are_copied_listed_and_registered_in_a_bucket() -> Result<()> {
     let (home, file) = (cluster.home(), Seaweed::datastore("lab", store.0.port, "one"));
     home.write("lab.yml", &file)?;
     home.write("up/deep/a", "one")?;
-    home.write("job.yml", "command: cat ${{inputs.d}}/deep/a")?;
+    home.write("job.yml", "command: cat ${{inputs.d}}/deep/a\ninputs: {d: none}")?;
     printed(&cluster, "datastore apply lab.yml")?;
     printed(&cluster, "data cp up s3://lab/set")?;
     printed(&cluster, "data cp up/deep/a s3://lab/set/")?;

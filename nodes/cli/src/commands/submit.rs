@@ -169,13 +169,14 @@ impl SubmitArgs {
     ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
-        let job = match source.map(JobSource::read).transpose()? {
-            Some(SourceJob::Pipeline(document)) => {
-                return self.submit_pipeline(*document, folder, format, global);
-            }
-            Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
-            None => None,
-        };
+        let job =
+            match source.map(|it| it.read_with(data_inputs::declared(&self.input, &self.set))).transpose()? {
+                Some(SourceJob::Pipeline(document)) => {
+                    return self.submit_pipeline(*document, folder, format, global);
+                }
+                Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
+                None => None,
+            };
         let client = client_for(job.as_ref().map(|checked| &checked.job), global)?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),

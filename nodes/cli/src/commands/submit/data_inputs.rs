@@ -1,15 +1,35 @@
 //! The option `--input NAME=PATH`.
 
 use crate::error::CliError;
-use serde_json::{Value, json};
+use crate::output::note;
+use serde_json::{Map, Value, json};
 use tidegate_spec::{CommandJob, DataAddress, DataPath};
+
+/// The inputs of `--input` and the outputs of `--set`, still without their paths.
+pub(super) fn declared(inputs: &[String], changes: &[String]) -> Map<String, Value> {
+    let inputs = inputs.iter().filter_map(|input| Some((input.split_once('=')?.0.to_owned(), json!(""))));
+    let output = |change: &String| {
+        Some((change.strip_prefix("outputs.")?.split(['.', '=']).next()?.to_owned(), json!({})))
+    };
+    let sides: [(&str, Map<String, Value>); 2] =
+        [("inputs", inputs.collect()), ("outputs", changes.iter().filter_map(output).collect())];
+    let given = sides.into_iter().filter(|(_, names)| !names.is_empty());
+    given.map(|(side, names)| (side.to_owned(), names.into())).collect()
+}
 
 pub(super) fn with_inputs(job: CommandJob, given: &[String]) -> Result<CommandJob, CliError> {
     if given.is_empty() {
         return Ok(job);
     }
     let mut value = json!(job);
-    set_inputs(&mut value, given)?;
+    for key in set_inputs(&mut value, given)? {
+        let name = key.trim_start_matches("inputs.");
+        if !job.inputs.contains_key(name) {
+            note(format_args!(
+                "warning: the job had no input `{name}`; the command finds it in $AZURE_ML_INPUT_{name}"
+            ));
+        }
+    }
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--input: {error}")))
 }
 

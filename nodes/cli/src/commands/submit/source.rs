@@ -4,7 +4,7 @@ use super::command_line::command_line;
 use super::command_warnings::directives;
 use crate::error::CliError;
 use crate::output::note;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
 use tidegate_spec::{CommandJob, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
@@ -54,6 +54,11 @@ impl<'a> JobSource<'a> {
     }
 
     pub(super) fn read(self) -> Result<SourceJob, CliError> {
+        self.read_with(Map::new())
+    }
+
+    /// A typed command also gets these keys, which declare what its expressions may name.
+    pub(super) fn read_with(self, declared: Map<String, Value>) -> Result<SourceJob, CliError> {
         let (document, name) = match self {
             JobSource::File(file) => {
                 let name = file.display().to_string();
@@ -65,7 +70,8 @@ impl<'a> JobSource<'a> {
                 (read_str(&standard_input()?, name, ".")?, name.to_owned())
             }
             JobSource::Words(words) => {
-                let job = json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
+                let mut job = json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
+                declared.into_iter().for_each(|(key, value)| job[key] = value);
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
             }
