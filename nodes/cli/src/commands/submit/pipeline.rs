@@ -110,6 +110,7 @@ impl SubmitArgs {
                 "--priority" | "--hold" | "--team" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
                 "--array" | "--each" | "--each-line" => return Err(for_a_step(option, "")),
+                _ if PipelineDocument::is_parallel(&document.json) => key,
                 "--spot" => return Err(for_a_step(option, "queue_settings.job_tier=spot")),
                 _ => return Err(for_a_step(option, &format!("{key}={value}"))),
             };
