@@ -13,7 +13,7 @@ def test_data_goes_from_a_folder_to_a_run_and_back(client: tidegate.LocalServer,
     assert client.copy_data(tmp_path / "a.txt", own)["to"] == own + "a.txt"
     assert [(file["path"], file["size"]) for file in client.list_data("workspaceblobstore/python")] == [("a.txt", 4)]
     assert client.register_data("words", own)["version"] == "1"
-    assert "words" in [version["name"] for version in client.data()]
+    assert "words" in [version["name"] for version in client.data_assets()]
 
     run = client.submit("grep one ${{inputs.words}}/a.txt", input={"words": "azureml:words@latest"})
     run.wait()

@@ -14,7 +14,7 @@ Place = str | os.PathLike[str]
 
 class DataCalls(TrackingCalls[Mode]):
     @call
-    async def data(self) -> Table[AssetView]:
+    async def data_assets(self) -> Table[AssetView]:
         """All versions of the data assets."""
         return await self._link.table("/data", "name version latest added_at author")
 

@@ -20,21 +20,6 @@ RunState = Literal[
 ]
 
 
-class DataCopied(TypedDict):
-    bytes: int
-    files: int
-    to: str
-    warnings: list[str]
-
-
-class DataEntry(TypedDict):
-    path: str
-
-
-class DataLineage(TypedDict):
-    tag: str
-
-
 class ElementView(TypedDict):
     element: int
     ended_at: NotRequired[Timestamp | None]
@@ -644,3 +629,29 @@ class TrialView(TypedDict):
     step: NotRequired[int | None]
     value: NotRequired[float | None]
     values: dict[str, Any]
+
+
+class DataCopied(TypedDict):
+    bytes: int
+    files: int
+    to: str
+    warnings: list[str]
+
+
+class DataEntry(TypedDict):
+    is_folder: bool
+    modified: NotRequired[str | None]
+    path: str
+    size: int
+
+
+class DataUse(TypedDict):
+    name: str
+    state: NotRequired[RunState | None]
+    submitted_at: NotRequired[Timestamp | None]
+
+
+class DataLineage(TypedDict):
+    made_by: NotRequired[str | None]
+    tag: str
+    used_by: list[DataUse]

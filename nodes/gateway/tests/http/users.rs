@@ -33,7 +33,6 @@ pub(crate) fn send(
 /// Each change, and the least role in the workspace `default` with which it is allowed. `None` needs a role for the cluster.
 fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
     let run = || json!({"name": "new", "job": job()});
-    let nothing = || json!({});
     let of_runs = vec![
         ("POST", "/runs", run(), Some("contributor")),
         ("POST", "/runs:dry-run", run(), Some("contributor")),
