@@ -81,7 +81,7 @@ test("see what last week cost", async () => {
 test("a node is found on the map, drained, and evicted, and the pages follow", async () => {
   const [{ name }] = (await cluster.ask("/api/v1/nodes?pool=text")).items;
   const page = await signedIn(cluster, "/pools/text");
-  await page.getByText(/waits: .*quota/).waitFor();
+  await page.getByText(/evaluate, waits: .*quota.*one more node needs 4 vCPU, 8 of 8 are used/).waitFor();
   await page.locator("canvas").click({ position: { x: 8, y: 32 } });
   await page.getByText("pretrain is on 2 nodes").waitFor();
   await page.getByRole("link", { name, exact: true }).first().click();
@@ -107,7 +107,8 @@ test("the planner answers a read-only session, and says what it cannot read", as
   await page.getByRole("alert").filter({ hasText: "<b>tea</b>" }).waitFor();
   await page.getByRole("link", { name: "p90 wait < 10min" }).click();
   const answer = await page.locator(".answer").innerText();
-  assert.match(answer, /D4s_v5.*nine of ten runs start/);
+  // The promise follows from how long the runs took here, and is never above the target.
+  assert.match(answer, /D4s_v5.*nine of ten runs start within (\d+ seconds?|([1-9]|10) minutes?)\b/);
   await settled(page);
   assert.deepEqual(await findings(page), []);
 });

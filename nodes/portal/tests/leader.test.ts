@@ -12,7 +12,8 @@ test("task: follow a log over the death of the leader, without a lost or doubled
   const { controllers } = await cluster.ask("/api/v1/status");
   const leader = controllers.find((controller: { leader: boolean }) => controller.leader);
   // The page is that of the leader itself, which is the worst case: its own server dies too, and is started again.
-  const page = await signedIn(cluster, "/", "", { baseURL: leader.http });
+  // Only the controller that made a sign-in code knows it.
+  const page = await signedIn(cluster, "/", `--server ${leader.http}`, { baseURL: leader.http });
   const use = person(page);
   await use(page.getByRole("link", { name: "counting" }));
   await use(page.getByRole("link", { name: "Logs", exact: true }));
