@@ -30,7 +30,6 @@ const EXPECTED: &[ExampleJob] = &[
         code: 0,
         prints: |text| text.contains("element 0 of 8"),
     },
-    completes("batch/score.yml", |text| text.contains("3 items read, 3 scored, 0 failed")),
     completes("careful.yml", |text| text == "writing to a resource that allows only one writer\n"),
     ExampleJob {
         file: "checkpoint.yml",

@@ -75,6 +75,17 @@ fn rows_are_whole_and_in_order_after_an_eviction_and_a_killed_leader() -> Result
     replicas.finish()
 }
 
+#[test]
+fn the_example_runs_and_is_reused() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let file = crate::examples::files::folder().join("batch/score.yml").display().to_string();
+    for (name, how) in [("a", "all steps completed"), ("b", "all steps were reused")] {
+        cluster.tidegate(["submit", &file, "--name", name, "--wait"])?.succeeded()?;
+        assert_eq!(cluster.run(name)?["result"], format!("{how}; 3 items read, 3 scored, 0 failed"));
+    }
+    Ok(())
+}
+
 const PREFIXES: &str = "
 import os
 def run(paths):
