@@ -24,6 +24,8 @@ pub enum NodeProcessRole {
     Agent,
     /// Starts and stops the processes of runs.
     Keeper,
+    /// Moves or mounts the data of a run, and outlives the agent.
+    Transfer,
     /// A process of a run.
     Run,
 }
@@ -112,10 +114,15 @@ fn find_process(pid: i32, folders: &[(String, PathBuf)]) -> Option<NodeProcess> 
     })?;
     let role = match node.as_deref() == Some(id) {
         true if arguments(pid).iter().any(|argument| argument == "keeper") => NodeProcessRole::Keeper,
+        true if is_transfer(&arguments(pid)) => NodeProcessRole::Transfer,
         true => NodeProcessRole::Agent,
         false => NodeProcessRole::Run,
     };
     Some(NodeProcess { role, pid, folder: folder.clone(), started })
+}
+
+fn is_transfer(arguments: &[String]) -> bool {
+    matches!(arguments, [program, first, ..] if first == "transfer" || program.ends_with("rclone"))
 }
 
 fn arguments(pid: i32) -> Vec<String> {

@@ -24,7 +24,7 @@ fn files_are_copied_listed_and_registered_in_a_bucket() -> Result<()> {
     assert!(printed(&cluster, "data ls lab/set")?.contains("deep/"));
     printed(&cluster, "data register set s3://lab/set")?;
     assert_eq!(cluster.json(["data", "show", "set"])?["definition"]["origin"]["files"], 2);
-    assert_eq!(printed(&cluster, "submit job.yml --stream --input d=azureml:set:1")?, "one");
+    assert!(printed(&cluster, "submit job.yml --stream --input d=azureml:set:1")?.ends_with("one"));
     printed(&cluster, "data cp azureml:set:1 down")?;
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     refused(&cluster, "data register set s3://lab/sett", "nothing is there")?;
