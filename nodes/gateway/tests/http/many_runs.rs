@@ -89,7 +89,7 @@ fn changes_and_events_tell_of_one_workspace() {
     let mut digests =
         lines.filter_map(|line| serde_json::from_str::<Value>(line.unwrap().strip_prefix("data: ")?).ok());
     assert_eq!(digests.next().unwrap()["runs"], json!([]));
-    assert_eq!(server.post("/runs/a/hold", &json!({})).status, 200);
+    assert_eq!(server.post("/runs/a/hold", &json!({})).status, 204);
     assert_eq!(server.post("/runs?workspace=lab", &json!({"name": "own", "job": job()})).status, 201);
     let digest = digests.find(|digest| digest["runs"] != json!([])).unwrap();
     assert_eq!((&digest["runs"], &digest["submitted"]), (&json!(["own"]), &json!(1)));
