@@ -224,6 +224,7 @@ fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
         printed(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
         "made\n"
     );
-    assert!(printed(&cluster, "submit p.yml --dry-run")?.contains("to a datastore"));
+    let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/p-a";
+    assert!(printed(&cluster, again)?.contains("it writes its output `o` to a datastore"));
     Ok(())
 }

@@ -47,7 +47,7 @@ impl Definition for DataDefinition {
     }
 }
 
-/// Reads the keys of a data asset. What Azure ML's service adds to a downloaded file is left out.
+/// Reads the keys of a data asset. What a server adds to a shown or downloaded file is left out.
 pub fn read_data(definition: &Value) -> Result<DataDefinition, AdmissionError> {
     let wrong = |key: &str, why: String| {
         AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"))
@@ -55,7 +55,7 @@ pub fn read_data(definition: &Value) -> Result<DataDefinition, AdmissionError> {
     let Some(mut keys) = definition.as_object().filter(|keys| keys.contains_key("path")).cloned() else {
         return Err(AdmissionError::new(AdmissionFault::NoDefinition("`path`"), "definition"));
     };
-    let read_only = ["$schema", "id", "creation_context", "latest_version", "properties"];
+    let read_only = ["$schema", "id", "author", "creation_context", "latest_version", "properties"];
     keys.retain(|key, _| !read_only.contains(&key.as_str()));
     let mut data: DataDefinition =
         serde_json::from_value(keys.into()).map_err(|error| wrong("", error.to_string()))?;
