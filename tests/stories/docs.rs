@@ -202,6 +202,7 @@ pages! {
     pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
     portal: "docs/portal.md",
+    portal_api: "docs/portal-api.md",
     python: "docs/python.md",
     python_pipelines: "docs/python-pipelines.md",
     rest: "docs/rest.md",
