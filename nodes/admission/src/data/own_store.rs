@@ -68,7 +68,7 @@ impl Admission {
         let part = whole
             .part(path)
             .map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
-        part.or_else(|| path.is_empty().then(|| (whole, false))).ok_or_else(|| {
+        part.or_else(|| path.is_empty().then_some((whole, false))).ok_or_else(|| {
             AdmissionFault::NoData(format!(
                 "{OWN_DATASTORE} has no file at `{path:.300}`; `tidegate data ls {OWN_DATASTORE}` shows what it has, and \
                  `tidegate data cp` adds files"

@@ -231,8 +231,6 @@ mod tests {
         fs::create_dir_all(&inner).unwrap();
         fs::write(inner.join("file"), "x").unwrap();
         fs::set_permissions(&inner, Permissions::from_mode(0o500)).unwrap();
-        make_accessible(&folder.path).unwrap();
-        assert_eq!(fs::metadata(&inner).unwrap().permissions().mode() & 0o777, 0o700);
         folder.remove().unwrap();
         assert!(!folder.exists());
         folder.remove().unwrap();

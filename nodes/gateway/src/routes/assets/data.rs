@@ -154,7 +154,7 @@ async fn list(
             (origin.bytes, origin.listing) = (Some(listing.bytes()), Some(listing.digest()));
             Ok(Some((listing.is_file, listing.entries.iter().any(|entry| entry.path == "MLTable"))))
         }
-        Err(error) if error.is_lasting() && !(is_folder && !matches!(error.fault, RemoteFault::Missing)) => {
+        Err(error) if error.is_lasting() && (!is_folder || matches!(error.fault, RemoteFault::Missing)) => {
             Err(source::problem(&error))
         }
         Err(error) => {
