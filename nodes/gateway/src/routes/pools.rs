@@ -288,7 +288,8 @@ fn with_accounts(app: &App, mut error: ApiError) -> ApiError {
 }
 
 fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
-    let (key_path, detail) = match keys.iter().find(|key| !LocalSettings::KEYS.contains(&key.as_str())) {
+    let is_known = |key: &str| LocalSettings::KEYS.contains(&key) || POOL_SETTINGS.contains(&key);
+    let (key_path, detail) = match keys.iter().find(|key| !is_known(key)) {
         None => ("tidegate".to_owned(), error.to_string()),
         Some(key) => {
             let meant = match pool_setting_like(key) {
@@ -404,7 +405,10 @@ mod tests {
             "tidegate.preemtion: unknown pool setting; did you mean `preemption`?"
         );
         let problem = settings_error(error, &["colour".into()]).to_string();
-        assert!(problem.contains("fallbacks, and those of its provider kind, boot_delay_s"), "{problem}");
-        assert_eq!(settings_error(error, &["stock".into()]).key.as_deref(), Some("tidegate"));
+        assert!(problem.contains("mounts, and those of its provider kind, boot_delay_s"), "{problem}");
+        assert_eq!(
+            settings_error(error, &["mounts".into(), "stock".into()]).key.as_deref(),
+            Some("tidegate")
+        );
     }
 }

@@ -198,7 +198,7 @@ mod tests {
                 .contains("unknown field `boot_dely_s`, expected one of")
         );
         assert!(refused(r#"{"kind":"cloud"}"#).contains("unknown variant `cloud`, expected `local`"));
-        let keys = format!("expected one of `{}` at", LocalSettings::KEYS.join("`, `"));
+        let keys = format!("expected one of `{}`, `mounts` at", LocalSettings::KEYS.join("`, `"));
         assert!(refused(r#"{"x":1}"#).contains(&keys));
         assert!(refused("{}").contains("missing field `kind`"));
         assert!(refused("x").contains("expected value"));

@@ -132,8 +132,7 @@ fn distributed_jobs_are_supported() {
         unsupported(&job(path)).iter().filter_map(|error| error.place().key.clone()).collect()
     };
     assert_eq!(refused("single-step/tensorflow/mnist-distributed/job.yml"), Vec::<String>::new());
-    // The input is an asset of the Azure ML service; everything else is supported.
-    assert_eq!(refused("single-step/pytorch/cifar-distributed/job.yml"), ["inputs.cifar.path"]);
+    assert_eq!(refused("single-step/pytorch/cifar-distributed/job.yml"), Vec::<String>::new());
     // Eight processes per instance.
     assert!(!refused("deepspeed/deepspeed-training/job.yml").contains(&"distribution".to_owned()));
 }

@@ -250,7 +250,7 @@ mod tests {
         let local = read(r#""d":{"path":"./here"}"#, "", "x").unwrap_err().to_string();
         assert!(local.contains("`inputs.d`") && local.contains("tidegate submit"), "{local}");
         let remote = read(r#""d":{"path":"https://h/x"}"#, "", "x").unwrap_err().to_string();
-        assert!(remote.contains("https://h/x"), "{remote}");
+        assert!(remote.contains("`inputs.d`"), "{remote}");
         assert!(JobPlan::read(b"{}").unwrap_err().to_string().contains("command"));
         assert!(JobPlan::read(b"\xff").is_err());
     }
