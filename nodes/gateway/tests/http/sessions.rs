@@ -33,10 +33,10 @@ fn a_session_has_the_present_roles_of_its_user_on_every_controller_until_the_tok
         assert_eq!(status(server, &key, "POST", "/runs/r/hold"), 403);
     }
     assert_eq!(
-        leader.put("/users/ann/role", &json!({"role": "contributor", "workspace": "default"})).status,
+        leader.put("/users/ann/role", &json!({"role": "operator", "workspace": "default"})).status,
         200
     );
-    assert_eq!(status(follower, &key, "POST", "/runs/r/hold"), 200);
+    assert_eq!(status(follower, &key, "POST", "/runs/r/hold"), 204);
     assert_eq!(leader.get("/audit?action=run.hold").json()["items"][0]["user"], "ann");
     assert_eq!(status(leader, &format!("{key}A"), "GET", "/runs/r"), 401);
     assert_eq!(leader.post("/users/ann/token", &json!({})).status, 201);
