@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{TestCluster, wait};
+use tidegate_tests::{ApiResponse, TestCluster, wait};
 
 const HTML: (&str, &str) = ("Accept", "text/html");
 
@@ -20,6 +20,13 @@ fn column(list: &Value, key: &str) -> Value {
     list.as_array().into_iter().flatten().map(|item| item[key].clone()).collect()
 }
 
+/// As a browser sends it: without a token.
+fn request(cluster: &TestCluster, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<ApiResponse> {
+    let host = cluster.address().to_string();
+    let usual = [("Host", host.as_str()), ("Content-Type", "application/json")];
+    cluster.request(line, &[&usual, headers].concat(), body)
+}
+
 #[test]
 fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
     let cluster = TestCluster::up()?;
@@ -28,22 +35,22 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
     assert!(said.contains(&format!("{}/runs/page\n", cluster.url())), "{said}");
     assert!(cluster.log().contains(&format!("the portal is at {}/", cluster.url())), "{}", cluster.log());
 
-    let page = cluster.request("GET /runs/page", &[HTML], b"")?;
+    let page = request(&cluster, "GET /runs/page", &[HTML], b"")?;
     assert!(page.body.contains("/assets/portal.js") && page.head.contains("script-src 'self'"), "{page:?}");
     let tag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).context("it has a tag")?;
-    assert_eq!(cluster.request("GET /", &[("If-None-Match", tag)], b"")?.status, 304);
+    assert_eq!(request(&cluster, "GET /", &[("If-None-Match", tag)], b"")?.status, 304);
     for (line, status) in
         [("GET /assets/portal.js", 200), ("GET /assets/../Cargo.toml", 404), ("GET /api/v1/runs", 401)]
     {
-        assert_eq!(cluster.request(line, &[HTML], b"")?.status, status, "{line}");
+        assert_eq!(request(&cluster, line, &[HTML], b"")?.status, status, "{line}");
     }
-    assert_eq!(cluster.request("GET /", &[("Origin", "http://other.example")], b"")?.status, 403);
+    assert_eq!(request(&cluster, "GET /", &[("Origin", "http://other.example")], b"")?.status, 403);
 
     let caller = cluster.caller()?;
     for path in ["/api/v1/runs/page/outputs/default/outputs/a.html", "/api/v1/runs/page/logs"] {
         let ticket: Value = caller.post("/tickets", &json!({"path": path}))?.json()?;
         let download =
-            cluster.request(&format!("GET {}", ticket["url"].as_str().context("a URL")?), &[HTML], b"")?;
+            request(&cluster, &format!("GET {}", ticket["url"].as_str().context("a URL")?), &[HTML], b"")?;
         assert!(download.head.contains("content-disposition: attachment"), "{download:?}");
         for answer in [download, caller.send_with(&format!("GET {path}"), &[HTML], b"")?] {
             let is_data =
@@ -69,7 +76,7 @@ fn pages_need_no_token_and_outputs_never_run_as_pages() -> Result<()> {
     let code =
         link.trim().strip_prefix(&format!("{}/runs/page#code=", cluster.url())).context("the run's page")?;
     let session =
-        cluster.request("POST /api/v1/sessions:redeem", &[], json!({"code": code}).to_string().as_bytes())?;
+        request(&cluster, "POST /api/v1/sessions:redeem", &[], json!({"code": code}).to_string().as_bytes())?;
     assert_eq!(session.status, 201, "{session:?}");
     Ok(())
 }
