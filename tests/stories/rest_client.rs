@@ -109,13 +109,13 @@ fn the_schema_of_a_job_has_every_supported_key() -> Result<()> {
         if place == "distribution" {
             supported.extend(["parameter_server_count", "worker_count"].map(str::to_owned));
         }
-        // One schema describes command jobs and pipelines.
-        let of_pipelines: &[&str] = match place {
-            "" => &["component", "jobs", "settings"],
-            "outputs" => &["name", "version"],
-            _ => &[],
+        // One schema describes command jobs, pipelines and sweeps.
+        let of_others = match place {
+            "" => "component jobs settings trial search_space sampling_algorithm objective early_termination",
+            "limits" => "trial_timeout max_total_trials max_concurrent_trials max_cost target",
+            _ => "",
         };
-        supported.extend(of_pipelines.iter().map(|&key| key.to_owned()));
+        supported.extend(of_others.split_whitespace().map(str::to_owned));
         assert_eq!(described, supported, "{schema}");
     }
     Ok(())

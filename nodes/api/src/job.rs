@@ -176,10 +176,13 @@ struct JobOutput {
     /// How the data is stored; `rw_mount` if absent.
     #[schema(required = false)]
     mode: JobOutputMode,
-    /// Only in a pipeline: the model that the output is registered as.
+    /// Where in a datastore the output is stored, such as `azureml://datastores/NAME/paths/PATH`.
+    #[schema(required = false)]
+    path: String,
+    /// The data asset or model that the output is registered as.
     #[schema(required = false)]
     name: String,
-    /// The version of that model; the next number if absent.
+    /// The version of that asset; the next number if absent.
     #[schema(required = false)]
     version: String,
 }

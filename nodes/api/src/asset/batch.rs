@@ -6,20 +6,21 @@ use utoipa::ToSchema;
 
 /// A name under which data is scored by one of its deployments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 pub struct BatchEndpointDefinition {
     /// What it is for.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Tags of the endpoint, not of its runs.
-    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
     pub tags: Map<String, Value>,
     /// Properties of the endpoint, not of its runs.
-    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
     pub properties: Map<String, Value>,
     /// What an invocation gets unless it asks for something else.
+    #[serde(default)]
     pub defaults: BatchDefaults,
 }
 

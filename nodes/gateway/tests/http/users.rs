@@ -48,6 +48,14 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             json!({"definition": {"format": "slack", "url": "${{secrets.none}}"}}),
             Some("operator"),
         ),
+        ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
+        ("PUT", "/batch-endpoints/e", json!({"definition": {}}), Some("contributor")),
+        ("PUT", "/batch-deployments/e.d", json!({"definition": {"job": 1}}), Some("contributor")),
+        ("POST", "/batch-endpoints/e/invoke", json!({}), Some("contributor")),
+        ("PUT", "/datastores/d", json!({"definition": {}}), Some("contributor")),
+        ("PUT", "/data/d", json!({"definition": {}}), Some("contributor")),
+        ("POST", "/data-files", json!({"from": "a", "to": "b"}), Some("contributor")),
+        ("DELETE", "/data-files?path=a", Value::Null, Some("contributor")),
     ];
     [of_runs, changes_of_assets_and_cluster()].concat()
 }
@@ -55,14 +63,6 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
 fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
     let nothing = || json!({});
     vec![
-        ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
-        ("PUT", "/batch-endpoints/e", json!({"definition": {}}), Some("contributor")),
-        ("PUT", "/batch-deployments/e.d", json!({"definition": {"job": 1}}), Some("contributor")),
-        ("POST", "/batch-endpoints/e/invoke", nothing(), Some("contributor")),
-        ("PUT", "/datastores/d", json!({"definition": {}}), Some("contributor")),
-        ("PUT", "/data/d", json!({"definition": {}}), Some("contributor")),
-        ("POST", "/data-files", json!({"from": "a", "to": "b"}), Some("contributor")),
-        ("DELETE", "/data-files?path=a", Value::Null, Some("contributor")),
         ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         (
