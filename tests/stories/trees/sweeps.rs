@@ -113,8 +113,9 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
 #[test]
 fn a_trial_that_loses_its_node_goes_on_from_its_checkpoint_and_counts_once() -> Result<()> {
     let cluster = server()?;
-    let command = "c=$TIDEGATE_CHECKPOINT_DIR/step; if test -e $c; then tidegate metric loss=5 --step $(cat $c); else \
-        tidegate metric loss=7 --step 1; echo 2 > $c; tidegate metric loss=0 --step 2; exec sleep 600; fi";
+    // A file that was written in place just before the signal would count as incomplete, so it is renamed.
+    let command = "cd $TIDEGATE_CHECKPOINT_DIR; if test -e step; then tidegate metric loss=5 --step $(cat step); else \
+        tidegate metric loss=7 --step 1; echo 2 > .step; mv .step step; tidegate metric loss=0 --step 2; exec sleep 600; fi";
     let mut job = grid(command, &[1, 2]);
     job["limits"] = json!({"max_concurrent_trials": 1, "target": 5});
     let preview: Value = cluster.caller()?.post("/runs:dry-run", &json!({"job": job}))?.json()?;
