@@ -34,6 +34,9 @@ SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
 PREFIX ?= /usr/local
 PROGRAM ?= $(TARGET)/release/tidegate
 
+# Tests import few of the modules, and compiling all of them takes longer than the rest of an installation.
+PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
+
 NEXTEST := 0.9.143
 DENY := 0.20.2
 FUZZ_SECONDS ?= 60
@@ -178,19 +181,20 @@ test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has,
 		$(PYTHON_BIN)/pytest -p no:cacheprovider python/tests/installed_wheel.py
 
 $(ZIG)/bin/maturin: $(ZIG)/installed
-	$(ZIG)/bin/pip install --quiet --disable-pip-version-check maturin==1.17.0
+	$(ZIG)/bin/$(PIP_INSTALL) maturin==1.17.0
 	touch $@
 
 $(ZIG)/installed:
 	.ci/needs venv
 	mkdir -p $(TOOLS)
 	python3 -m venv --clear $(ZIG)
-	$(ZIG)/bin/pip install --quiet --disable-pip-version-check cargo-zigbuild==0.24.1 ziglang==0.17.1
+	$(ZIG)/bin/$(PIP_INSTALL) cargo-zigbuild==0.24.1 ziglang==0.17.1
 	touch $@
 
 # `sudo make install` after `make build` must not run cargo, which root may not have. So make compares the times, and
 # `build` sets that of the program, which cargo leaves as it is when nothing is linked.
-$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt' -o -name '*.py')
+$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name node_modules -prune -o -type f \
+	\( -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt' -o -name '*.py' -o -path '*/dist/*' \) -print)
 	$(MAKE) build
 
 install: $(PROGRAM) ## Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)
@@ -216,7 +220,7 @@ soak: build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/a
 	.ci/needs test clients soak node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(TARGET))/release/tidegate npm run --silent soak
-	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY) optuna==5.1.0
+	$(TOOLS)/python/bin/$(PIP_INSTALL) ray==$(RAY) optuna==5.1.0
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \
 		-p tidegate-gateway
@@ -259,7 +263,7 @@ $(TOOLS)/nextest:
 $(PYTHON_TOOLS): tests/requirements.txt
 	mkdir -p $(TOOLS)
 	if .ci/needs venv && python3 -m venv --clear $(TOOLS)/python && \
-		$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check -r tests/requirements.txt; then \
+		$(TOOLS)/python/bin/$(PIP_INSTALL) -r tests/requirements.txt; then \
 		touch $@; \
 	else \
 		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
@@ -273,7 +277,7 @@ $(TYPESCRIPT):
 
 $(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
 	mkdir -p $(TOOLS)
-	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/pip install --quiet --disable-pip-version-check -r $<; then \
+	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/$(PIP_INSTALL) -r $<; then \
 		touch $@; \
 	else \
 		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
@@ -289,7 +293,7 @@ $(INFERENCE_SERVER): tests/requirements-inference.txt $(PYTHON_TOOLS)
 $(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
 	.ci/needs venv
 	python3 -m venv --clear $(@D)
-	$(@D)/bin/pip install --quiet --disable-pip-version-check pytest==9.2.0 -r $<
+	$(@D)/bin/$(PIP_INSTALL) pytest==9.2.0 -r $<
 	touch $@
 
 # A package is only unpacked: installing it would start its server for the whole network.
