@@ -34,7 +34,7 @@ SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
 PREFIX ?= /usr/local
 PROGRAM ?= $(TARGET)/release/tidegate
 
-# Tests import few of the modules, and compiling all of them takes longer than the rest of an installation.
+# Tests import few of the modules, so none is compiled ahead.
 PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
 
 NEXTEST := 0.9.143
@@ -259,36 +259,23 @@ $(TOOLS)/nextest:
 			--version $(NEXTEST) --profile dev --config profile.dev.debug=false cargo-nextest
 	touch $@
 
+# uv installs in seconds what takes pip minutes, but it does not read pip's settings, such as a mirror.
+INSTALL_REQUIREMENTS = { $(PYTHON_BIN)/uv pip install --quiet --python $(@D) -r $< || $(@D)/bin/$(PIP_INSTALL) -r $<; }
+
 # Without these tools, the tests that need them are skipped, so a failed installation does not stop the others.
 $(PYTHON_TOOLS): tests/requirements.txt
-	mkdir -p $(TOOLS)
-	if .ci/needs venv && python3 -m venv --clear $(TOOLS)/python && \
-		$(TOOLS)/python/bin/$(PIP_INSTALL) -r tests/requirements.txt; then \
-		touch $@; \
-	else \
-		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
-	fi
+	.ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/$(PIP_INSTALL) --constraint $< uv && $(INSTALL_REQUIREMENTS) && \
+		touch $@ || echo "the tools of $< cannot be installed; tests that need them are skipped" >&2
+
+$(MLFLOW_CLIENTS) $(INFERENCE_SERVER): $(TOOLS)/%/installed: tests/requirements-%.txt | $(PYTHON_TOOLS)
+	python3 -m venv --clear $(@D) && $(INSTALL_REQUIREMENTS) && \
+		touch $@ || echo "the tools of $< cannot be installed; tests that need them are skipped" >&2
 
 $(TYPESCRIPT):
 	.ci/needs node
 	mkdir -p $(TOOLS)/bin
 	npm install --silent --prefix $(TOOLS)/typescript typescript@5.9.3 @types/node@20.19.43 && \
 		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
-
-$(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
-	mkdir -p $(TOOLS)
-	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/$(PIP_INSTALL) -r $<; then \
-		touch $@; \
-	else \
-		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
-	fi
-
-$(INFERENCE_SERVER): tests/requirements-inference.txt $(PYTHON_TOOLS)
-	if python3 -m venv --clear --without-pip $(@D) && $(PYTHON_BIN)/uv pip install --quiet --python $(@D) -r $<; then \
-		touch $@; \
-	else \
-		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
-	fi
 
 $(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
 	.ci/needs venv
