@@ -9,6 +9,9 @@ import { promisify } from "node:util";
 
 const PROGRAM = resolve(process.env.TIDEGATE_BIN ?? "../../target/debug/tidegate");
 
+/** `make soak` runs the same tests, with more elements and with the slow checks. */
+export const SOAK = !!process.env.SOAK;
+
 /** Asks until there is an answer. The limit only ends a test that hangs. */
 export async function until<Value>(what: string, ask: () => Promise<Value>): Promise<NonNullable<Value>> {
   for (const end = Date.now() + 90_000; Date.now() < end; await sleep(100)) {

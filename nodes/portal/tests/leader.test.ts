@@ -7,7 +7,9 @@ const cluster = await startCluster("--controllers", "3");
 after(cluster.stop);
 
 test("task: follow a log over the death of the leader, without a lost or doubled line", async () => {
-  const script = `seq 10; n=10; until test -e ${cluster.home}/stop; do n=$((n + 1)); echo $n; sleep 0.05; done; echo end`;
+  // So few lines that the window shows all. They come before, while and after the leader dies.
+  const gate = (name: string) => `until test -e ${cluster.home}/${name}; do sleep 0.1; done`;
+  const script = `seq 5; ${gate("go")}; for n in $(seq 6 30); do echo $n; sleep 0.2; done; ${gate("stop")}; echo end`;
   await cluster.sh(`tidegate submit --name counting -- '${script}'`);
   const { controllers } = await cluster.ask("/api/v1/status");
   const leader = controllers.find((controller: { leader: boolean }) => controller.leader);
@@ -18,17 +20,18 @@ test("task: follow a log over the death of the leader, without a lost or doubled
   await use(page.getByRole("link", { name: "counting" }));
   await use(page.getByRole("link", { name: "Logs", exact: true }));
   const lines = page.locator(".stdout");
-  await lines.nth(11).waitFor();
+  await lines.nth(4).waitFor();
+  await cluster.sh("touch ~/go");
+  await lines.nth(5).waitFor();
+  const broken = page.getByText("Connecting again").waitFor();
   process.kill(Number(await cluster.read(`data/c${leader.id}/lock`)), "SIGKILL");
-  await page.getByText("Connecting again").waitFor();
+  await broken;
   await page.getByText("Following").waitFor();
   await cluster.sh("touch ~/stop");
   await lines.getByText("end").waitFor();
 
   const printed = (await cluster.sh("tidegate run wait counting >&2; tidegate logs counting")).split("\n");
-  await page.setViewportSize({ width: 1000, height: 400 + 20 * printed.length });
-  await page.getByLabel("Wrap").check();
-  await lines.nth(printed.length - 1).waitFor();
+  assert.equal(printed.length, 31);
   assert.deepEqual(await lines.locator("> span").allTextContents(), printed);
   assert.equal((await cluster.sh("tidegate run show counting -o json")).match(/"fence"/g)?.length, 1, "the run went on");
 });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { findings, newPage, person, settled, signedIn, visit } from "./browser";
-import { startCluster, until } from "./cluster";
+import { SOAK, startCluster, until } from "./cluster";
 import { ADDRESSES, fill } from "./sample";
 import { tour } from "./tour";
 
@@ -36,7 +36,7 @@ test("every page of an empty cluster shows no error", async () => {
   assert.deepEqual(await tour(page, "empty", ["/submit"], { audit: false }), []);
 });
 
-test("axe-core finds nothing on any page: light, dark, and 320 pixels wide", async () => {
+test("axe-core finds nothing on any page, and each fits 320 pixels", async () => {
   await filled();
   assert.deepEqual(await tour(await signedIn(cluster), "ten", ADDRESSES), []);
 });
@@ -123,9 +123,14 @@ test("a run is submitted again with a change, after a preview that names a wrong
   assert.deepEqual((await show("resnet-mid")).job.inputs, { rate: 0.05, layers: 2 });
 });
 
-test("a read-only session cannot cancel, and another cancels what is ticked", async () => {
+test("a contributor and a read-only session cannot cancel, and the owner cancels what is ticked", async () => {
   await filled();
-  const watcher = await signedIn(cluster, "/runs/publish", "--read-only");
+  const { token } = JSON.parse(await cluster.sh("tidegate user create ben --role contributor -o json"));
+  const watcher = await signedIn(cluster, "/runs/publish", `--token ${token}`);
+  assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled(), "it is another user's run");
+  // A link counts also in a tab that has its page already.
+  await watcher.goto(await cluster.sh("tidegate ui --print --read-only publish"));
+  await watcher.locator(".side").getByText("read-only").waitFor();
   assert.ok(await watcher.getByRole("button", { name: "Cancel" }).isDisabled());
   const page = await signedIn(cluster, "/runs");
   for (const name of ["publish", "embed-corpus"]) await page.getByLabel(`Tick ${name}`).check();
@@ -175,7 +180,9 @@ test("old data stays and is marked while the server answers 503", async () => {
   await page.getByText("This is as of").waitFor({ state: "detached" });
 });
 
-test("seven tabs that follow a log all load, and a hidden one has no connection", async () => {
+const TABS = SOAK ? 7 : 2;
+
+test(`${TABS} tabs that follow a log all load, and a hidden one has no connection`, async () => {
   await filled();
   const address = "/runs/pretrain-small?tab=logs";
   const first = await signedIn(cluster, address);
@@ -185,7 +192,7 @@ test("seven tabs that follow a log all load, and a hidden one has no connection"
   first.on("requestfailed", (request) => open.delete(request));
   await first.reload();
   await settled(first);
-  for (let tab = 1; tab < 7; tab++) {
+  for (let tab = 1; tab < TABS; tab++) {
     const page = await first.context().newPage();
     await page.goto(address);
     await page.getByText("loading shards").waitFor();

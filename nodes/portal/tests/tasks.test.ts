@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import { person, signedIn, visit } from "./browser";
-import { startCluster, until } from "./cluster";
+import { SOAK, startCluster, until } from "./cluster";
 import { poolFile } from "./sample";
 
 const cluster = await startCluster();
@@ -20,7 +20,7 @@ test("task by mouse: find why a run waits, and start it", async () => {
   await use(page.getByRole("link", { name: "stuck" }));
   await page.getByText("one more node needs 16 vCPU, 0 of 8 are used").waitFor();
   await use(page.locator(".suggestion", { hasText: "Raise the quota" }).getByRole("button", { name: "Do it" }));
-  await use(page.getByRole("dialog").getByRole("button", { name: "Raise the quota" }));
+  await use(page.getByRole("dialog").getByRole("button", { name: "Do it" }));
   await page.locator(".page-head").getByText("Completed").waitFor();
 });
 
@@ -59,22 +59,29 @@ test("a pool that is allowed more nodes keeps its other settings", async () => {
   assert.deepEqual(await settings(), { ...before, max_instances: 2 });
 });
 
-test("task by keyboard: find which of 1,000 elements failed, and run those again", async () => {
-  const script = `case $TIDEGATE_ARRAY_INDEX in 17|404|999) test -e ${cluster.home}/mended || exit 3;; 500) exit 4;; esac`;
-  await sh(
-    `tidegate submit --name many --pool big --cpus 1 --count 1000 -- '${script}'; ! tidegate run wait many; touch ~/mended`,
-  );
+const ELEMENTS = SOAK ? 1000 : 24;
+
+test(`task by keyboard: find which of ${ELEMENTS} elements failed, and run those again`, async () => {
+  const script = `case $TIDEGATE_ARRAY_INDEX in 7|17|${ELEMENTS}) test -e ${cluster.home}/mended || exit 3;; 20) exit 4;; esac`;
+  await write("wide.yml", poolFile("wide", "Standard_F16s_v2", 1));
+  await sh(`
+    tidegate pool apply wide.yml; tidegate submit --name many --pool wide --cpus 1 --array 1-${ELEMENTS} -- '${script}'
+    ! tidegate run wait many; touch ~/mended`);
   const page = await signedIn(cluster);
   const use = person(page, "keyboard");
   await use(page.getByRole("link", { name: "many" }));
   await use(page.getByRole("link", { name: "See which elements" }));
   const cause = page.getByRole("row", { name: "3 × exit code 3" });
   await cause.waitFor();
-  assert.deepEqual(await cause.getByRole("link").allInnerTexts(), ["17", "404", "999"]);
+  assert.deepEqual(await cause.getByRole("link").allInnerTexts(), ["7", "17", `${ELEMENTS}`]);
   await use(cause.getByRole("button", { name: "Retry these" }));
+  await page.getByText(`for n in 7 17 ${ELEMENTS}; do tidegate run retry many --element $n; done`).waitFor();
   await use(page.getByRole("dialog").getByRole("button", { name: "Retry 3 elements" }));
-  await page.getByRole("link", { name: "Completed 999" }).waitFor();
-  assert.equal((await ask("/api/v1/runs/many?element=500")).attempts.length, 1, "the other failure was left alone");
+  await page.getByRole("link", { name: `Completed ${ELEMENTS - 1}` }).waitFor();
+  assert.equal((await ask("/api/v1/runs/many?element=19")).attempts.length, 1, "the other failure was left alone");
+  await page.getByLabel("Go to element").fill("20");
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/element=19/);
 });
 
 const MARKUP = "<img src=x onerror=alert(1)>";
@@ -118,6 +125,10 @@ open("outputs/${MARKUP}#?.html", "w").write("${page}")`,
     await tab.getByText(MARKUP).last().waitFor();
     assert.equal(await tab.locator("main img, main script, a[href^=javascript]").count(), 0, path);
     assert.ok(await tab.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path} is too wide`);
+    assert.ok(
+      await tab.locator(".table").evaluateAll((all) => all.every((it) => it.scrollWidth <= it.clientWidth)),
+      `${path} has a cut table`,
+    );
   }
   assert.deepEqual((await tab.locator(".stdout > span").allTextContents()).slice(-3), [
     "step 10000",

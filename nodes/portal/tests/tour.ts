@@ -1,6 +1,7 @@
 // Visits pages and lists what is wrong with them. With PICTURES set to a folder, it leaves a picture of each.
 import type { Page } from "playwright-core";
 import { findings, visit } from "./browser";
+import { SOAK } from "./cluster";
 
 const LOOKS = [
   { name: "light", colorScheme: "light", width: 1360, rules: undefined },
@@ -11,16 +12,18 @@ const LOOKS = [
 
 export async function tour(page: Page, title: string, more: string[], { audit = true } = {}): Promise<string[]> {
   const listed = await page.locator(".side nav a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
+  // axe-core takes most of the time, so it sees the other looks only in a soak.
+  const looks = LOOKS.filter(({ name }) => name !== "dark" || SOAK || process.env.PICTURES).toReversed();
   const wrong: string[] = [];
   for (const path of [...listed, ...more]) {
     await visit(page, path);
     const alerts = await page.getByRole("alert").filter({ hasNotText: "It failed:" }).allTextContents();
     wrong.push(...alerts.map((text) => `${path} says: ${text}`));
     if (await page.getByRole("heading", { name: "No such page" }).count()) wrong.push(`${path} is no page`);
-    for (const { name, colorScheme, width, rules } of audit ? LOOKS.toReversed() : LOOKS.slice(0, 1)) {
+    for (const { name, colorScheme, width, rules } of audit ? looks : LOOKS.slice(0, 1)) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 860 });
-      if (audit) wrong.push(...(await findings(page, rules && [...rules])));
+      if (audit && (SOAK || !rules)) wrong.push(...(await findings(page, rules && [...rules])));
       if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth))
         wrong.push(`${path} is wider than ${width} px`);
       const file = `${title}-${name}${path.replace(/\W+/g, "-").slice(0, 40)}.png`;

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { Command, Notice } from "../parts";
+import { Command, Notice, Sentence } from "../parts";
 import { asError } from "./api";
 import { signIn } from "./session";
 
@@ -22,7 +22,11 @@ export function SignIn({ refusal }: { refusal?: string }) {
           Or paste your token
           <input name="token" type="password" autocomplete="off" required />
         </label>
-        {problem && <Notice tone="bad">{problem}</Notice>}
+        {problem && (
+          <Notice tone="bad">
+            <Sentence text={problem} />
+          </Notice>
+        )}
         <button type="submit" class="primary">
           Sign in
         </button>

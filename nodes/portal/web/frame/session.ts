@@ -14,6 +14,9 @@ export function may(role: Schema<"RoleName">, where = workspace.value ?? "defaul
   return (role === "reader" || !readOnly.value) && held.some((has) => has && ROLES.indexOf(has) >= ROLES.indexOf(role));
 }
 
+/** The least role that may change a run. */
+export const roleFor = (run: { owner?: string }) => (run.owner === user.value?.name ? "contributor" : "operator");
+
 /** Swaps a token, or the code of `tidegate ui`, for a session key. Only the key is kept. */
 export async function signIn(proof: { token: string } | { code: string }) {
   const headers = { "Content-Type": "application/json", ...("token" in proof && { Authorization: `Bearer ${proof.token}` }) };

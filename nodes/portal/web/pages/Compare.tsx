@@ -89,7 +89,7 @@ export function Compare() {
           return (
             <>
               {all.some(({ run }) => run && run.count > 1) && (
-                <Notice>Of an array, metrics, attempts, CPU time and memory are those of element 0.</Notice>
+                <Notice>Of an array, metrics, attempts, CPU time and memory are those of its first element.</Notice>
               )}
               <Card>
                 <Differences sides={all} />
@@ -160,7 +160,7 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
         <span class="tag">
           {sign}
           {format(Math.abs(change))}
-          {share < 1000 && ` (${sign}${Math.round(share)} %)`}
+          {share >= 0.5 && share < 1000 && ` (${sign}${Math.round(share)} %)`}
         </span>
       )}
     </>
@@ -185,6 +185,7 @@ function Differences({ sides }: { sides: Side[] }) {
                     <Swatch paint={at} />
                     {run ? <RunLink name={name}>{run.display_name}</RunLink> : visible(name)}
                   </strong>
+                  {run?.display_name && visible(name)}
                   <span class="row">
                     {run ? <RunBadge state={run.state} /> : missing}
                     {run &&

@@ -95,7 +95,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   const all = useGet<RunCounts>("/runs:counts", { ...scope, state: `Queued,${ON_NODES}` }, { live: 2 }).data;
   const day = useGet<RunCounts>("/runs:counts", { ...scope, since: "1d" }, { live: 5 }).data?.states;
   const shown = (known: unknown, value = 0) => (known ? count(value) : "–");
-  const elements = (amount: number) => !workspace.value && plural(amount, "element");
+  const elements = (amount: number) => !workspace.value && amount > 0 && plural(amount, "element");
   const { running, idle, coming, unusable } = status.nodes;
   const others = [coming && `${count(coming)} coming`, unusable && `${count(unusable)} unusable`];
   return (
@@ -126,7 +126,7 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
         href={link("/runs", { state: "Failed", since: "1d" })}
       />
       <Stat
-        label="Busy nodes"
+        label={workspace.value ? "Busy nodes, all workspaces" : "Busy nodes"}
         value={count(running)}
         note={[`${count(idle)} idle`, ...others].filter(Boolean).join(", ")}
         href={link("/nodes")}

@@ -3,7 +3,6 @@ import {
   Action,
   Card,
   command,
-  count,
   Facts,
   hasEnded,
   inWorkspace,
@@ -12,7 +11,7 @@ import {
   Page,
   param,
   plural,
-  RunBadge,
+  roleFor,
   route,
   type Schema,
   Show,
@@ -25,8 +24,8 @@ import {
   visible,
   workspace,
 } from "../parts";
-import { flatten, isVariable } from "./run/cells";
-import { Elements } from "./run/Elements";
+import { flatten, isVariable, RunState } from "./run/cells";
+import { ElementField, Elements } from "./run/Elements";
 import { Log } from "./run/Log";
 import { Metrics } from "./run/Metrics";
 import { Outputs } from "./run/Outputs";
@@ -79,7 +78,7 @@ function Found({ run }: { run: Details }) {
       above={above}
       badge={
         <span role="status">
-          <RunBadge state={run.state} held={run.held} />
+          <RunState run={run} />
         </span>
       }
       about={
@@ -92,19 +91,12 @@ function Found({ run }: { run: Details }) {
     >
       <Tabs current={tab} tabs={Object.entries(views).map(([key, [title]]) => [key, title])} />
       {run.count > 1 && tab !== "elements" && tab !== "settings" && (
-        <label class="row muted">
-          {tab === "overview" ? "Times, attempts and last lines are those of element" : "Element"}
-          <input
-            type="number"
-            min={0}
-            max={run.count - 1}
-            value={run.element}
-            onChange={({ currentTarget: box }) =>
-              box.reportValidity() && setParams({ element: box.value, attempt: undefined, line: undefined, file: undefined })
-            }
-          />
-          of 0 to {count(run.count - 1)}
-        </label>
+        <ElementField
+          label={tab === "overview" ? "Times, attempts and last lines are those of element" : "Element"}
+          run={run}
+          element={run.element}
+          choose={(element) => setParams({ element, attempt: undefined, line: undefined, file: undefined })}
+        />
       )}
       <View key={run.element} run={run} />
     </Page>
@@ -118,6 +110,7 @@ function Actions({ run }: { run: Details }) {
       label={label}
       title={title}
       look={look}
+      needs={roleFor(run)}
       workspace={run.workspace}
       commands={[command("run", verb, run.name, ...inWorkspace(run.workspace))]}
       run={() => send("POST", route`/runs/${run.name}/${verb}`, undefined, { workspace: run.workspace })}

@@ -22,6 +22,7 @@ import {
   param,
   plural,
   type Query,
+  roleFor,
   type Schema,
   Search,
   Sentence,
@@ -81,7 +82,8 @@ export function Runs() {
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 30 }).data?.items ?? [];
   const [ticks, setTicks] = useState(new Set<string>());
-  const ticked = list.data?.rows.filter((run) => ticks.has(keyOf(run))) ?? [];
+  // In the order of the ticks: the first is the baseline of a comparison.
+  const ticked = [...ticks].flatMap((key) => list.data?.rows.find((run) => keyOf(run) === key) ?? []);
   const inStates = (states: string) =>
     counts &&
     Object.entries(counts.states).reduce(
@@ -268,6 +270,7 @@ function Selection({ runs, filter, fitting = 0, keep }: SelectionProps) {
           commands={commands}
           run={run}
           workspace={where}
+          needs={all || these.some((one) => roleFor(one) === "contributor") ? "contributor" : "operator"}
           look={verb === "cancel" ? "danger" : undefined}
         />
       )

@@ -5,7 +5,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, asError, type Schema } from "../frame/api";
 import { refresh } from "../frame/live";
 import { address } from "../frame/router";
-import { may } from "../frame/session";
+import { may, readOnly } from "../frame/session";
 import { visible } from "./format";
 import { Icon } from "./Icon";
 import { Command } from "./marks";
@@ -41,13 +41,14 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
 
 type ActionProps = {
   label: string;
-  /** Names what it does, as in "Cancel 3 runs". It is the title of the question and its button. */
+  /** Names what it does, as in "Cancel 3 runs". It is the title of the question and, unless it is long, its button. */
   title: string;
   commands: string[];
   /** Makes the change. A text that it returns is shown afterwards. */
   run: () => Promise<unknown>;
   /** The least role; `contributor` if absent. Without it the button is off. */
   needs?: Schema<"RoleName">;
+  /** Where the role is needed; "" for the whole cluster. */
   workspace?: string;
   look?: "primary" | "danger";
   children?: ComponentChildren;
@@ -56,6 +57,9 @@ type ActionProps = {
 export function Action({ label, title, commands, run, needs = "contributor", workspace, look, children }: ActionProps) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: ApiError }>();
   const isAllowed = may(needs, workspace);
+  const whyNot = readOnly.value
+    ? "This session is read-only"
+    : `This needs the role ${needs}${workspace === "" ? " for the whole cluster" : ""}`;
   const confirm = async ({ currentTarget: button }: MouseEvent) => {
     setState({ isBusy: true });
     try {
@@ -73,7 +77,7 @@ export function Action({ label, title, commands, run, needs = "contributor", wor
         type="button"
         class={look === "primary" ? look : undefined}
         disabled={!isAllowed}
-        title={isAllowed ? commands.join("\n") : `This needs the role ${needs}, and a session that is not read-only`}
+        title={isAllowed ? commands.join("\n") : whyNot}
         onClick={() => setState({})}
       >
         {label}
@@ -88,7 +92,7 @@ export function Action({ label, title, commands, run, needs = "contributor", wor
           {state.error && <Failure error={state.error} />}
           <div class="row end">
             <button type="button" class={look ?? "primary"} aria-busy={state.isBusy} onClick={state.isBusy ? undefined : confirm}>
-              {visible(title)}
+              {title.length > 50 ? label : visible(title)}
             </button>
           </div>
         </Dialog>

@@ -146,7 +146,7 @@ export function Chart({ label, series, x = "time", format = figure, kind = "line
             {xTicks
               .filter((at) => at >= x0 && at <= x1)
               .map((at) => (
-                <text key={at} x={px(at)} y={height - 6} text-anchor="middle">
+                <text key={at} x={px(at)} y={height - 6} text-anchor={x === "time" && px(at) > width - 26 ? "end" : "middle"}>
                   {xText(at, x, x1 - x0)}
                 </text>
               ))}

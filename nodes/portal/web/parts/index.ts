@@ -4,7 +4,7 @@ export { useKeys } from "../frame/keys";
 export { clock, refresh } from "../frame/live";
 export * from "../frame/load";
 export * from "../frame/router";
-export { may, user } from "../frame/session";
+export { may, roleFor, user } from "../frame/session";
 export * from "./Action";
 export * from "./Chart";
 export * from "./controls";

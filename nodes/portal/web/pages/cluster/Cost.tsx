@@ -88,7 +88,11 @@ export function Cost() {
                 </Notice>
               )}
               <div class="stats">
-                <Stat label="Total" value={money(total.total)} note={`${figure(total.vm_seconds / 3600)} VM-hours`} />
+                <Stat
+                  label="Total"
+                  value={money(total.total)}
+                  note={`${figure(Math.ceil(total.vm_seconds / 36) / 100)} VM-hours`}
+                />
                 {PARTS.map(([key, title]) => (
                   <Stat
                     key={key}

@@ -107,7 +107,7 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
             cell: (account) => (
               <a class={`level-${level(account)}`} href={changed({ of: keyOf(account) })}>
                 {visible(nameOf(account))}
-                {account.team && account.workspace !== "default" && ` of ${account.workspace}`}
+                {account.team && account.workspace !== (workspace.value ?? "default") && ` of ${account.workspace}`}
               </a>
             ),
           },
@@ -142,7 +142,12 @@ function Overdrawn({ account }: { account: Account }) {
 function Use({ account: { used, borrowed, limit, allowance }, scale }: { account: Account; scale: number }) {
   const text = limit == null ? `${count(used)} vCPU` : `${count(used)} of ${count(limit)} vCPU`;
   const own = allowance?.nominal ?? 0;
-  if (!scale) return <>{text}, no limit</>;
+  if (!scale || (limit == null && !allowance))
+    return (
+      <>
+        {text}, no limit{scale > 0 && " of its own"}
+      </>
+    );
   return (
     <span class="amount">
       <span aria-hidden="true">{text}</span>

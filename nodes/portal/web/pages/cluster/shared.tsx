@@ -51,20 +51,22 @@ export function NodeLink({ name }: Named) {
   return <a href={link(route`/nodes/${name}`)}>{visible(name)}</a>;
 }
 
-/** Links to the first runs of a list. A name may end with `[ELEMENT]`. */
+/** Links to the first runs of a list. A name may end with `[ELEMENT]`, which is not shown: only the job knows its index. */
 export function RunLinks({ names, total = names.length, workspace }: { names: string[]; total?: number } & Omit<Named, "name">) {
-  const shown = names.slice(0, 3);
+  const parts = names.map((text) => /^(.*)\[(\d+)\]$/.exec(text)?.slice(1) ?? [text]);
+  const shown = [...new Set(parts.map(([name = ""]) => name))].slice(0, 3);
+  const rest = total - parts.filter(([name = ""]) => shown.includes(name)).length;
   return (
     <span class="row tight">
-      {shown.map((text) => {
-        const [, name = text, element] = /^(.*)\[(\d+)\]$/.exec(text) ?? [];
+      {shown.map((name) => {
+        const own = parts.filter(([its]) => its === name);
         return (
-          <RunLink key={text} name={name} element={element} workspace={workspace}>
-            {text}
+          <RunLink key={name} name={name} element={own[0]?.[1]} workspace={workspace}>
+            {own.length > 1 ? `${own.length} × ${name}` : name}
           </RunLink>
         );
       })}
-      {total > shown.length && <span class="muted">and {total - shown.length} more</span>}
+      {rest > 0 && <span class="muted">and {rest} more</span>}
     </span>
   );
 }

@@ -16,6 +16,7 @@ import {
   plural,
   RUN_TONES,
   RunBadge,
+  roleFor,
   route,
   type Schema,
   Sentence,
@@ -24,14 +25,37 @@ import {
   setParams,
   Table,
   useGet,
+  visible,
 } from "../../parts";
 import { took } from "./cells";
+import { indicesOf } from "./indices";
 
 type Props = { run: Schema<"RunDetails"> };
 type Failures = Schema<"FailureGroup">;
 type Summary = Schema<"ElementSummary">;
 
 const logOf = (element: number) => changed({ tab: "logs", element, state: undefined, cursor: undefined, attempt: undefined });
+
+type FieldProps = Props & { label: string; element?: number; choose: (element: number) => void };
+
+/** A field for the index of an element. It begins with `element`, or empty. */
+export function ElementField({ run, label, element, choose }: FieldProps) {
+  const indices = indicesOf(run);
+  const value = element === undefined ? undefined : indices.value(element);
+  const change = ({ currentTarget: box }: { currentTarget: HTMLInputElement }) => {
+    if (!box.value) return;
+    const chosen = indices.element(box.valueAsNumber);
+    box.setCustomValidity(chosen === undefined ? `The indices are ${indices.text}` : "");
+    if (box.reportValidity() && chosen !== undefined) choose(chosen);
+  };
+  return (
+    <label class="row muted">
+      {label}
+      <input type="number" defaultValue={element === undefined ? "" : indices.index(element)} onChange={change} />
+      {visible(value === undefined ? `of ${indices.text}` : `with the value ${value}`).slice(0, 80)}
+    </label>
+  );
+}
 
 export function Elements({ run }: Props) {
   const scope = { workspace: run.workspace };
@@ -42,8 +66,7 @@ export function Elements({ run }: Props) {
     { live: 2 },
   );
   const { queued, running, completed, failed, canceled } = run.elements;
-  const jump = ({ currentTarget: box }: { currentTarget: HTMLInputElement }) =>
-    box.value && box.reportValidity() && setParams({ tab: "logs", element: box.value });
+  const { index, value } = indicesOf(run);
   return (
     <>
       <Card title={plural(run.count, "element")}>
@@ -63,9 +86,7 @@ export function Elements({ run }: Props) {
             ["Canceled", "Canceled", canceled],
           ]}
         />
-        <label class="row muted">
-          Go to element <input type="number" min={0} max={run.count - 1} onChange={jump} />
-        </label>
+        <ElementField label="Go to element" run={run} choose={(element) => setParams({ tab: "logs", element })} />
       </div>
       <Show of={list}>
         {({ items, next_cursor }) => (
@@ -81,7 +102,12 @@ export function Elements({ run }: Props) {
                   rows={items}
                   rowKey={({ element }) => element}
                   columns={[
-                    { title: "Element", cell: ({ element }) => <a href={logOf(element)}>Element {element}</a> },
+                    { title: "Element", cell: ({ element }) => <a href={logOf(element)}>Element {index(element)}</a> },
+                    value(0) !== undefined && {
+                      title: "Value",
+                      kind: "name",
+                      cell: ({ element }) => visible(value(element) ?? ""),
+                    },
                     { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
                     { title: "Result", kind: "text", cell: ({ result }) => result },
                     { title: "Node", minor: true, cell: ({ node }) => node && <a href={link(route`/nodes/${node}`)}>{node}</a> },
@@ -103,16 +129,12 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
   const states = [...new Set(ranges.map(({ state }) => state))].sort((a, b) => Number(a === "Failed") - Number(b === "Failed"));
   const x = (element: number) => (1000 * element) / all;
   return (
-    <svg class="strip" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true">
+    <svg class="strip" viewBox="-2 0 1004 1" preserveAspectRatio="none" aria-hidden="true">
       {states.map((state) => (
         <path
           key={state}
-          style={{ fill: colour(RUN_TONES[state]) }}
-          d={ranges
-            .map(({ from, to, state: its }) =>
-              its === state ? `M${Math.min(999, x(from))} 0h${Math.max(1, x(to - from))}v1H${Math.min(999, x(from))}z` : "",
-            )
-            .join("")}
+          style={{ fill: colour(RUN_TONES[state]), stroke: state === "Failed" ? colour("bad") : undefined }}
+          d={ranges.map(({ from, to, state: its }) => (its === state ? `M${x(from)} 0H${x(to)}v1H${x(from)}z` : "")).join("")}
         />
       ))}
       {all <= 200 && <path class="gaps" d={Array.from({ length: all - 1 }, (_, at) => `M${x(at + 1)} 0v1`).join("")} />}
@@ -121,6 +143,7 @@ function Strip({ ranges, all }: { ranges: Summary["ranges"]; all: number }) {
 }
 
 function Causes({ run, summary }: Props & { summary: Summary }) {
+  const { index } = indicesOf(run);
   const retry = ({ elements }: Failures) => {
     const again = async () => {
       const answer = await send<Schema<"TouchedRuns">>(
@@ -142,22 +165,27 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
     const line =
       elements.length === run.elements.failed + run.elements.canceled
         ? command(...words)
-        : `for n in ${elements.join(" ")}; do ${command(...words, "--element")} $n; done`;
+        : `for n in ${elements.map(index).join(" ")}; do ${command(...words, "--element")} $n; done`;
     return (
       <Action
         label="Retry these"
         title={`Retry ${plural(elements.length, "element")}`}
         workspace={run.workspace}
+        needs={roleFor(run)}
         commands={line.length < 1000 ? [line] : []}
         run={again}
       />
     );
   };
+  const others = (all: number, named: Failures["nodes"]) => {
+    const rest = named.reduce((left, on) => left - on.count, all);
+    return named.length > 0 && rest > 0 ? [`${count(rest)} on others`] : [];
+  };
   const some = ({ elements, count: all }: Failures) => (
     <span class="row tight">
       {elements.slice(0, 20).map((element) => (
         <a key={element} class="tag" href={logOf(element)}>
-          {element}
+          {index(element)}
         </a>
       ))}
       {all > 20 && `and ${count(all - 20)} more`}
@@ -191,10 +219,11 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
           {
             title: "Nodes",
             minor: true,
-            cell: ({ nodes }) =>
+            cell: ({ nodes, count: all }) =>
               nodes
                 .slice(0, 3)
                 .map((on) => `${count(on.count)} on ${on.node}`)
+                .concat(others(all, nodes.slice(0, 3)))
                 .join(", "),
           },
           { title: "Elements", kind: "text", cell: some },

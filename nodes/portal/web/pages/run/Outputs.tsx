@@ -28,6 +28,7 @@ import {
   useLoad,
   visible,
 } from "../../parts";
+import { indicesOf } from "./indices";
 
 type Entry = { path: string; kind: "dir" | { file?: { size: number }; symlink?: { target: string } } };
 type Source = { base: string; query: Query };
@@ -51,7 +52,12 @@ export function Outputs({ run }: { run: Schema<"RunDetails"> }) {
   const logged =
     useGet<Paged<Schema<"OutputView">>>(route`/tracked-runs/${own}/artifacts`, { workspace: run.workspace }, { live: 10 }).data
       ?.items ?? [];
-  const words = [run.count > 1 && "--element", run.count > 1 && run.element, query.attempt && "--attempt", query.attempt];
+  const words = [
+    run.count > 1 && "--element",
+    run.count > 1 && indicesOf(run).index(run.element),
+    query.attempt && "--attempt",
+    query.attempt,
+  ];
   return (
     <Show of={list}>
       {({ items, attempt, other_attempts: others = [] }) => (

@@ -230,7 +230,10 @@ function About({ run }: Props) {
           ],
           ["Priority", `${run.priority} (${run.band})`],
           ["Waited", run.pool && run.started_at && duration(between(run.submitted_at, run.started_at) ?? 0)],
-          ["Took", took(run)],
+          [
+            hasEnded(run.state) ? "Took" : "Started",
+            hasEnded(run.state) ? took(run) : run.started_at && <Time at={run.started_at} />,
+          ],
           [
             "Cost",
             cost &&
@@ -238,9 +241,9 @@ function About({ run }: Props) {
           ],
           [
             "Interrupted",
-            run.evictions || run.preemptions
-              ? `${plural(run.evictions ?? 0, "eviction")}, ${plural(run.preemptions ?? 0, "preemption")}`
-              : "",
+            [run.evictions && plural(run.evictions, "eviction"), run.preemptions && plural(run.preemptions, "preemption")]
+              .filter(Boolean)
+              .join(", "),
           ],
           ["Time limit", run.timeout && duration(run.timeout)],
           ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],

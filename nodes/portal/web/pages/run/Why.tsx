@@ -7,7 +7,6 @@ import {
   duration,
   get,
   link,
-  plural,
   RunLink,
   route,
   type Schema,
@@ -16,9 +15,7 @@ import {
   Time,
   useLoad,
 } from "../../parts";
-import { remedyOf, remedyOfAll } from "./remedies";
-
-type Run = { name: string; workspace: string };
+import { type Run, remedyOf, remedyOfAll } from "./remedies";
 
 export function Why({ run }: { run: Schema<"RunDetails"> }) {
   // An explanation plays the cluster forward several times, so it is not asked for at every change.
@@ -48,7 +45,7 @@ export function Why({ run }: { run: Schema<"RunDetails"> }) {
               </p>
             )}
             {advice.reasons.length === 0 && <Sentence text={advice.summary} />}
-            <Advice advice={advice} run={{ name: advice.held_up_by ?? run.name, workspace: run.workspace }} done={why.reload} />
+            <Advice advice={advice} run={{ ...run, name: advice.held_up_by ?? run.name }} done={why.reload} />
           </>
         )}
       </Show>
@@ -86,21 +83,24 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
         run={() => remedy.run().then(done)}
       />
     );
+  // That nobody knows when is no headline: the reasons come first then.
+  const isKnown = estimate?.p50_ms != null;
+  const sentence = <Sentence text={capital(estimate?.text ?? "")} />;
+  const when = estimate && (
+    <div class="verdict">
+      {isKnown ? <strong>{sentence}</strong> : <p>{sentence}.</p>}
+      {position && (
+        <p class="muted">
+          It is {position.waiting > 1 ? `number ${count(position.ahead + 1)} of ${count(position.waiting)}` : "alone"} in the
+          queue of <a href={link(route`/pools/${position.pool}`)}>{position.pool}</a>.
+        </p>
+      )}
+      <Runs before="It starts sooner if one of these ends:" names={estimate.depends_on} />
+    </div>
+  );
   return (
     <>
-      {estimate && (
-        <div class="verdict">
-          <strong>{capital(estimate.text)}</strong>
-          {position && (
-            <p class="muted">
-              {position.ahead ? `${plural(position.ahead, "element")} ahead of it` : "It is first"} in the queue of{" "}
-              <a href={link(route`/pools/${position.pool}`)}>{position.pool}</a>, where {count(position.waiting)}{" "}
-              {position.waiting === 1 ? "waits" : "wait"}.
-            </p>
-          )}
-          <Runs before="It starts sooner if one of these ends:" names={estimate.depends_on} />
-        </div>
-      )}
+      {isKnown && when}
       {reasons.length > 0 && (
         <ul class="reasons">
           {reasons.map((reason) => {
@@ -115,12 +115,13 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
                   </span>
                   {run && reason.action && doIt(remedyOf(reason.action, run))}
                 </div>
-                <Runs before="Runs:" names={details.runs ?? (details.run ? [details.run] : [])} />
+                <Runs before="Runs:" names={details.runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>
             );
           })}
         </ul>
       )}
+      {!isKnown && when}
       {suggestions.length > 0 && <h3>What would start it</h3>}
       {suggestions.map(({ text, commands, starts_in_ms, stops, delays, changes }) => (
         <div key={text} class="suggestion stack">

@@ -64,7 +64,14 @@ export const nameColumn: Column<RunRow> = {
   },
 };
 
-export const stateColumn: Column<RunRow> = { title: "State", cell: (run) => <RunBadge state={run.state} held={run.held} /> };
+/** The API gives an array the state of its elements on nodes. With short ones that flickers, and says "Finalizing" long before the end. */
+export function RunState({ run }: { run: Pick<RunRow, "state" | "held" | "elements"> }) {
+  const { queued, completed, failed } = run.elements;
+  const isMidway = queued > 0 && completed + failed > 0 && ["Preparing", "Starting", "Finalizing"].includes(run.state);
+  return <RunBadge state={isMidway ? "Running" : run.state} held={run.held} />;
+}
+
+export const stateColumn: Column<RunRow> = { title: "State", cell: (run) => <RunState run={run} /> };
 
 /** How far an array, a pipeline or a run that tells its progress has got. */
 export function Progress({ run }: { run: RunRow }) {

@@ -1,18 +1,19 @@
 // The requests behind "Do it". What needs a new submission has none: it stays a command to copy.
-import { command, get, inWorkspace, type Paged, route, type Schema, send } from "../../parts";
+import { command, get, inWorkspace, type Paged, roleFor, route, type Schema, send } from "../../parts";
 
-type Run = { name: string; workspace: string };
+export type Run = { name: string; workspace: string; owner?: string };
 type Remedy = { title: string; commands: string[]; needs: Schema<"RoleName">; workspace: string; run: () => Promise<unknown> };
 
 /** For the `action` of a reason. */
-export function remedyOf(action: Record<string, unknown>, { workspace }: Run): Remedy | undefined {
+export function remedyOf(action: Record<string, unknown>, run: Run): Remedy | undefined {
+  const { workspace } = run;
   const [verb = "", noun = ""] = String(action.kind).split("_");
   const name = String(action[noun]);
   if (!["release_run", "resume_pool", "resume_node"].includes(String(action.kind))) return undefined;
   return {
     title: `${verb === "release" ? "Release" : "Resume"} ${noun} ${name}`,
     commands: [command(noun, verb, name, ...inWorkspace(workspace))],
-    needs: noun === "run" ? "contributor" : "operator",
+    needs: noun === "run" ? roleFor(run) : "operator",
     workspace,
     run: () =>
       send("POST", route`/${noun}s/${name}/${verb}`, noun === "run" ? undefined : {}, noun === "node" ? {} : { workspace }),
@@ -23,11 +24,13 @@ export function remedyOf(action: Record<string, unknown>, { workspace }: Run): R
 export function remedyOfAll(changes: Record<string, unknown>[], run: Run, title: string): Remedy | undefined {
   const steps = changes.filter(({ change }) => change !== "wait").map((change) => stepOf(change, run));
   if (steps.length === 0 || steps.includes(undefined)) return undefined;
-  const needs = changes.every(({ change }) => change === "instead" || change === "wait") ? "contributor" : "operator";
+  const needs = changes.every(({ change }) => change === "instead" || change === "wait") ? roleFor(run) : "operator";
+  // A role in the workspace does not set quotas and limits.
+  const isOfCluster = changes.some(({ change }) => change === "quota" || change === "max_running");
   const all = async () => {
     for (const step of steps) await step?.();
   };
-  return { title, commands: [], needs, workspace: run.workspace, run: all };
+  return { title, commands: [], needs, workspace: isOfCluster ? "" : run.workspace, run: all };
 }
 
 function stepOf({ change, ...to }: Record<string, unknown>, { name, workspace }: Run) {
