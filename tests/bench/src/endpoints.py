@@ -78,6 +78,9 @@ def by_tidegate():
 
 
 def by_ray():
+    # As in python_calls.py: otherwise Ray listens beyond loopback, and asks the metadata addresses of clouds where it runs.
+    os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0", HOME=os.getcwd())
+    Path("ray_bootstrap_config.yaml").write_text("{}")
     import ray
     from ray import serve
 
@@ -88,8 +91,7 @@ def by_ray():
 
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
-    ray.init(address="local", include_dashboard=False, logging_level=logging.ERROR, log_to_driver=False, _node_ip_address="127.0.0.1")
+    ray.init(address="local", include_dashboard=False, logging_level=logging.ERROR, log_to_driver=False, _temp_dir=os.getcwd())
     try:
         serve.start(http_options={"host": "127.0.0.1", "port": port}, logging_config={"enable_access_log": False})
         serve.run(model.bind())
@@ -99,7 +101,7 @@ def by_ray():
         ray.shutdown()
 
 
-with tempfile.TemporaryDirectory() as folder:
+with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
     os.chdir(folder)
     Path("score.py").write_text(SCRIPT)
     (straight, own_start), (one, many, cold) = direct(), by_tidegate()
