@@ -168,15 +168,13 @@ def test_pieces_arrive_at_once_probes_pass_meanwhile_and_a_stop_waits_for_the_an
     assert (answer.read(), server.wait()) == (b'{"n": 0.5}\n', 0)
 
 
-def test_a_stuck_script_fails_the_probe_and_a_broken_stream_is_an_error(start: Start) -> None:
-    _, port = start(GATED, "--stuck-after", "0.05", "--max-body", "10", "--concurrency", "2")
+def test_a_broken_stream_is_an_error(start: Start) -> None:
+    _, port = start(GATED, "--max-body", "10", "--concurrency", "2")
     broken, whole = send(port, "POST", "/score", "0"), send(port, "POST", "/score", "1")
-    until(lambda: send(port, "GET", "/").status == 503)
     Path("go").touch()
     with pytest.raises(http.client.IncompleteRead):
         broken.read()
     assert whole.read() == b'first\n{"n": 1.0}\n'
-    until(lambda: send(port, "GET", "/").status == 200)
     assert seen(port, "POST", "/score", "x" * 11)[:2] == (413, b'{"message": "The body has more than 10 bytes"}')
 
 

@@ -41,7 +41,9 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     assert_eq!(ask(&curl)?.stdout.trim(), "\"one\"");
     assert!(said("endpoint logs m")?.stderr.contains("the instance is ready"));
 
-    let again = said(&deploy)?.stdout;
+    assert!(cluster.tidegate(["deploy", "m", "--script", "lost.py"])?.stderr.contains("no file lost.py"));
+    let again = said(&format!("{deploy} --in-place"))?.stdout;
+    assert!(said("deployment show m.default")?.stdout.contains("max_surge: 0"));
     assert_eq!([ask(&curl)?.stdout.trim(), ask(&again)?.stdout.trim()], ["\"two\""; 2]);
     let id = curl.split("tgk_").nth(1).and_then(|rest| rest.split('_').next()).unwrap_or_default();
     said(&format!("endpoint revoke m {id}"))?;
@@ -150,7 +152,8 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     assert_eq!(caller.ask(json!({"row": 7}))?.body["colour"], "blue");
     let copies = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][1]["requests"].take());
     wait::until_value("the copy to be answered", copies, |count| count == 1)?;
-    assert_eq!(cluster.json(["endpoint", "invoke", "e", "-d", "green", "--data", "{}"])?["calls"], 2);
+    let body = format!("@{}", cluster.home().write("body.json", "{}")?.display());
+    assert_eq!(cluster.json(["endpoint", "invoke", "e", "-d", "green", "--data", &body])?["calls"], 2);
 
     let job = "command: find ${{inputs.d}}/ -name '*.jsonl' | sort | xargs cat\nresources: {cpus: 1}\n\
         inputs: {d: {type: uri_folder, path: 'azureml:e-blue-requests@latest'}}";

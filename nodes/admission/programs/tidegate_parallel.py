@@ -205,7 +205,7 @@ class Shard:
             progress.with_name(".shard").write_text(f"{100 * len(self.journal.records) // len(self.own)}% {self.totals}\n")
             progress.with_name(".shard").replace(progress)
         if excess := self.totals.excess(self.limits, len(self.plan.batches)):
-            raise ScriptError(excess)
+            raise ScriptError(f"{excess}; {self.totals} so far")
 
     def note(self, index: int, answer: dict[str, Any]) -> None:
         positions, partition = self.plan.batches[index]

@@ -122,8 +122,6 @@ class Server(socketserver.ThreadingTCPServer):
         super().__init__((options.host, options.port), Connection)
         self.options, self.answer = options, answer
         self.calls: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
-        # For each worker in the script, since when it has given nothing.
-        self.busy: dict[int, float] = {}
         self.open: set[Connection] = set()
         self.is_stopping = False
         # `jsonify` and `stream_with_context` need an application.
@@ -131,22 +129,11 @@ class Server(socketserver.ThreadingTCPServer):
 
     def work(self) -> None:
         for call, result in iter(self.calls.get, None):
-            self.note_progress()
             try:
                 result.set_result(call())
             except BaseException as error:
                 result.set_exception(error)
-            del self.busy[threading.get_ident()]
         self.calls.put(None)
-
-    def note_progress(self) -> None:
-        self.busy[threading.get_ident()] = time.monotonic()
-
-    def health(self) -> AMLResponse:
-        longest = time.monotonic() - min(self.busy.copy().values(), default=time.monotonic())
-        if self.options.stuck_after and longest > self.options.stuck_after:
-            return error_answer(503, f"run() has not returned for {longest:.0f} s")
-        return AMLResponse("Healthy", 200)
 
     def stop(self) -> None:
         self.is_stopping = True
@@ -213,7 +200,7 @@ class Connection(BaseHTTPRequestHandler):
         if request.method not in ("GET", "HEAD", "OPTIONS") and (request.method, request.path) != ("POST", "/score"):
             return error_answer(405, "The method is not allowed for the requested URL.")
         if request.path == "/":
-            return self.server.health()
+            return AMLResponse("Healthy", 200)
         result: Future[AMLResponse | None] = Future()
         self.server.calls.put((lambda: self.score(request), result))
         return result.result()
@@ -244,7 +231,6 @@ class Connection(BaseHTTPRequestHandler):
             if self.command == "HEAD":
                 return
             for piece in pieces:
-                self.server.note_progress()
                 if not isinstance(piece, bytes):
                     piece = (piece if isinstance(piece, str) else json.dumps(piece) + "\n").encode()
                 if piece:
@@ -301,7 +287,6 @@ def main() -> int:
     parser.add_argument("--port-file", help="gets the port once it is open")
     parser.add_argument("--concurrency", type=int, default=1, help="so many calls of run() at once")
     parser.add_argument("--max-body", type=int, default=100 << 20, help="in bytes")
-    parser.add_argument("--stuck-after", type=float, help="`GET /` fails while run() has given nothing for so many seconds")
     options = parser.parse_args()
     try:
         answer = load(options)

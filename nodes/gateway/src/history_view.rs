@@ -1,7 +1,9 @@
 //! Reads runs and attempts from run history, on threads that may block.
 
 use crate::app::{App, blocking};
+use crate::body_stream::blob_body;
 use crate::problem::{ApiError, internal, not_found};
+use futures_util::TryStreamExt;
 use tidegate_api::{RunState, format_wall};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::money;
@@ -23,6 +25,8 @@ const FIRST_FAILURE: &str = " failed first, ";
 const RUN_NOTE_WORDS: [&str; 3] = ["kept", "incomplete", FIRST_FAILURE];
 /// For an array run, missing results are reported for this many elements at most.
 const MAX_ELEMENTS: u32 = 10;
+/// The last line of a log is looked for in so many bytes.
+const LAST_LINE_BYTES: u64 = 1024;
 
 /// Queries history once it contains every change that the core has announced.
 pub(crate) async fn query<T: Send + 'static>(
@@ -232,6 +236,21 @@ impl HistoryAttempt {
         let has_failed = matches!(self.end, Some(End::Exited { .. } | End::Signaled { .. }));
         let was_full = self.artifacts.as_ref().is_some_and(|artifacts| artifacts.disk_was_full);
         Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
+    }
+
+    /// The last line of its standard error, where Tidegate's own programs in a run say why they fail.
+    pub(crate) async fn last_error(&self, app: &App) -> Option<String> {
+        let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
+        let read = async {
+            let from = log.kept.saturating_sub(LAST_LINE_BYTES);
+            let Some((_, body)) = blob_body(app, log.digest, from).await? else { return Ok(Vec::new()) };
+            body.map_ok(Vec::from).try_concat().await.map_err(internal)
+        };
+        // The failure itself must be noted, also without its cause.
+        let end = read.await.inspect_err(|problem: &ApiError| tracing::warn!(fence = %self.fence, reason = problem.detail, "a log cannot be read now"));
+        let end = String::from_utf8_lossy(&end.ok()?).into_owned();
+        let line = end.trim_end().lines().last()?.trim_start_matches("error: ");
+        Some(tidegate_spec::hide_passwords(line).chars().filter(|it| !it.is_control()).take(400).collect())
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.

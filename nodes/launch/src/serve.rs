@@ -18,7 +18,7 @@ use tokio::{
 };
 
 pub use calls::{read_message, write_message};
-use model_server::ModelServer;
+use model_server::{ModelServer, ProbeFailure};
 use slots::RequestSlots;
 
 /// How long an instance that retires waits for its open requests, beyond their time limit. Only streams last so long.
@@ -39,7 +39,7 @@ pub enum InstanceFailure {
         "port {0} is in use on this node, perhaps by another instance; give the routes port 0 and let the server listen on $TIDEGATE_PORT, or give each instance a whole node with `instance_type`"
     )]
     PortInUse(u16),
-    #[error("the model's server has ended ({0}); its output is above")]
+    #[error("the model's server has ended ({0})")]
     Ended(std::process::ExitStatus),
     #[error("the model's server was not ready after {0} s: {1}; `tidegate.start_timeout` gives it more time")]
     NotReady(u64, String),
@@ -158,7 +158,7 @@ async fn until_failing(
         let was_busy = slots.is_busy();
         match server.probe(probe).await {
             Ok(()) => failed = 0,
-            Err(ureq::Error::Timeout(_)) if was_busy || slots.is_busy() => {}
+            Err(ProbeFailure::Late(..)) if was_busy || slots.is_busy() => {}
             Err(why) if failed + 1 >= probe.failure_threshold => return (failed + 1, why.to_string()),
             Err(_) => failed += 1,
         }

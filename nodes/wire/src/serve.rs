@@ -3,11 +3,12 @@
 //! | a controller sends | the instance sends |
 //! |---|---|
 //! | `Watch`, and later perhaps `Retire` | `Status`, at each change and at intervals |
+//! | `Offer`, with a whole request | the answer, as below, if a slot is free at once; otherwise `Declined` |
 //! | `Reserve` | `Reserved`, when a slot is free |
 //! | then `Request`, `Data`…, `End` | `Answer`, `Data`…, `End`; or `Broken` at any time |
 //!
-//! A controller sends nothing of a request before it has the slot. So it can ask several instances, take the first slot, and
-//! never have a request computed twice. It gives up a place in the queue by dropping the stream.
+//! A request that has to wait is not sent before it has the slot. So a controller can ask several instances, take the first slot,
+//! and never have a request computed twice. It gives up a place in the queue by dropping the stream.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,8 @@ pub enum ToInstance {
     Watch,
     /// Take no more requests, and end after the open ones.
     Retire,
+    /// A small request with its body. It saves the round trip of `Reserve`.
+    Offer(HttpRequest, BlobData),
     Reserve {
         /// The request waits at another instance too, which counts it as load.
         is_repeated: bool,
@@ -40,6 +43,8 @@ pub enum ToInstance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromInstance {
     Status(InstanceReport),
+    /// The model has not seen the request, and never will. The agent says so if the instance has read nothing.
+    Declined,
     Reserved,
     Answer(HttpResponse),
     Data(BlobData),

@@ -3,7 +3,7 @@
 use super::rig::EndpointCaller;
 use anyhow::Result;
 use serde_json::json;
-use tidegate_tests::{Podman, TestCluster};
+use tidegate_tests::{Podman, TestCluster, wait};
 
 fn apply(cluster: &TestCluster, keys: &str) -> Result<EndpointCaller> {
     cluster.tidegate(["endpoint", "apply", &cluster.job("{name: e, auth_mode: aml_token}")?])?.succeeded()?;
@@ -17,18 +17,39 @@ fn apply(cluster: &TestCluster, keys: &str) -> Result<EndpointCaller> {
 }
 
 #[test]
-fn a_server_that_closes_its_connections_fails_no_request() -> Result<()> {
+fn a_server_that_closes_its_connections_fails_no_request_and_a_failed_probe_is_explained() -> Result<()> {
     let cluster = TestCluster::up()?;
     let server = "import http.server, os\nclass Model(http.server.SimpleHTTPRequestHandler):\n  \
-        def do_POST(self):\n    self.rfile.read(2); self.path = '/weights/w.json'; self.do_GET()\n\
+        def do_POST(self):\n    self.rfile.read(2); self.path = '/weights/w.json'; self.do_GET()\n  \
+        def list_directory(self, path):\n    self.send_response(500 if os.path.exists(os.environ['SICK']) else 200)\n    \
+        self.end_headers(); self.wfile.write(b'no database')\n\
         os.chdir(os.environ['AZUREML_MODEL_DIR'])\n\
         http.server.HTTPServer(('127.0.0.1', int(os.environ['TIDEGATE_PORT'])), Model).serve_forever()";
     cluster.home().write("d/src/own.py", server)?;
-    let caller = apply(&cluster, "code_configuration: {code: src}\ntidegate: {command: python3 'own.py'}")?;
+    let sick = cluster.home().path().join("sick");
+    let keys = format!(
+        "code_configuration: {{code: src}}\ntidegate: {{command: python3 'own.py'}}\n\
+         environment_variables: {{SICK: {}}}\nreadiness_probe: {{period: 1, timeout: 60, failure_threshold: 1}}\n\
+         liveness_probe: {{period: 1, timeout: 60, failure_threshold: 3}}",
+        sick.display()
+    );
+    let caller = apply(&cluster, &keys)?;
     for _ in 0..20 {
         assert_eq!(caller.ask(json!({}))?.body, json!([1, 2]));
     }
     assert!(cluster.tidegate(["endpoint", "key", "e"])?.stderr.contains("takes the tokens of users"));
+
+    std::fs::write(sick, "")?;
+    let shown = || Ok(cluster.tidegate(["endpoint", "show", "e"])?.succeeded()?.stdout);
+    let text = wait::until_value("a failure", shown, |it| {
+        it.contains("NotResponding") || it.contains("has failed")
+    })?;
+    assert!(text.contains("has failed") || text.contains("fails its readiness probe"), "{text}");
+    let text = wait::until_value("its end", shown, |it| it.contains("has failed"))?;
+    assert!(
+        text.contains("liveness probe 3 times in a row: GET / got status 500, with \"no database\""),
+        "{text}"
+    );
     Ok(())
 }
 

@@ -83,6 +83,9 @@ fn the_example_runs_and_is_reused() -> Result<()> {
         cluster.tidegate(["submit", &file, "--name", name, "--wait"])?.succeeded()?;
         assert_eq!(cluster.run(name)?["result"], format!("{how}; 3 items read, 3 scored, 0 failed"));
     }
+    let failed =
+        cluster.tidegate(["submit", &file, "--set", "task.entry_script=lost.py", "--wait"])?.ended_with(1)?;
+    assert!(failed.to_string().contains("shard 0: the code has no Python file lost.py"), "{failed}");
     Ok(())
 }
 
@@ -133,6 +136,7 @@ fn a_batch_endpoint_scores_with_what_its_deployment_had_when_it_was_applied() ->
     said("endpoint invoke e --input in --run-name first")?;
     said("batch-endpoint invoke e --deployment steps --input in/a --input n=7 --run-name third")?;
     refused("batch-endpoint invoke e --deployment steps --input in/a --input m=7", "it has: d, n")?;
+    refused("endpoint show e", "e is a batch endpoint")?;
     refused("batch-endpoint default e none", "it has: one, steps, two")?;
     refused("batch-deployment delete e.one", "is the default")?;
     said("batch-endpoint default e two")?;

@@ -106,7 +106,7 @@ impl Submissions<'_> {
         let Some(folder) =
             model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len())
         else {
-            let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`";
+            let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`, by `--script` or `code_configuration`";
             return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
         };
         let name = format!("{folder}conda.yaml");

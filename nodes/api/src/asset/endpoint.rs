@@ -88,7 +88,7 @@ pub enum DeploymentState {
 pub struct InstanceView {
     /// The run that it is.
     pub run: String,
-    /// `Queued`, `Starting`, `Ready` or `Stopping`.
+    /// `Queued`, `Starting`, `Ready`, `NotResponding` or `Stopping`.
     pub state: String,
     /// Whether it executes what was applied last.
     pub latest: bool,

@@ -30,6 +30,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(15);
 const AFTER_REFUSAL: Duration = Duration::from_millis(100);
 /// How long an instance that seems free may take to give out its slot.
 const LONGEST_WAY: Duration = Duration::from_secs(5);
+/// A larger body is sent only when it has a slot.
+const OFFERED_BYTES: usize = 64 << 10;
 /// As in nginx: the caller left before the answer was complete.
 const CALLER_LEFT: u16 = 499;
 
@@ -48,6 +50,13 @@ pub(super) struct Exchange {
 
 /// Counts among this controller's requests at an instance.
 struct AskedInstance(Arc<WatchedInstance>);
+
+impl AskedInstance {
+    fn new(link: &Arc<WatchedInstance>) -> AskedInstance {
+        link.own.fetch_add(1, Relaxed);
+        AskedInstance(link.clone())
+    }
+}
 
 impl Drop for AskedInstance {
     fn drop(&mut self) {
@@ -115,10 +124,45 @@ impl Exchange {
 
     /// Sends the request to one instance, once, and returns the head of its answer.
     pub(super) async fn send(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<HttpResponse> {
+        let first = match self.offer(&head, body).await? {
+            FromInstance::Declined => self.send_in_turn(head, body).await?,
+            first => first,
+        };
+        let FromInstance::Answer(answer) = first else {
+            return Err(self.fail(502, "gave a malformed answer"));
+        };
+        (self.latency, self.status.1) = (Some(self.began.elapsed()), answer.status);
+        Ok(answer)
+    }
+
+    /// Sends a small request at once to an instance that seems free. Returns the first message of the answer.
+    async fn offer(&mut self, head: &HttpRequest, body: &[u8]) -> ApiResult<FromInstance> {
+        let free = self.deployment.ready().filter(|link| !link.is_silent());
+        let best = free.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
+        let best =
+            best.filter(|link| link.pressure() < self.limits.concurrency && body.len() <= OFFERED_BYTES);
+        let Some(instance) = best.map(AskedInstance::new) else { return Ok(FromInstance::Declined) };
+        let sent = async {
+            let mut stream =
+                self.app.controller.reach_instance(instance.0.node, instance.0.fence).await.ok()?;
+            stream.send.message(&ToInstance::Offer(head.clone(), BlobData(body.to_vec()))).await.ok()?;
+            Some(stream)
+        };
+        // A part of a message is never computed.
+        let Ok(Some(stream)) = timeout(AFTER_REFUSAL, sent).await else { return Ok(FromInstance::Declined) };
+        self.take_slot((stream, instance), head, body);
+        let first = self.next().await?;
+        if first == FromInstance::Declined {
+            (self.slot, self.sample) = (None, None);
+            self.deployment.meter.waiting.fetch_add(1, Relaxed);
+        }
+        Ok(first)
+    }
+
+    /// Waits for a slot, and then sends the request. Returns the first message of the answer.
+    async fn send_in_turn(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<FromInstance> {
         let slot = self.reserve().await?;
-        self.deployment.meter.waiting.fetch_sub(1, Relaxed);
-        self.sample = RequestSample::draw(&self.deployment.stored, &head, body);
-        let (stream, _) = self.slot.insert(slot);
+        let stream = self.take_slot(slot, &head, body);
         let pieces = body.chunks(MAX_DATA).map(|piece| ToInstance::Data(BlobData(piece.to_vec())));
         for message in [ToInstance::Request(head)].into_iter().chain(pieces).chain([ToInstance::End]) {
             // The reading below tells what has happened.
@@ -126,11 +170,18 @@ impl Exchange {
                 break;
             }
         }
-        let FromInstance::Answer(answer) = self.next().await? else {
-            return Err(self.fail(502, "gave a malformed answer"));
-        };
-        (self.latency, self.status.1) = (Some(self.began.elapsed()), answer.status);
-        Ok(answer)
+        self.next().await
+    }
+
+    fn take_slot(
+        &mut self,
+        slot: (BulkStream, AskedInstance),
+        head: &HttpRequest,
+        body: &[u8],
+    ) -> &mut BulkStream {
+        self.deployment.meter.waiting.fetch_sub(1, Relaxed);
+        self.sample = RequestSample::draw(&self.deployment.stored, head, body);
+        &mut self.slot.insert(slot).0
     }
 
     /// The next piece of the answer's body; `None` at its end.
@@ -178,8 +229,7 @@ impl Exchange {
                 best.filter(|link| asks.len() < 2 || link.pressure() < self.limits.concurrency)
             {
                 asked.push((link.fence, None));
-                link.own.fetch_add(1, Relaxed);
-                asks.push(ask(&app.controller, AskedInstance(link.clone()), !asks.is_empty()));
+                asks.push(ask(&app.controller, AskedInstance::new(link), !asks.is_empty()));
             } else if now.ready().next().is_none() {
                 last_cold = Some(Instant::now());
                 self.wait_for_start(&now, began)?;

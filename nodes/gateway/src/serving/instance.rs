@@ -13,6 +13,9 @@ use tokio::time::{Instant, sleep};
 /// An instance whose node has had no link for this time is replaced, long before the node counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
+/// An instance reports every 250 ms.
+const SILENT_AFTER: Duration = Duration::from_millis(300);
+
 pub(crate) struct WatchedInstance {
     pub(super) node: NodeId,
     pub(super) fence: Fence,
@@ -28,6 +31,8 @@ struct HeardOfInstance {
     /// The open requests of other controllers at that time.
     others: u32,
     unlinked_since: Option<Instant>,
+    was_ready: bool,
+    at: Option<Instant>,
 }
 
 impl WatchedInstance {
@@ -51,6 +56,15 @@ impl WatchedInstance {
     /// The open requests of all controllers, as far as they are known.
     pub(super) fn pressure(&self) -> u32 {
         self.heard().others.saturating_add(self.own.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn was_ready(&self) -> bool {
+        self.heard().was_ready
+    }
+
+    /// Its last report is overdue, so a request that is sent to it may be lost.
+    pub(super) fn is_silent(&self) -> bool {
+        self.heard().at.is_none_or(|at| at.elapsed() > SILENT_AFTER)
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -96,7 +110,10 @@ async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: wat
     let hearing = async {
         while let (Ok(FromInstance::Status(report)), Some(link)) = (recv.message().await, weak.upgrade()) {
             let others = report.open.saturating_sub(link.own.load(Ordering::Relaxed));
-            *link.heard() = HeardOfInstance { report, others, unlinked_since: None };
+            let mut heard = link.heard();
+            let was_ready = heard.was_ready || report.is_ready;
+            *heard =
+                HeardOfInstance { report, others, unlinked_since: None, was_ready, at: Some(Instant::now()) };
         }
     };
     tokio::select! {

@@ -150,8 +150,7 @@ async fn settle(app: &App, deployment: &RoutedDeployment) -> ApiResult<InstanceL
         match run.ending {
             None => ledger.instances.push(entry.clone()),
             Some(Ending::Failed) => {
-                let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;
-                let why = attempts.last().and_then(|last| last.result()).unwrap_or_default();
+                let why = why_failed(app, Slot { run: run.id, element: 0 }).await?;
                 note_failure(
                     &mut ledger,
                     stored,
@@ -167,6 +166,16 @@ async fn settle(app: &App, deployment: &RoutedDeployment) -> ApiResult<InstanceL
         }
     }
     Ok(ledger)
+}
+
+/// The exit code of an instance is that of its supervisor, and says nothing.
+async fn why_failed(app: &App, slot: Slot) -> ApiResult<String> {
+    let Some(last) = history_view::attempts(app, slot).await?.pop() else { return Ok(String::new()) };
+    let said = last
+        .last_error(app)
+        .await
+        .map(|line| line.trim_start_matches("the instance has failed: ").to_owned());
+    Ok(said.or_else(|| last.result()).unwrap_or_default())
 }
 
 fn note_failure(

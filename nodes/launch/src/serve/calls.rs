@@ -4,6 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 use tidegate_transport::frame::{self, HEADER_BYTES};
+use tidegate_wire::peer::HttpRequest;
 use tidegate_wire::serve::{FromInstance, INSTANCE_FRAME_BYTES, ToInstance};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
@@ -55,38 +56,46 @@ pub(super) async fn accept(listener: UnixListener, slots: Arc<RequestSlots>, ser
 
 async fn attend(socket: UnixStream, slots: Arc<RequestSlots>, server: Arc<ModelServer>) -> io::Result<()> {
     let mut socket = BufReader::new(socket);
-    let is_repeated = match read_message(&mut socket).await? {
+    let (held, (head, body)) = match read_message(&mut socket).await? {
         ToInstance::Watch => return report(socket.into_inner(), &slots).await,
-        ToInstance::Reserve { is_repeated } => is_repeated,
+        ToInstance::Offer(head, body) => match slots.take_free() {
+            Some(slot) => ((slot, slots.count()), (head, body.0)),
+            None => return write_message(&mut socket, &FromInstance::Declined).await,
+        },
+        ToInstance::Reserve { is_repeated } => {
+            let counted = (!is_repeated).then(|| slots.count());
+            let slot = tokio::select! {
+                slot = slots.reserve() => slot,
+                _left = socket.read_u8() => None,
+            };
+            let Some(slot) = slot else { return Ok(()) };
+            let held = (slot, counted.unwrap_or_else(|| slots.count()));
+            write_message(&mut socket, &FromInstance::Reserved).await?;
+            (held, read_request(&mut socket).await?)
+        }
         _ => return Err(io::ErrorKind::InvalidData.into()),
     };
-    let counted = (!is_repeated).then(|| slots.count());
-    let slot = tokio::select! {
-        slot = slots.reserve() => slot,
-        _left = socket.read_u8() => None,
-    };
-    let Some(slot) = slot else { return Ok(()) };
-    let counted = counted.unwrap_or_else(|| slots.count());
-    write_message(&mut socket, &FromInstance::Reserved).await?;
-    let (mut head, mut body) = (None, Vec::new());
-    loop {
-        match timeout(NEXT_PIECE, read_message(&mut socket)).await?? {
-            ToInstance::Request(request) => head = Some(request),
-            ToInstance::Data(piece) => body.extend(piece.0),
-            ToInstance::End => break,
-            _ => return Err(io::ErrorKind::InvalidData.into()),
-        }
-    }
-    let head = head.ok_or(io::ErrorKind::InvalidData)?;
     let socket = socket.into_inner().into_std()?;
     socket.set_nonblocking(false)?;
     socket.set_write_timeout(Some(NEXT_PIECE * 2))?;
     // The slot is free when the server has finished, whether or not the caller has waited.
     tokio::task::spawn_blocking(move || {
-        let _held = (slot, counted);
+        let _held = held;
         server.forward(head, body, &slots.compute(), socket)
     })
     .await?
+}
+
+async fn read_request(socket: &mut BufReader<UnixStream>) -> io::Result<(HttpRequest, Vec<u8>)> {
+    let (mut head, mut body) = (None, Vec::new());
+    loop {
+        match timeout(NEXT_PIECE, read_message(socket)).await?? {
+            ToInstance::Request(request) => head = Some(request),
+            ToInstance::Data(piece) => body.extend(piece.0),
+            ToInstance::End => return Ok((head.ok_or(io::ErrorKind::InvalidData)?, body)),
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
 }
 
 async fn report(mut socket: UnixStream, slots: &RequestSlots) -> io::Result<()> {

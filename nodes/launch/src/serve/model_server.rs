@@ -29,6 +29,21 @@ use super::{InstanceFailure, doing, slots::ComputedRequest};
 const PORT_FILE: &str = "tidegate-port";
 /// Shorter than the time after which any common server closes an idle connection.
 const IDLE_CONNECTION: Duration = Duration::from_millis(900);
+/// So much of the answer to a failed probe is shown.
+const SHOWN_BYTES: u64 = 120;
+
+/// Why the server has not passed a probe at a path.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeFailure {
+    #[error(transparent)]
+    NotSent(#[from] io::Error),
+    #[error("GET {0} got no answer within {1} s")]
+    Late(String, u64),
+    #[error("GET {0} got no answer ({1})")]
+    Unanswered(String, ureq::Error),
+    #[error("GET {0} got status {1}, with {2:?}")]
+    Refused(String, u16, String),
+}
 
 pub(super) struct ModelServer {
     pub(super) settings: InstanceSettings,
@@ -97,12 +112,23 @@ impl ModelServer {
         Ok(format!("http://127.0.0.1:{port}/{}", path.trim_start_matches('/')))
     }
 
-    pub(super) async fn probe(self: &Arc<Self>, probe: &ServerProbe) -> Result<(), ureq::Error> {
+    pub(super) async fn probe(self: &Arc<Self>, probe: &ServerProbe) -> Result<(), ProbeFailure> {
         let request = self.client.get(self.url(probe.route.port, &probe.route.path)?);
         // A server with one thread would stay with this connection.
-        let request = request.header("connection", "close").config().http_status_as_error(true);
+        let request = request.header("connection", "close").config();
         let request = request.timeout_global(Some(Duration::from_secs(probe.timeout))).build();
-        let version = tokio::task::spawn_blocking(move || request.call().map(|answer| answer.version()));
+        let (path, limit) = (probe.route.path.clone(), probe.timeout);
+        let version = tokio::task::spawn_blocking(move || match request.call() {
+            Ok(answer) if answer.status().as_u16() < 400 => Ok(answer.version()),
+            Ok(answer) => {
+                let (status, mut said) = (answer.status().as_u16(), Vec::new());
+                // The status has decided already.
+                let _cut_off = answer.into_body().into_reader().take(SHOWN_BYTES).read_to_end(&mut said);
+                Err(ProbeFailure::Refused(path, status, String::from_utf8_lossy(&said).trim().to_owned()))
+            }
+            Err(ureq::Error::Timeout(_)) => Err(ProbeFailure::Late(path, limit)),
+            Err(error) => Err(ProbeFailure::Unanswered(path, error)),
+        });
         self.closes.store(version.await.map_err(io::Error::other)?? == Version::HTTP_10, Ordering::Relaxed);
         Ok(())
     }

@@ -103,6 +103,12 @@ impl RequestSlots {
         }
     }
 
+    /// A slot, if one is free and no request waits for it.
+    pub(super) fn take_free(&self) -> Option<OwnedSemaphorePermit> {
+        let (is_ready, is_stopping) = *self.phase.borrow();
+        self.free.clone().try_acquire_owned().ok().filter(|_| is_ready && !is_stopping)
+    }
+
     pub(super) fn report(&self) -> InstanceReport {
         let ((is_ready, is_stopping), mut meter) = (*self.phase.borrow(), self.meter());
         meter.add(0);

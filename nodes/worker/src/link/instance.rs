@@ -1,6 +1,7 @@
 //! Joins a controller's stream to the socket of an instance of a deployment.
 
 use std::{
+    cell::Cell,
     io,
     os::{fd::AsRawFd, unix::net::UnixStream},
 };
@@ -23,18 +24,36 @@ use crate::folder::AttemptFolder;
 /// The attempt has no such socket, or the controller has left first.
 pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(), BulkError> {
     let BulkStream { mut send, mut recv } = stream;
-    let (from, mut to) = connect(folder).map_err(BulkError::Local)?.into_split();
+    let (from, mut to) = match connect(folder) {
+        Ok(socket) => socket.into_split(),
+        Err(error) => {
+            send.message(&FromInstance::Declined).await?;
+            return send.finish().and(Err(BulkError::Local(error)));
+        }
+    };
+    let is_written = Cell::new(false);
     let asking = async {
         loop {
             let message: ToInstance = recv.message().await?;
             // What the instance said before it closed is still passed on.
-            let _closed = write_message(&mut to, &message).await;
+            if write_message(&mut to, &message).await.is_ok() {
+                is_written.set(true);
+            }
         }
     };
     let answering = async {
         let mut from = BufReader::new(from);
-        while let Ok(message) = read_message::<FromInstance>(&mut from).await {
+        let mut next = read_message::<FromInstance>(&mut from).await;
+        // A socket that is closed with unread bytes is reset.
+        if next
+            .as_ref()
+            .is_err_and(|error| !is_written.get() || error.kind() == io::ErrorKind::ConnectionReset)
+        {
+            send.message(&FromInstance::Declined).await?;
+        }
+        while let Ok(message) = next {
             send.message(&message).await?;
+            next = read_message(&mut from).await;
         }
         send.finish()
     };

@@ -14,9 +14,9 @@ use anyhow::Context as _;
 use clap::{Args, Command, Subcommand};
 use std::io::{self, Read};
 use std::path::PathBuf;
-use tidegate_api::{Problem, TrafficChange};
-use tidegate_client::{Client, LogAttempts};
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_api::{EndpointStatus, Problem, TrafficChange};
+use tidegate_client::{Client, ClientError, LogAttempts};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -85,7 +85,7 @@ pub(crate) enum EndpointSubcommand {
 pub(crate) struct InvokeArgs {
     /// Name of the endpoint
     name: String,
-    /// The body of the request
+    /// The body of the request, or @FILE
     #[arg(long, value_name = "TEXT", required_unless_present_any = ["request_file", "input", "file"])]
     data: Option<String>,
     /// A file with the body; - for standard input
@@ -145,7 +145,7 @@ impl EndpointSubcommand {
                 view::show(&client.endpoint(&name)?, format, client)
             }
             EndpointSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
-            EndpointSubcommand::Show { name } => view::show(&client.endpoint(&name)?, format, client),
+            EndpointSubcommand::Show { name } => view::show(&online(client, &name)?, format, client),
             EndpointSubcommand::Invoke(it) if it.data.is_none() && it.request_file.is_none() => {
                 it.batch.run((&it.name, it.deployment), format, global)
             }
@@ -187,10 +187,25 @@ impl EndpointSubcommand {
     }
 }
 
+/// `endpoint invoke` takes batch endpoints too, so people expect the other commands to know them.
+fn online(client: &Client, name: &str) -> Result<EndpointStatus, CliError> {
+    match client.endpoint(name) {
+        Err(ClientError::Refused(problem))
+            if problem.status == 404 && client.asset(AssetKind::BATCH_ENDPOINT, name, LATEST).is_ok() =>
+        {
+            Err(CliError::Usage(format!(
+                "{name} is a batch endpoint; see `tidegate batch-endpoint show {name}`, and invoke it with `--input PATH`"
+            )))
+        }
+        found => Ok(found?),
+    }
+}
+
 impl InvokeArgs {
     fn run(self, client: &Client) -> Result<(), CliError> {
-        let mut body = self.data.unwrap_or_default().into_bytes();
-        match &self.request_file {
+        let file = self.data.as_ref().and_then(|data| data.strip_prefix('@')).map(PathBuf::from);
+        let mut body = self.data.filter(|_| file.is_none()).unwrap_or_default().into_bytes();
+        match &file.or(self.request_file) {
             Some(path) if path.as_os_str() == "-" => {
                 io::stdin().read_to_end(&mut body).context("cannot read the request")?;
             }
@@ -199,7 +214,7 @@ impl InvokeArgs {
             }
             None => {}
         }
-        let endpoint = client.endpoint(&self.name)?;
+        let endpoint = online(client, &self.name)?;
         if endpoint.deployments.iter().all(|it| it.instances.iter().all(|it| it.state != "Ready")) {
             note("no instance is ready, so the request waits for one");
         }
@@ -232,7 +247,7 @@ impl InvokeArgs {
 impl EndpointLogsArgs {
     /// The instances that have begun. Where none has, or the last has failed, the one that ended.
     fn runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
-        let mut deployments = client.endpoint(&self.name)?.deployments;
+        let mut deployments = online(client, &self.name)?.deployments;
         deployments.retain(|it| self.deployment.as_ref().is_none_or(|name| *name == it.name));
         if let Some(name) = self.deployment.as_ref().filter(|_| deployments.is_empty()) {
             return Err(CliError::Usage(format!("endpoint {} has no deployment {name}", self.name)));

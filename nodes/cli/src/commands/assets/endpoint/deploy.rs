@@ -62,6 +62,9 @@ pub(crate) struct DeployArgs {
     /// Pool of the instances
     #[arg(short, long)]
     pool: Option<String>,
+    /// Stop an old instance before the new one starts, as when it holds the only GPU; requests wait meanwhile
+    #[arg(long)]
+    in_place: bool,
 }
 
 fn range(text: &str) -> Result<(u32, u32), &'static str> {
@@ -102,9 +105,13 @@ impl DeployArgs {
         set(&["resources", "gpus"], json!(self.gpus));
         set(&["compute"], json!(self.pool));
         set(&["tidegate", "idle_time"], json!(self.idle_time));
+        set(&["tidegate", "max_surge"], json!(self.in_place.then_some(0)));
         set(&["request_settings", "max_concurrent_requests_per_instance"], json!(self.concurrency));
         set(&["environment"], json!(self.environment.as_deref().map(named_environment).transpose()?));
         if let Some(script) = &self.script {
+            if !script.is_file() {
+                return Err(CliError::Usage(format!("--script: there is no file {}", script.display())));
+            }
             let folder = script.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
             let file = script.file_name().unwrap_or_default().to_string_lossy();
             set(&["code_configuration"], json!({"code": folder, "scoring_script": file}));

@@ -2,7 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::table::table;
+use crate::table::{between, table};
 use tidegate_api::{DeploymentStatus, EndpointStatus};
 use tidegate_client::Client;
 
@@ -44,7 +44,11 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
         parts.push(list(std::slice::from_ref(endpoint)));
         let instances = endpoint.deployments.iter().flat_map(|it| &it.instances);
         let rows = instances.map(|it| {
-            let remark = if it.latest { "" } else { "earlier version" };
+            let remark = match it.state.as_str() {
+                "NotResponding" => "it fails its readiness probe, or cannot be reached",
+                _ if !it.latest => "earlier version",
+                _ => "",
+            };
             [it.run.clone(), it.state.clone(), it.open_requests.to_string(), remark.to_owned()]
         });
         let rows: Vec<_> = rows.collect();
@@ -54,7 +58,8 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
         for it in &endpoint.deployments {
             let failure = it.failure.as_ref().map(|failure| {
                 let log = failure.run.as_ref().map(|run| format!("; see `tidegate run logs {run}`"));
-                format!("{}{}", failure.reason, log.unwrap_or_default())
+                let when = failure.at.as_ref().map(|at| format!("{} ago, ", between(Some(at), None)));
+                format!("{}{}{}", when.unwrap_or_default(), failure.reason, log.unwrap_or_default())
             });
             let data =
                 it.collected_data.as_ref().map(|data| format!("collects into `azureml:{data}@latest`"));
@@ -77,7 +82,7 @@ pub(super) fn waiting(endpoint: &EndpointStatus, it: &DeploymentStatus, client: 
         text += &format!(". Instances of {} hold room meanwhile", holders.join(" and "));
     }
     if it.instances.iter().any(|it| !it.latest) {
-        text += "; `tidegate: {max_surge: 0}` replaces them in place, with a gap";
+        text += "; `deploy --in-place`, or `tidegate: {max_surge: 0}` in a file, replaces them in place, with a gap";
     }
     Some(text)
 }

@@ -77,9 +77,13 @@ fn endpoint(table: &RoutingTable, stored: &StoredEndpoint) -> EndpointStatus {
 fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
     let (stored, counts) = (&it.stored, it.meter.counts().clone());
     let instance = |instance: &RoutedInstance| {
+        let was_ready = instance.link.as_ref().is_some_and(|link| link.was_ready());
         Some(InstanceView {
             run: instance.name.clone(),
-            state: format!("{:?}", instance.phase()?),
+            state: match instance.phase()? {
+                InstancePhase::Starting if was_ready => "NotResponding".to_owned(),
+                phase => format!("{phase:?}"),
+            },
             latest: instance.build == stored.latest().build,
             open_requests: instance.link.as_ref().map_or(0, |link| link.report().open),
         })
