@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import warnings
 from typing import Any
 
@@ -18,6 +19,8 @@ from sklearn.preprocessing import OneHotEncoder, OrdinalEncoder, StandardScaler
 CATEGORIES = 32
 WORDS = 256
 TIME_PARTS = ("year", "month", "day", "dayofweek", "dayofyear", "hour")
+# As in tidegate_mltable.py.
+NO_NUMBER = ["", "?", "-", "na", "n/a", "#n/a", "nan", "null", "none"]
 
 
 class UnusableRows(ValueError):
@@ -37,6 +40,21 @@ def as_times(column: Any) -> Any:
 def as_text(value: Any) -> str:
     """The same for 3 and 3.0: one missing value turns a column of whole numbers into floats."""
     return str(int(value)) if isinstance(value, float) and value.is_integer() else str(value)
+
+
+def as_number(value: Any, has_decimal_comma: bool | None) -> Any:
+    """Reads text as the training rows were read. What is no number stays, and is refused later."""
+    if not isinstance(value, str):
+        return value
+    text = value.strip()
+    if has_decimal_comma and re.fullmatch(r"[-+]?(\d{1,3}(\.\d{3})+|\d*)(,\d+)?([eE][-+]?\d+)?", text):
+        text = text.replace(".", "").replace(",", ".")
+    elif has_decimal_comma is False:
+        text = text.replace(",", "")
+    try:
+        return numpy.nan if text.lower() in NO_NUMBER else float(text)
+    except ValueError:
+        return value
 
 
 class Features:
@@ -106,6 +124,8 @@ class Model:
 
     def __init__(self, features: Features, columns: list[str]) -> None:
         self.features, self.columns = features, columns
+        # The columns that were read as numbers, and whether their commas are decimal marks.
+        self.numbers: dict[str, bool | None] = {}
 
     def prepare(self, rows: Any, target: Any) -> tuple[Any, Any]:
         """Learns what it needs of the training rows. Returns what the estimator is to learn from."""
@@ -124,7 +144,9 @@ class Model:
     def _frame(self, rows: Any) -> Any:
         rows = pandas.DataFrame(rows)
         has_no_names = list(rows.columns) == list(range(len(self.columns)))
-        return rows.set_axis(self.columns if has_no_names else rows.columns.map(str), axis=1)
+        rows = rows.set_axis(self.columns if has_no_names else rows.columns.map(str), axis=1)
+        texts = [name for name in self.numbers if name in rows and not pandas.api.types.is_numeric_dtype(rows[name])]
+        return rows.assign(**{name: [as_number(it, self.numbers[name]) for it in rows[name]] for name in texts})
 
 
 class Classifier(Model):

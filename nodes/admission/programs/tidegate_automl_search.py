@@ -116,9 +116,8 @@ class Search:
             if loss < (best[0] if best else math.inf):
                 gained = step if not best or best[0] - loss > 1e-4 * abs(loss) else gained
                 best = (loss, config, outputs)
-                print(
-                    f"step {step}: {self.metric} {score:.6g} with {', '.join(f'{key}={_short(it)}' for key, it in config.items())}"
-                )
+                tried = ", ".join(f"{key}={_short(it)}" for key, it in config.items())
+                print(f"step {step}: {self.metric} {score:.6g}{tried and ' with '}{tried}")
                 mlflow.log_metric(self.metric, score, step=step)
             if best:
                 state = {"seconds": time.monotonic() - began, "step": step, "config": _plain(best[1])}
@@ -128,7 +127,7 @@ class Search:
                     break
         if not best:
             raise UnusableRows(f"{self.learner.name} cannot learn from these rows: {failure}")
-        print(f"{step} settings were tried in {time.monotonic() - began:.0f} s")
+        print(f"the search ended at step {step}, after {time.monotonic() - began:.0f} s")
         return best[1], best[2]
 
     def _searcher(self, first: dict[str, Any] | None) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import numpy
@@ -26,6 +27,7 @@ class Task:
         self.forecasting = dict(settings.get("forecasting") or {})
         self.ids = self.forecasting["time_series_id_column_names"] = _listed(self.forecasting.get("time_series_id_column_names"))
         self.marks = settings.get("cv_split_column_names") or []
+        self.commas = tables["training_data"].attrs.get("commas", {})
         tables = {name: self._with_target(table, name) for name, table in tables.items()}
         self.rows, self.validation, self.test = tables["training_data"], tables.get("validation_data"), tables.get("test_data")
         self.kind = settings["task"]
@@ -44,10 +46,13 @@ class Task:
     def new_model(self) -> Model:
         features = Features(*self.features)
         if self.kind == "classification":
-            return Classifier(features, self.columns, self.classes)
-        if self.kind == "forecasting":
-            return Forecaster(features, self.columns, self.target, self.forecasting)
-        return Model(features, self.columns)
+            model: Model = Classifier(features, self.columns, self.classes)
+        elif self.kind == "forecasting":
+            model = Forecaster(features, self.columns, self.target, self.forecasting)
+        else:
+            model = Model(features, self.columns)
+        model.numbers = {name: self.commas.get(name) for name in self.rows.select_dtypes("number")}
+        return model
 
     def truth(self, rows: Any) -> Any:
         """The target as numbers; of classes, their positions."""
@@ -234,8 +239,8 @@ def _kind(column: Any) -> str:
     if pandas.api.types.is_datetime64_any_dtype(column):
         return "datetime"
     values = column.dropna()
-    # pandas writes it, and in a table that is sorted by its target it gives that away.
-    if column.name == "Unnamed: 0" and column.is_unique:
+    # In a table that is sorted by its target, such a column gives that away. pandas writes the first.
+    if re.fullmatch(r"Unnamed: 0|(?i:(.*[_ ])?id)|.*[a-z]I[dD]", column.name) and column.dtype.kind in "iu" and column.is_unique:
         return "it numbers the rows"
     if values.empty:
         return "it is empty"

@@ -60,7 +60,7 @@ def read_table(path: Path) -> Any:
         for change in changes
         for column in _names(change.get("columns"))
     }
-    options = dict(options or {}, texts=[name for name, kind in kinds.items() if kind == "string"])
+    options = dict(options or {}, texts=[name for name, kind in kinds.items() if kind == "string"], commas={})
     parts: list[Any] = []
     for file in files:
         part = _read_file(file, reader or _reader(file) or "read_delimited", options)
@@ -71,10 +71,13 @@ def read_table(path: Path) -> Any:
         if parts and set(part.columns) != set(parts[0].columns) and options.get("header") != "all_files_different_headers":
             raise TableError(f"{file.name} has other columns than {files[0].name}; name only files of one table")
         parts.append(part)
-    table = pandas.concat(parts, ignore_index=True)
+    table, commas = pandas.concat(parts, ignore_index=True), options["commas"]
     for name, options in steps:
         table = _transform(table, name, options)
-    return table.reset_index(drop=True)
+    table = table.reset_index(drop=True)
+    # For each column of numbers that were written with commas: whether these are decimal marks.
+    table.attrs["commas"] = commas
+    return table
 
 
 def require_columns(table: Any, names: list[str], what: str) -> None:
@@ -172,13 +175,13 @@ def _read_delimited(file: Path, options: dict[str, Any]) -> Any:
         table.columns = [f"Column{at + 1}" for at in range(table.shape[1])]
     for name in table.select_dtypes(exclude=["number", "bool"]):
         if name not in options["texts"] and options.get("infer_column_types") is not False:
-            table[name] = _numbers(table[name], delimiter, file.name)
+            table[name] = _numbers(table[name], delimiter, file.name, options["commas"])
         if options.get("empty_as_string") and not pandas.api.types.is_numeric_dtype(table[name]):
             table[name] = table[name].fillna("")
     return table
 
 
-def _numbers(column: Any, delimiter: str, file: str) -> Any:
+def _numbers(column: Any, delimiter: str, file: str, commas: dict[str, bool]) -> Any:
     """The column as numbers, if each of its values is one or stands for a missing one."""
     import pandas
 
@@ -196,6 +199,7 @@ def _numbers(column: Any, delimiter: str, file: str) -> Any:
         return column
     if text.str.contains(",").any():
         print(f"{file}: in `{column.name}` the comma {meaning}", file=sys.stderr)
+        commas[str(column.name)] = meaning == "is the decimal mark"
     return numbers.reindex(column.index)
 
 

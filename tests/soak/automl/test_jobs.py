@@ -7,7 +7,9 @@ import shutil
 import statistics
 import subprocess
 import sys
+import time
 from pathlib import Path
+from unittest import mock
 
 import flaml
 import mlflow
@@ -134,7 +136,11 @@ def test_automl_is_as_good_as_flaml_alone(name):
         seconds = sum(it["tracked"]["metrics"]["cpu_seconds"]["last"] for it in trials)
         ours.append(score(held.target, best_model(run).predict(features)))
         alone = flaml.AutoML(task=task, metric=metric.replace("_score", ""), n_jobs=1, seed=seed, verbose=0, mlflow_logging=False)
-        alone.fit(learnt.drop(columns="target"), learnt.target, time_budget=seconds)
+        # By the wall clock, a busy machine would give it less CPU than the trials had.
+        began = time.process_time()
+        with mock.patch("time.time", time.process_time):
+            alone.fit(learnt.drop(columns="target"), learnt.target, time_budget=seconds)
+        used = time.process_time() - began
         theirs.append(score(held.target, alone.predict(features)))
-        print(f"{run}: {seconds:.0f} s of CPU; AutoML {ours[-1]:.4f}, FLAML alone {theirs[-1]:.4f}")
+        print(f"{run}: {seconds:.0f} s of CPU; AutoML {ours[-1]:.4f}, FLAML alone {theirs[-1]:.4f} in {used:.0f} s")
     assert statistics.mean(ours) >= statistics.mean(theirs) - statistics.pstdev(theirs)

@@ -96,7 +96,7 @@ def test_forecasts_continue_each_series(trial, learner, most):
     given = dict(
         time_column_name="day", time_series_id_column_names="shop", forecast_horizon=7, country_or_region_for_holidays="US"
     )
-    logged, model = trial("forecasting", learner, rows, test, forecasting=given)
+    logged, model = trial("forecasting", learner, rows, test, forecasting=given, seconds=3)
     assert logged["test_normalized_root_mean_squared_error"] < most
     asked = test[["shop", "day"]].astype(str)
     assert model.predict(asked[::-3]) == pytest.approx(model.predict(asked)[::-3])
@@ -160,6 +160,14 @@ def test_semicolons_and_decimal_commas_are_understood(tmp_path):
     found = table(tmp_path, a_csv="\ufeffPreis;Land;n\n1.234,5;NA;1,250\nn/a;DE;2\n")
     assert found == {"Preis": [1234.5, "gap"], "Land": ["NA", "DE"], "n": [1.25, 2]}
     assert table(tmp_path, a_csv='a,b\n"1,250","0,5"\n3,"1,25"\n') == {"a": [1250, 3], "b": [0.5, 1.25]}
+
+
+def test_a_model_takes_rows_as_its_file_has_them(trial, tmp_path):
+    file = tmp_path / "rows.csv"
+    file.write_text("id;size;y\n" + "".join(f"{it};{it}.000,5;{it}\n" for it in range(1, 60)))
+    _, model = trial("regression", "elastic_net", read_table(file))
+    found = model.predict(pandas.DataFrame({"size": ["10.000,5", "20.000", 30_000.5, "n/a"]}))
+    assert found == pytest.approx([10, 20, 30, 30], abs=0.5)
 
 
 def test_an_mltable_is_followed(tmp_path):
