@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
-use serde_json::json;
-use tidegate_tests::{CommandResult, TestCluster};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, TestCluster, TestHome, shared_folder, tidegate_binary};
 
 /// Its loss is lowest at step 1, and there at rate 0.2. Rate 0.4 diverges.
 const TRAIN: &str = r#"
@@ -74,13 +74,52 @@ fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
 }
 
 #[test]
+fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
+    let Some(shared) = shared_folder("spec_converts_automl_as_the_azure_ml_client_does", "azureml") else {
+        return Ok(());
+    };
+    let (home, table) = (TestHome::new()?, fs::read_to_string(shared.join("dev.tsv"))?);
+    let files: Vec<&str> =
+        table.lines().filter_map(|row| Some(row.split_once("\tjob.automl\tA1\tOK")?.0)).collect();
+    assert_eq!(files.len(), 4);
+    for file in files {
+        let mut spec = home.command(&tidegate_binary()?);
+        let ran =
+            CommandResult::run(spec.arg("spec").arg(shared.join("examples").join(file)))?.succeeded()?;
+        let recorded: Value = serde_json::from_slice(&fs::read(shared.join(format!("golden/{file}.json")))?)?;
+        let request = recorded["requests"].as_array().and_then(|all| all.last()).context("no request")?;
+        let bodies = [serde_json::from_str::<Value>(&ran.stdout)?, request["body"].clone()];
+        // Only the service knows the addresses of uploads and of compute, and the client makes up a name.
+        let [ours, theirs] = bodies.map(|mut body| {
+            let mut job = body["properties"].take();
+            (job["computeId"], job["displayName"]) = (json!(job["computeId"].is_string()), Value::Null);
+            for table in ["trainingData", "validationData", "testData"] {
+                job["taskDetails"][table]["uri"] = Value::Null;
+            }
+            job
+        });
+        assert_eq!(ours, theirs, "{file}");
+    }
+    Ok(())
+}
+
+#[test]
 fn mistakes_say_what_to_do() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("work/text.yml", "{type: automl, task: text_ner}")?;
     let job = "type: automl\ntask: regression\ntarget_column_name: y\ntraining_data: {type: mltable, path: ./nowhere}\n";
     cluster.home().write("work/table.yml", job)?;
     cluster.home().write("work/old/flaml.py", "raise ImportError('no FLAML')")?;
+    cluster.home().write("work/latin.csv", b"gr\xf6\xdfe;y\n1;2\n")?;
+    cluster.home().write("work/empty.csv", "x,y\n")?;
     for (line, code, said) in [
+        ("sweep --trials 3 -- sh train.sh {log:1e-5,1e-1}", 2, "two dots"),
+        ("sweep --dry-run -- sh train.sh {0..1..0.3}", 0, "4 numbers from 0.0 to 0.9"),
+        ("sweep --dry-run -- sh train.sh {1,2} {p=0.1}", 0, "{p=0.1} stays as it is"),
+        ("automl --target price --ignore sice rows.csv", 2, "for --ignore"),
+        ("automl --target y latin.csv", 2, "is not in UTF-8"),
+        ("automl --target y empty.csv", 2, "has no rows"),
+        ("automl --target price --budget 6s --dry-run rows.csv", 0, "$0.01 in total"),
         ("sweep --minimize loss -- sh train.sh {0.1..0.9}", 2, "add --trials N or --timeout TIME"),
         ("sweep --trials 3 -- sh train.sh {log:1e-5..}", 2, "a range needs both of its ends"),
         ("sweep --trials 3 -- sh train.sh {log:-5..-1}", 2, "values, not exponents"),
@@ -88,6 +127,8 @@ fn mistakes_say_what_to_do() -> Result<()> {
         ("sweep --stop median -- sh train.sh {1,2}", 2, "add --minimize METRIC"),
         ("sweep -n los --minimize los -- sh train.sh {1,2}", 1, "trials have logged `loss`"),
         ("run best los", 1, "trials have logged `loss`"),
+        ("run best los-1", 3, "it is part of run los"),
+        ("run delete los", 0, "sweep los is deleted, with its trials"),
         ("sweep --minimize loss -- sh tarin.sh {1,2}", 1, "tarin.sh"),
         ("automl --target Price rows.csv", 2, "has size, kind, price; did you mean `price`?"),
         ("automl --target price --dry-run rows.csv", 0, "the task is regression"),

@@ -20,21 +20,24 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidegate_scheduler::Core;
 use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::{Core, State};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
 /// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
 pub(crate) async fn lead(app: &App) {
     let mut events = app.controller.watch_events();
-    let mut revisions: BTreeMap<RunId, watch::Sender<u64>> = BTreeMap::new();
+    let mut revisions: BTreeMap<RunId, watch::Sender<Option<u64>>> = BTreeMap::new();
     let mut tasks = FuturesUnordered::new();
     loop {
         let look = |core: &Core| {
             let state = core.state();
-            let parents: BTreeMap<_, _> = state.steered_parents().filter(|_| !state.is_standby()).collect();
+            // A held parent has no revision to decide by, but a sweep still stops its trials.
+            let held = state.trees().open_parents().filter(|run| is_held(state, *run)).map(|run| (run, None));
+            let steered = state.steered_parents().map(|(run, revision)| (run, Some(revision)));
+            let parents: BTreeMap<_, _> = held.chain(steered).filter(|_| !state.is_standby()).collect();
             (parents, state.trees().has_open_parents())
         };
         let Ok((parents, has_parents)) = app.controller.read(look).await else { return };
@@ -55,6 +58,11 @@ pub(crate) async fn lead(app: &App) {
             }
         }
     }
+}
+
+fn is_held(state: &State, parent: RunId) -> bool {
+    state.has_steps(parent)
+        && state.run(parent).is_some_and(|run| run.elements.is_held() && run.takes_children())
 }
 
 /// Waits for an event that may concern a parent. Returns `false` when the controller stops.

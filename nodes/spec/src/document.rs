@@ -32,7 +32,7 @@ impl Document {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
-            Document::Pipeline(it) if it.json["type"] == "automl" => kind::AUTOML_JOB,
+            Document::Pipeline(it) if PipelineDocument::is_automl(&it.json) => kind::AUTOML_JOB,
             Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
             Document::Pipeline(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_JOB,
             Document::Component(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_COMPONENT,

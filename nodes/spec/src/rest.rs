@@ -1,5 +1,6 @@
 //! Request bodies of Azure ML's REST API.
 
+mod automl;
 mod job;
 mod pipeline;
 mod pool;
@@ -29,6 +30,9 @@ impl RestBody for Document {
             Document::Pool(pool) => pool.rest_body(),
             Document::Pipeline(document) if self.kind() == crate::kind::SWEEP_JOB => {
                 sweep::job(document, pipeline::job(document))
+            }
+            Document::Pipeline(document) if self.kind() == crate::kind::AUTOML_JOB => {
+                automl::job(&document.json, pipeline::job(document))
             }
             Document::Pipeline(document) => pipeline::job(document),
             Document::Component(document) => pipeline::component(document),

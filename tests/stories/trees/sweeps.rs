@@ -107,7 +107,26 @@ fn a_sweep_ends_at_its_limits_and_says_which_metrics_were_logged() -> Result<()>
 
     run("slow", "exec sleep 600", json!({"max_concurrent_trials": 1, "timeout": 1}))?;
     assert_eq!(each(&ended(&cluster, "slow", "Failed")?, "state"), json!(["Stopped"]));
-    assert_says(&cluster, "slow", "reached its time limit")
+    assert_says(&cluster, "slow", "reached its time limit")?;
+
+    // The first trial fails with the best value. The second reaches the target once the sweep is held.
+    let gate = cluster.home().path().join("gate");
+    let wait = format!("until test -e {}; do sleep 0.05; done", gate.display());
+    let command =
+        format!("tidegate metric loss=$x; case $x in 1) exit 1;; 2) {wait};; *) exec sleep 600; esac");
+    let mut job = grid(&command, &[1, 2, 3]);
+    job["limits"] = json!({"target": 2});
+    submit(&cluster, "held", &job)?;
+    let sweep = || cluster.caller()?.get("/runs/held/trials")?.json::<Value>();
+    wait::until_value("the failed trial to rank last", sweep, |it| {
+        each(it, "value") == json!([2.0, 3.0, 1.0])
+    })?;
+    assert_eq!(sweep()?["best"]["number"], 2);
+    said(&cluster, "run hold held")?;
+    fs::write(gate, "")?;
+    wait::until_value("a held sweep to stop its trial", sweep, |it| it["counts"]["stopped"] == 1)?;
+    said(&cluster, "run release held")?;
+    ended(&cluster, "held", "Completed").map(drop)
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub struct TrialsQuery {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialOrder {
-    /// By value, the best first. Trials without a value come last.
+    /// By value, the best first. Then come failed trials, and last those without a value.
     #[default]
     Best,
     /// From the first trial on.
@@ -81,7 +81,7 @@ pub struct SweepView {
     pub planned: u32,
     /// All trials that have begun, by state.
     pub counts: TrialCounts,
-    /// The best completed trial; without one, the best stopped one; else the best of all. Absent while none has a value.
+    /// The best completed trial; without one, the best that runs or was stopped; else the best cancelled one. Never a failed one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub best: Option<TrialView>,
     /// What a user should know, such as the metrics that were logged in place of the objective's.

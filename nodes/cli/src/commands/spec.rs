@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Document, FileKind, ScheduleFile, read_file, rest_body};
+use tidegate_spec::{Document, FileKind, PipelineDocument, ScheduleFile, read_file, rest_body};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,16 +30,12 @@ impl SpecArgs {
             return format.print(&ScheduleFile::read(&self.file)?.rest_body(), |_| String::new());
         }
         let document = read_file(&self.file)?;
-        if matches!(&document, Document::Pipeline(it) | Document::Component(it) if it.has_automl()) {
-            let advice = "`tidegate submit FILE --dry-run` checks the file";
-            return Err(CliError::Usage(format!(
-                "AutoML is not converted to a request of Azure ML; {advice}"
-            )));
-        }
+        // The settings of AutoML for images and text are not known here.
+        let is_automl = matches!(&document, Document::Pipeline(it) if PipelineDocument::is_automl(&it.json));
         let findings = document.findings();
         // The reader of a command job refuses such errors itself.
         if matches!(document, Document::Pipeline(_) | Document::Component(_))
-            && findings.iter().any(|finding| !finding.is_unsupported())
+            && findings.iter().any(|finding| is_automl || !finding.is_unsupported())
         {
             return Err(CliError::Spec(findings));
         }

@@ -23,6 +23,13 @@ pub(crate) fn is_pipeline(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run_status(name).is_ok_and(|status| status.is_pipeline)
 }
 
+/// What a parent and its children are called. `None` for a run that has a command of its own.
+pub(crate) fn kind_and_parts(client: &Client, name: &str) -> Option<(&'static str, &'static str)> {
+    is_pipeline(client, name).then(|| {
+        if super::trials::is_sweep(client, name) { ("sweep", "trials") } else { ("pipeline", "steps") }
+    })
+}
+
 /// The steps that have begun, each with the name of its run. Empty for a run that is no pipeline.
 pub(crate) fn begun(client: &Client, name: &str) -> Result<Vec<(String, String)>, CliError> {
     let tree = if is_pipeline(client, name) { client.run_tree(name)? } else { Vec::new() };

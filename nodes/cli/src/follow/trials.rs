@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use tidegate_api::{RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
-use tidegate_spec::{PipelineDocument, short_number};
+use tidegate_spec::{PipelineDocument, TRIAL_LIMIT, short_number};
 
 /// The pause between two looks at the trials.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -130,8 +130,10 @@ fn summary(sweep: &SweepView) -> String {
             best.number
         ))
     });
+    // Only time limits a sweep with that many.
+    let planned = if sweep.planned < TRIAL_LIMIT { format!(" of {}", sweep.planned) } else { String::new() };
     let parts = [
-        Some(format!("{} of {} trials ended", ended_trials(sweep), sweep.planned)),
+        Some(format!("{}{planned} trials ended", ended_trials(sweep))),
         (!ended.is_empty()).then(|| format!(" ({ended})")),
         (!open.is_empty()).then(|| format!(", {open}")),
         best,

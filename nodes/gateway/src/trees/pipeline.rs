@@ -41,17 +41,17 @@ pub(super) struct OpenPipeline<'a> {
 }
 
 /// Acts after each change of the pipeline, until no more changes are sent.
-pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<u64>) {
+pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<Option<u64>>) {
     let (mut pipeline, mut memory, mut last_problem) = (None, SweepMemory::default(), None);
     while changes.has_changed().is_ok() {
         let revision = *changes.borrow_and_update();
-        let done = match advance(app, id, &mut pipeline, &mut memory).await {
+        let done = match (advance(app, id, &mut pipeline, &mut memory).await, revision) {
             // An accepted pipeline always ends.
-            Err(problem) if !is_passing(&problem) => {
+            (Err(problem), Some(revision)) if !is_passing(&problem) => {
                 let result = RunResult::new(Ending::Failed, problem.detail.clone());
                 send(app, TreeCommand::End { parent: id, revision, result }).await
             }
-            done => done,
+            (done, _) => done,
         };
         if let Err(problem) = done {
             if last_problem.as_ref() != Some(&problem) {

@@ -29,9 +29,10 @@ pub(super) struct SweepMemory {
     starter: TrialStarter,
 }
 
-/// Whether the sweep must be looked at although no trial has ended.
+/// Whether the sweep must be looked at although its revision is the same. That of a held one does not even tell of ended trials.
 pub(super) fn ticks(sweep: &SweepSettings) -> bool {
-    sweep.rules.policy.is_some() || sweep.rules.timeout.is_some() || sweep.rules.max_cost.is_some()
+    let rules = &sweep.rules;
+    rules.policy.is_some() || rules.timeout.is_some() || rules.max_cost.is_some() || rules.target.is_some()
 }
 
 pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ApiResult<()> {
@@ -46,7 +47,10 @@ pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory)
 async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSnapshot) -> ApiResult<()> {
     let (app, id) = (parent.app, parent.id);
     let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
-    let Some(revision) = now.state.steered_revision(id) else { return Ok(()) };
+    let revision = now.state.steered_revision(id);
+    if revision.is_none() && !now.phases.contains(&TrialPhase::Open) {
+        return Ok(());
+    }
     memory.curves.refresh(app, sweep, now).await?;
     let cost = if sweep.rules.max_cost.is_some() { costs::of_run(app, id).await? } else { None };
     let facts = SweepFacts {
@@ -56,9 +60,10 @@ async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSna
         elapsed: now.elapsed,
         cost: cost.map_or(0, |cost| (cost.total * 1e6).round() as u64),
     };
-    let command = match sweep.rules.next(&facts) {
-        None => return Ok(()),
-        Some(SweepAction::Start(positions)) => {
+    let command = match (sweep.rules.next(&facts), revision) {
+        // A held sweep only stops trials.
+        (None, _) | (Some(SweepAction::Start(_) | SweepAction::End(_)), None) => return Ok(()),
+        (Some(SweepAction::Start(positions)), Some(revision)) => {
             match memory.starter.start(parent, now, facts.curves, positions).await {
                 // It would be the same for each further trial. Those that run may finish.
                 Err(problem) if !is_passing(&problem) && now.phases.iter().any(|it| it.is_open()) => {
@@ -74,18 +79,18 @@ async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSna
                 done => return done,
             }
         }
-        Some(SweepAction::StopPoor(poor)) => {
+        (Some(SweepAction::StopPoor(poor)), _) => {
             let trials = poor.iter().map(|(at, poor)| (*at, TrialVerdict::Poor(words::poor(sweep, poor))));
             TreeCommand::Stop { parent: id, trials: trials.collect() }
         }
-        Some(SweepAction::StopAll(positions, limit)) => {
+        (Some(SweepAction::StopAll(positions, limit)), _) => {
             let verdict = TrialVerdict::OverLimit(format!("stopped, since {}", words::limit(sweep, limit)));
             TreeCommand::Stop {
                 parent: id,
                 trials: positions.into_iter().map(|at| (at, verdict.clone())).collect(),
             }
         }
-        Some(SweepAction::End(limit)) => {
+        (Some(SweepAction::End(limit)), Some(revision)) => {
             // A limit that has stopped the last trials has ended the sweep, too.
             let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
             TreeCommand::End { parent: id, revision, result: result(parent, sweep, now, limit).await? }

@@ -98,14 +98,9 @@ fn in_place_of<T>(
 }
 
 impl PipelineDocument {
-    /// Whether it is an AutoML job, or has such a step.
-    pub fn has_automl(&self) -> bool {
-        fn has(map: &Value) -> bool {
-            let mut below =
-                map["jobs"].as_object().into_iter().flat_map(Map::values).chain(map.get("component"));
-            is_automl(map) || below.any(has)
-        }
-        has(&self.json)
+    /// Whether a job or a step in JSON is AutoML.
+    pub fn is_automl(job: &Value) -> bool {
+        is_automl(job)
     }
 
     /// Whether a key says what an AutoML job learns, and from what.
@@ -184,7 +179,10 @@ fn add_search(
     let each = limit("trial_timeout")
         .map_or_else(|| seconds("trial_timeout_minutes", room(30, 1)), |it| it.duration(1))?;
     let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
-    settings["seconds"] = json!(of_budget.map_or(share, |budget| budget.min(share)));
+    let searching = of_budget.map_or(share, |budget| budget.min(share));
+    settings["seconds"] = json!(searching);
+    // Forecasts and backfill would count on the time limit, which is far longer than a small budget.
+    insert(sweep, "tidegate", "expected_time", json!(((searching / SEARCHING) as u64).max(60).min(each)));
     settings["early_termination"] = json!(stops_early);
     sweep["limits"] = json!({
         "max_total_trials": trials, "max_concurrent_trials": at_once.min(trials), "timeout": whole, "trial_timeout": each,

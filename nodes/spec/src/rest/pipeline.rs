@@ -52,6 +52,9 @@ fn put_component(body: &mut Object, component: &Value) {
 /// Unlike the rest of the API, steps have their keys in snake case.
 fn step(name: &str, keys: &Value) -> Value {
     let mut body = Object(keys.as_object().cloned().unwrap_or_default());
+    if PipelineDocument::is_automl(keys) {
+        return automl_step(name, keys, body);
+    }
     let is_parallel = PipelineDocument::is_parallel(keys);
     let mut inline = json!({"type": if is_parallel { "parallel" } else { "command" }});
     if is_parallel {
@@ -96,6 +99,20 @@ fn step(name: &str, keys: &Value) -> Value {
     body.into()
 }
 
+/// It has no component, and its limits are not those of a command.
+fn automl_step(name: &str, keys: &Value, mut body: Object) -> Value {
+    body.0.retain(|key, _| !["$schema", "compute", "tidegate"].contains(&key.as_str()));
+    body.put("name", name);
+    body.put_some("computeId", keys["compute"].as_str().map(compute_name));
+    body.0.entry("log_verbosity").or_insert("info".into());
+    let output = |_: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+        Some(binding) if is_expression(binding) => Some(json!({"value": binding, "type": "literal"})),
+        _ => Some(json!({"job_output_type": port["type"].as_str().unwrap_or("mlflow_model")})),
+    };
+    body.put("outputs", each(&keys["outputs"], output));
+    body.into()
+}
+
 /// Sizes are in bytes, and the keys of partitions are one text.
 fn put_mini_batches(body: &mut Object, keys: &Value) {
     let size = keys["mini_batch_size"].as_str().unwrap_or_default().to_lowercase();
@@ -115,7 +132,7 @@ fn in_snake_case(map: &Value) -> Option<Value> {
 }
 
 /// The body of an input or output, which is that of a command job.
-fn as_in_job(side: &str, port: &Value) -> Option<Value> {
+pub(super) fn as_in_job(side: &str, port: &Value) -> Option<Value> {
     let job = CommandJob::from_json(&json!({"command": "true", side: {"port": port}})).ok()?;
     Some(job.rest_body()["properties"][side]["port"].take())
 }

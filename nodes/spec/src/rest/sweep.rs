@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::automl::capitals;
 use super::{Object, RestBody};
 use crate::duration::iso8601;
 use crate::job::CommandJob;
@@ -50,11 +51,6 @@ fn distribution(keys: &Value) -> Value {
 
 /// A map with its keys in camel case, and its `type` under another key.
 fn typed(map: &Value, type_key: &str) -> Option<Map<String, Value>> {
-    let capitals = |words: &str| -> String {
-        let mut words: Vec<String> = words.split('_').map(str::to_owned).collect();
-        words.iter_mut().filter_map(|word| word.get_mut(..1)).for_each(str::make_ascii_uppercase);
-        words.concat()
-    };
     let entry = |(key, value): (&String, &Value)| match key.split_once('_') {
         None if key == "type" => (type_key.to_owned(), capitals(value.as_str().unwrap_or_default()).into()),
         None => (key.clone(), value.clone()),

@@ -3,7 +3,7 @@
 use super::control::for_each;
 use crate::array_index::element_at;
 use crate::error::CliError;
-use crate::follow::steps::is_pipeline;
+use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use crate::table::count;
@@ -99,8 +99,8 @@ impl RunCancelArgs {
                 note(format_args!("element {element} of run {name} is being cancelled"))
             }
             1 => note(format_args!("run {name} is being cancelled")),
-            _ if is_pipeline(client, name) => {
-                note(format_args!("pipeline {name} is being cancelled, with its steps"))
+            _ if let Some((kind, parts)) = kind_and_parts(client, name) => {
+                note(format_args!("{kind} {name} is being cancelled, with its {parts}"))
             }
             many => note(format_args!("{many} elements of run {name} are being cancelled")),
         }

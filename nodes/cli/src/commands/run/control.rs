@@ -3,7 +3,7 @@
 use super::tracked::{is_unknown_run, runs_of};
 use crate::duration::{clock_time, duration};
 use crate::error::CliError;
-use crate::follow::steps::is_pipeline;
+use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
@@ -52,9 +52,13 @@ impl RunNamesArgs {
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
-            let had_steps = is_pipeline(client, name);
+            let words = kind_and_parts(client, name);
             match client.delete_run(name) {
-                Ok(()) if had_steps => note(format_args!(
+                Ok(()) if words == Some(("sweep", "trials")) => note(format_args!(
+                    "sweep {name} is deleted, with its trials. Sweeps that reused a trial keep its results, which may be reused \
+                     again; to replace them, submit with `--set is_deterministic=false`"
+                )),
+                Ok(()) if words.is_some() => note(format_args!(
                     "pipeline {name} is deleted, with its steps. Pipelines that reused a step keep its results, which may be \
                      reused again; to replace them, submit with `--set settings.force_rerun=true`"
                 )),

@@ -258,9 +258,21 @@ impl RunDownloadArgs {
             && let Some(attempt) = self.attempt
         {
             note(format_args!("attempt {attempt} of run {name} has stored no output files"));
+        } else if found.is_empty()
+            && PipelineDocument::is_sweep(&run.job)
+            && run.summary.state != tidegate_api::RunState::Completed
+        {
+            note(format_args!(
+                "sweep {name} has not completed, so it has no outputs; `tidegate run best {name}` fetches those of a trial"
+            ));
         } else if found.is_empty() {
             let yet = if run.summary.state.is_over() { "" } else { " yet" };
             note(format_args!("run {name} has no output files{yet}"));
+        }
+        for (output, _) in run.job["tidegate"]["data"]["outputs"].as_object().into_iter().flatten() {
+            note(format_args!(
+                "the output `{output}` is in a datastore; fetch it with `tidegate data cp azureml://jobs/{name}/outputs/{output} {output}`"
+            ));
         }
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();
         for output in found.iter().map(|found| &found.output) {

@@ -113,7 +113,7 @@ impl RunLogsArgs {
         if self.attempt.or(self.rank).or(self.element).is_some() {
             let name = &self.name;
             return Err(CliError::Usage(format!(
-                "run {name} is a pipeline; for an attempt, a rank or an element, name the run of a step, such as {name}-STEP"
+                "run {name} has no log of its own; for an attempt, a rank or an element, name a run that `tidegate run show {name}` lists"
             )));
         }
         let print = |child: &ChildView, label: &str| {

@@ -2,7 +2,7 @@
 
 use crate::array_index::element_at;
 use crate::error::CliError;
-use crate::follow::steps::is_pipeline;
+use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::Touched;
@@ -24,7 +24,7 @@ impl RunRetryArgs {
         for name in &self.names {
             let touched = client.retry_run(name, element_at(client, name, self.element)?)?;
             match touched.elements {
-                _ if is_pipeline(client, name) => note_pipeline(client, name)?,
+                _ if let Some(words) = kind_and_parts(client, name) => note_parent(client, name, words)?,
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
             }
@@ -43,12 +43,12 @@ impl RunRetryArgs {
     }
 }
 
-fn note_pipeline(client: &Client, name: &str) -> Result<(), CliError> {
+fn note_parent(client: &Client, name: &str, (kind, parts): (&str, &str)) -> Result<(), CliError> {
     let held = client.run(name, None)?.summary.held.then(|| {
         format!("is still held; after `tidegate run release {name}{}` it ", client.workspace_option())
     });
     note(format_args!(
-        "pipeline {name} {}goes on with the steps that have not completed, as they were submitted; to run changed code, \
+        "{kind} {name} {}goes on with the {parts} that have not completed, as they were submitted; to run changed code, \
          submit it again",
         held.unwrap_or_default()
     ));

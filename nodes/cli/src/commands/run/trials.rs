@@ -57,7 +57,8 @@ impl RunBestArgs {
         };
         let Some(trial) = &sweep.best else {
             note(format_args!(
-                "no trial of {name} has a value of `{metric}`{}",
+                "no trial of {name}{} has a value of `{metric}`{}",
+                if sweep.counts.failed > 0 { " that has not failed" } else { "" },
                 if sweep.state.is_over() { "" } else { " yet" }
             ));
             sweep.notes.iter().for_each(note);

@@ -2,9 +2,10 @@
 
 use crate::error::CliError;
 use crate::follow;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_client::Client;
+use tidegate_spec::PipelineDocument;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunWaitArgs {
@@ -14,7 +15,13 @@ pub(crate) struct RunWaitArgs {
 
 impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let status = if follow::trials::is_sweep(client, &self.name) {
+        let (name, workspace) = (&self.name, client.workspace_option());
+        // Waiting reports an unknown run or a silent server.
+        let run = client.clone().notifying(drop).run(name, None).ok();
+        if run.as_ref().is_some_and(|run| run.summary.held && !run.summary.state.is_over()) {
+            note(format_args!("run {name} is held until `tidegate run release {name}{workspace}`"));
+        }
+        let status = if run.is_some_and(|run| PipelineDocument::is_sweep(&run.job)) {
             follow::trials::wait(client, &self.name)?
         } else if follow::steps::is_pipeline(client, &self.name) {
             follow::steps::wait(client, &self.name, None)?

@@ -99,7 +99,12 @@ impl AutoMlArgs {
     }
 
     fn task(&self) -> Result<&str, CliError> {
-        let values = target_values(&self.data, &self.target)?;
+        let others = [
+            ("--ignore", &self.ignore[..]),
+            ("--series", &self.series[..]),
+            ("--time-column", self.time_column.as_slice()),
+        ];
+        let values = target_values(&self.data, &self.target, &others)?;
         if let Some(task) = self.task.as_deref().or(self.time_column.as_ref().map(|_| "forecasting")) {
             return Ok(task);
         }
@@ -137,8 +142,13 @@ fn table(path: &Path) -> Value {
     json!({"type": kind, "path": path.to_string_lossy()})
 }
 
-/// The first values of a column, if the data is a delimited file here. Refuses a column that it lacks.
-fn target_values(file: &Path, target: &str) -> Result<Option<Vec<String>>, CliError> {
+/// The first values of a column, if the data is a delimited file here. Refuses what each trial would refuse: a column
+/// that it lacks, also among those that `others` options name, and a file without rows or in another encoding.
+fn target_values(
+    file: &Path,
+    target: &str,
+    others: &[(&str, &[String])],
+) -> Result<Option<Vec<String>>, CliError> {
     let is_delimited = file
         .extension()
         .is_some_and(|it| ["csv", "tsv", "txt"].iter().any(|end| it.eq_ignore_ascii_case(end)));
@@ -151,6 +161,11 @@ fn target_values(file: &Path, target: &str) -> Result<Option<Vec<String>>, CliEr
     // UTF-16.
     if head.contains(&0) {
         return Ok(None);
+    }
+    let refuse = |what: &str| CliError::Usage(format!("{} {what}", file.display()));
+    // The head may end within a character.
+    if std::str::from_utf8(&head).is_err_and(|error| error.error_len().is_some()) {
+        return Err(refuse("is not in UTF-8; save it so, or name its `encoding` in an MLTable file"));
     }
     let text = String::from_utf8_lossy(&head);
     let rows = |delimiter| {
@@ -165,14 +180,21 @@ fn target_values(file: &Path, target: &str) -> Result<Option<Vec<String>>, CliEr
         .into_records()
         .flatten();
     let header = rows.next().unwrap_or_default();
-    let Some(at) = header.iter().position(|name| name == target) else {
-        let advice = nearest(target, header.iter())
-            .map_or("name one of them".to_owned(), |near| format!("did you mean `{near}`?"));
-        let known = header.iter().take(30).collect::<Vec<_>>().join(", ");
-        return Err(CliError::Usage(format!(
-            "--target: {} has no column `{target}`. Its first line has {known}; {advice}",
-            file.display()
-        )));
+    let position = |option: &str, column: &str| {
+        header.iter().position(|name| name == column).ok_or_else(|| {
+            let advice = nearest(column, header.iter())
+                .map_or("name one of them".to_owned(), |near| format!("did you mean `{near}`?"));
+            let known = header.iter().take(30).collect::<Vec<_>>().join(", ");
+            refuse(&format!("has no column `{column}` for {option}. Its first line has {known}; {advice}"))
+        })
     };
-    Ok(Some(rows.filter_map(|row| row.get(at).map(str::to_owned)).collect()))
+    let at = position("--target", target)?;
+    for (option, columns) in others {
+        columns.iter().try_for_each(|column| position(option, column).map(drop))?;
+    }
+    let values: Vec<String> = rows.filter_map(|row| row.get(at).map(str::to_owned)).collect();
+    if values.is_empty() {
+        return Err(refuse("has no rows below its first line; name a file with rows to learn from"));
+    }
+    Ok(Some(values))
 }

@@ -132,7 +132,10 @@ impl SubmitArgs {
         name: &str,
     ) -> Result<(), CliError> {
         let status = trials::wait(client, name)?;
-        let sweep = trials::best(client, name, trials::ROWS)?;
+        let mut sweep = trials::best(client, name, trials::ROWS)?;
+        sweep
+            .notes
+            .retain(|note| status.result.as_ref().is_none_or(|result| !result.contains(note.as_str())));
         match format {
             OutputFormat::Table if self.stream => format.print(&sweep, trials::table)?,
             OutputFormat::Table => note(trials::table(&sweep)),

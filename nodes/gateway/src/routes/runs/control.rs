@@ -79,7 +79,7 @@ pub(crate) async fn set(
         change.timeout.is_some() || change.expected_time.is_some() || change.max_concurrent.is_some();
     if is_of_command && live_view::run(&app, workspace.clone(), run.clone()).await?.settings.tree.has_steps {
         return Err(bad_request(format!(
-            "run {run} is a pipeline, which has only a priority and a team; change the run of one of its steps"
+            "run {run} runs no command itself, so only its priority and team can change; change the run of one of its steps or trials"
         )));
     }
     if change.timeout.is_some()

@@ -98,7 +98,7 @@ fn summary(state: RunState, run: &Run) -> String {
     match (state, run.elements.count()) {
         (RunState::Queued, 1) => format!("{name} is queued"),
         (RunState::Running, 1) if !run.has_pool() && run.elements.is_held() => {
-            format!("{name} starts no steps")
+            format!("{name} starts nothing more")
         }
         (state, 1) => format!("{name} does not wait: it is {state}"),
         (_, count) if counts.waiting > 0 => {

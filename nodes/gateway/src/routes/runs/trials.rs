@@ -10,6 +10,7 @@ use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use tidegate_api::{SweepView, Timestamp, TrialOrder, TrialState, TrialView, TrialsQuery};
 use tidegate_scheduler::command::TrialVerdict;
+use tidegate_scheduler::message::End;
 use tidegate_spec::{SweepSettings, hide_passwords};
 
 const MAX_TRIALS: usize = 1000;
@@ -30,10 +31,12 @@ pub(crate) async fn list(
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
     let plan = if run.settings.tree.has_steps { Some(plan_of_run(&app, run.id).await?) } else { None };
     let (sweep, _) = plan.as_ref().and_then(|plan| plan.sweep()).ok_or_else(|| {
-        bad_request(format!(
-            "run {0} is no sweep, so it has no trials; a step that is one has the name {0}-STEP",
-            run.name
-        ))
+        let advice = match &run.parent {
+            _ if plan.is_some() => format!("; a step that is one has the name {}-STEP", run.name),
+            Some(parent) => format!("; it is part of run {parent}"),
+            None => String::new(),
+        };
+        bad_request(format!("run {} is no sweep, so it has no trials{advice}", run.name))
     })?;
     let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_TRIALS);
@@ -44,7 +47,9 @@ pub(crate) async fn list(
     let mut all: Vec<u32> = (0..now.runs.len() as u32).filter(is_listed).collect();
     match query.order.unwrap_or_default() {
         TrialOrder::Best => {
-            all.sort_by(|a, b| sweep.rules.goal.order(values[*a as usize].0, values[*b as usize].0))
+            let value = |at: u32| values[at as usize].0;
+            let class = |at: u32| (value(at).is_none(), now.trial_state(at) == Some(TrialState::Failed));
+            all.sort_by(|a, b| class(*a).cmp(&class(*b)).then(sweep.rules.goal.order(value(*a), value(*b))));
         }
         TrialOrder::Number => {}
         TrialOrder::Newest => all.reverse(),
@@ -115,8 +120,11 @@ async fn views(
                 view.ended_at =
                     row.ended.filter(|_| view.state != TrialState::Queued).and_then(Timestamp::of);
                 if view.state == TrialState::Failed {
-                    view.result =
-                        row.reason.or(row.report.map(|it| hide_passwords(&it.end.to_string()).into_owned()));
+                    view.result = row.reason.or(row.report.map(|report| match report.end {
+                        // In a sweep, `limits.timeout` is that of all trials.
+                        End::TimedOut => "ran longer than the time limit of a trial".to_owned(),
+                        end => hide_passwords(&end.to_string()).into_owned(),
+                    }));
                 }
             }
             all.push(view);

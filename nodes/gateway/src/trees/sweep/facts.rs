@@ -121,8 +121,14 @@ impl SweepSnapshot {
         .await
     }
 
+    /// A failed trial is never the best. One that still runs ranks with the stopped ones, or the worst would lead for having
+    /// been stopped first.
     pub(crate) fn best(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Option<u32> {
-        sweep.rules.best(self.phases.iter().copied().zip(values.iter().map(|(value, _)| *value)))
+        sweep.rules.best(self.phases.iter().zip(values).map(|(phase, (value, _))| match *phase {
+            TrialPhase::Ended(Ending::Failed) => (*phase, None),
+            phase if phase.is_open() => (TrialPhase::Stopped, *value),
+            phase => (phase, *value),
+        }))
     }
 
     fn completed(&self) -> impl Iterator<Item = RunId> + '_ {

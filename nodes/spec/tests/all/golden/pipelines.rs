@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use tidegate_spec::{Document, read_file, rest_body};
+use tidegate_spec::{read_file, rest_body};
 
 use super::{golden, is_generated, rows, shared};
 
@@ -62,10 +62,6 @@ fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refuse
             if must_run || !finding.is_unsupported() || finding.place().line.is_none() {
                 wrong.push(finding.to_string());
             }
-            continue;
-        }
-        // It is not converted.
-        if matches!(&document, Document::Pipeline(it) if it.has_automl()) {
             continue;
         }
         let recorded = std::fs::read_to_string(azureml.join(format!("golden/{}.json", row.path))).unwrap();

@@ -60,7 +60,9 @@ impl TypedSpace {
         if tight.contains(|letter: char| letter.is_whitespace() || "\"'$;".contains(letter)) {
             return Ok(None);
         }
-        let (distribution, size, meaning) = if tight.contains(',') {
+        let (distribution, size, meaning) = if tight.contains(',') && tight.starts_with("log:") {
+            return Err(refuse("a range has two dots between its bounds: {log:1e-5..1e-1}"));
+        } else if tight.contains(',') {
             let values: Vec<Value> = tight.split(',').map(value_of).collect();
             let count = values.len() as u64;
             (
@@ -71,6 +73,8 @@ impl TypedSpace {
         } else if tight.contains("..") || tight.starts_with("log:") {
             range(&tight).map_err(refuse)?
         } else {
+            self.meanings
+                .extend(name.map(|_| format!("{{{inner}}} stays as it is: a parameter has several values")));
             return Ok(None);
         };
         let name = match name {
@@ -134,7 +138,9 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
         [low, high, step] if !is_log => (low, high, Some(step)),
         _ => return Err(FORMS),
     };
-    let between = format!("from {} to {}", texts[0], texts[1]);
+    // `007` reaches the command as 7.
+    let between =
+        if is_whole { format!("from {low} to {high}") } else { format!("from {} to {}", texts[0], texts[1]) };
     match (is_log, step) {
         _ if high <= low => Err("the second bound must be above the first"),
         (true, _) if low <= 0.0 => {
@@ -157,11 +163,13 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
                 format!("whole numbers {between}"),
             ))
         }
-        (false, None) => Ok((
-            json!({"type": "uniform", "min_value": low, "max_value": high}),
-            None,
-            format!("numbers {between}"),
-        )),
+        (false, None) => {
+            let is_wide = low > 0.0 && high / low >= 999.0;
+            let hint = is_wide
+                .then(|| format!(", of which few are small; {{log:{bounds}}} tries each power of ten"));
+            let distribution = json!({"type": "uniform", "min_value": low, "max_value": high});
+            Ok((distribution, None, format!("numbers {between}{}", hint.unwrap_or_default())))
+        }
         (false, Some(step)) => {
             let count = ((high - low) / step + 1e-9).floor() + 1.0;
             if !(2.0..=10_000.0).contains(&count) {
@@ -172,7 +180,7 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
             let values = (0..count as u32).map(|at| rounded(rounded(f64::from(at) * step) + low));
             let values: Value =
                 values.map(|value| if is_whole { json!(value as i64) } else { json!(value) }).collect();
-            let meaning = format!("{count} numbers {between}");
+            let meaning = format!("{count} numbers from {} to {}", values[0], values[count as usize - 1]);
             Ok((json!({"type": "choice", "values": values}), Some(count as u64), meaning))
         }
     }
