@@ -169,11 +169,14 @@ portable: $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or lat
 WHEELS := $(TARGET)/wheels
 WHEEL_MAX_BYTES := 40000000
 
+# zig's linker keeps either 5 MB of debug information or no function names at all, so `strip` removes the first afterwards.
 wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
 	.ci/needs
-	rm -f $(WHEELS)/tidegate-*.whl
+	rm -rf $(WHEELS)/tidegate-*
 	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --release --zig --target $(PORTABLE) \
 		--compatibility manylinux_$(subst .,_,$(GLIBC)) --out $(WHEELS)
+	cd $(WHEELS) && $(ZIG)/bin/wheel unpack tidegate-*.whl && strip --strip-debug tidegate-*/*.data/scripts/tidegate && \
+		$(ZIG)/bin/wheel pack tidegate-*/ && rm -r tidegate-*/
 	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
 
 test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has, without Rust, and run the manual's first example
@@ -181,7 +184,7 @@ test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has,
 		$(PYTHON_BIN)/pytest -p no:cacheprovider python/tests/installed_wheel.py
 
 $(ZIG)/bin/maturin: $(ZIG)/installed
-	$(ZIG)/bin/$(PIP_INSTALL) maturin==1.17.0
+	$(ZIG)/bin/$(PIP_INSTALL) maturin==1.17.0 wheel==0.48.0
 	touch $@
 
 $(ZIG)/installed:
