@@ -148,6 +148,15 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     cluster
         .tidegate(["deployment", "apply", &deployment(cluster.home(), "green", "green", "")?])?
         .succeeded()?;
+    // A client repeats a change whose answer it has not got.
+    let headers = [("Idempotency-Key", "once"), ("Content-Type", "application/json")];
+    for _ in 0..2 {
+        let change = br#"{"mirror_traffic": {"green": 100}}"#;
+        assert_eq!(
+            cluster.caller()?.send_with("POST /api/v1/endpoints/e/traffic", &headers, change)?.status,
+            200
+        );
+    }
     cluster.tidegate(["endpoint", "traffic", "e", "--mirror", "green=100"])?.succeeded()?;
     assert_eq!(caller.ask(json!({"row": 7}))?.body["colour"], "blue");
     let copies = || Ok(cluster.json(["endpoint", "show", "e"])?["deployments"][1]["requests"].take());

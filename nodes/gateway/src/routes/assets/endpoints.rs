@@ -41,7 +41,7 @@ pub(crate) async fn set_traffic(
     let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
     let spec =
         EndpointSpec::from_json(&json!(wanted.into_inner().0)).map_err(|error| bad_spec("", &[error]))?;
-    let labels = traffic_labels(&spec, &table, Some(&endpoint), true)?;
+    let labels = traffic_labels(&spec, &table, Some(&endpoint), false)?;
     app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels }))
         .await?;
     status::answer(&app, &scope, &name).await

@@ -82,28 +82,29 @@ async fn complete_endpoint(
         keys.retain(|key, _| ![TRAFFIC, MIRROR, "$schema", "name"].contains(&key.as_str()));
         keys.insert("owner".to_owned(), known.map_or(caller.user(), |it| &it.owner).into());
     }
-    traffic_labels(&spec, &table, known, false)
+    traffic_labels(&spec, &table, known, true)
 }
 
-/// The labels that change. A file may name deployments that come later.
+/// The labels to set. A file may name deployments that come later.
 pub(super) fn traffic_labels(
     wanted: &EndpointSpec,
     table: &RoutingTable,
     known: Option<&StoredEndpoint>,
-    must_exist: bool,
+    is_from_file: bool,
 ) -> ApiResult<LabelChanges> {
     let mut labels = LabelChanges::new();
     for (key, shares) in [(TRAFFIC, &wanted.traffic), (MIRROR, &wanted.mirror_traffic)] {
+        let Some(shares) = shares else { continue };
         let text = json!(shares).to_string();
-        let Some(shares) =
-            shares.as_ref().filter(|_| known.and_then(|it| it.asset.labels().get(key)) != Some(&text))
-        else {
+        if known.and_then(|it| it.asset.labels().get(key)) == Some(&text) {
+            // A request that is repeated must give the same command, or its idempotency key is refused.
+            labels.extend((!is_from_file).then(|| (key.to_owned(), Some(text))));
             continue;
-        };
+        }
         for (name, endpoint) in shares.keys().filter_map(|name| Some((name, known?))) {
             let of = &endpoint.key.name;
             match table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()) {
-                None if must_exist => {
+                None if !is_from_file => {
                     return Err(Refusal::unknown_asset(&endpoint.deployment_key(name), None).into());
                 }
                 Some(it) if it.stored.is_broken() => {
