@@ -18,44 +18,48 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
-CALLERS, EACH, SINGLE, STARTS = 16, 300, 1000, 5
+# A measurement has a time and no count, so that a slow system ends too.
+CALLERS, SECONDS, STARTS = 16, 3, 5
 SCRIPT = "def init(): pass\ndef run(text): return 'done'\n"
 
 
-def seconds(url, key, count):
-    """The time of each request on one connection. A library would cost more than what is measured."""
-    parts, times = urlsplit(url), []
+def seconds(url, key, duration=0):
+    """The time of each request on one connection; at least one is sent. A library would cost more than what is measured."""
+    parts, times, end = urlsplit(url), [], time.perf_counter() + duration
     request = f"POST {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nAuthorization: Bearer {key}\r\nContent-Length: 2\r\n\r\n{{}}"
     with socket.create_connection((parts.hostname, parts.port)) as connection:
-        for _ in range(count):
+        while not times or time.perf_counter() < end:
             began, answer = time.perf_counter(), b""
             connection.sendall(request.encode())
             while not answer.endswith((b'"done"', b"\r\n0\r\n\r\n")):
-                answer += connection.recv(4096)
-                assert answer.startswith(b"HTTP/1.1 200"), answer
+                answer += (piece := connection.recv(4096))
+                assert piece and answer.startswith(b"HTTP/1.1 200"), answer
             times.append(time.perf_counter() - began)
     return times
 
 
 def median(url, key=""):
-    return round(statistics.median(seconds(url, key, SINGLE)) * 1e6)
+    # Processes that have just started may still be loading.
+    seconds(url, key, SECONDS)
+    return round(statistics.median(seconds(url, key, SECONDS)) * 1e6)
 
 
 def rate(url, key=""):
     with ThreadPoolExecutor(CALLERS) as callers:
         began = time.perf_counter()
-        list(callers.map(lambda _: seconds(url, key, EACH), range(CALLERS)))
-        return round(CALLERS * EACH / (time.perf_counter() - began))
+        count = sum(callers.map(lambda _: len(seconds(url, key, SECONDS)), range(CALLERS)))
+        return round(count / (time.perf_counter() - began))
 
 
 def direct():
     """The same scoring server, without Tidegate."""
     server = Path(sys.argv[1], "../nodes/admission/programs/tidegate_serve.py")
     began = time.perf_counter()
-    with subprocess.Popen(["python3", "-u", server, "--script", "score.py"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+    command = ["python3", "-u", server, "--script", "score.py"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         try:
             url = "http://" + re.search(r"listening on (\S+)", process.stdout.readline().decode())[1] + "/score"
-            seconds(url, "", 1)
+            seconds(url, "")
             own_start = time.perf_counter() - began
             return median(url), round(own_start * 1e3)
         finally:
@@ -73,13 +77,15 @@ def by_tidegate():
         for _ in range(STARTS):
             while client.endpoint("e").status()["deployments"][0]["instances"]:
                 time.sleep(0.1)
-            starts += seconds(url, key, 1)
+            starts += seconds(url, key)
         return median(url, key), rate(url, key), round(statistics.median(starts) * 1e3)
 
 
 def by_ray():
     # As in python_calls.py: otherwise Ray listens beyond loopback, and asks the metadata addresses of clouds where it runs.
     os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0", HOME=os.getcwd())
+    # Ray gives its workers a low priority, which would count against it on a busy machine.
+    os.environ["RAY_worker_niceness"] = "0"
     Path("ray_bootstrap_config.yaml").write_text("{}")
     import ray
     from ray import serve
