@@ -124,6 +124,11 @@ try {
   page.setDefaultTimeout(120_000);
   await page.goto(`/#code=${(await post("/sessions:code", {})).code}`);
   await page.locator("main .stats").first().waitFor();
+  for (const path of process.env.PICTURES ? ["/", "/runs", "/nodes", "/pools/lab"] : []) {
+    await page.goto(path);
+    await page.waitForFunction(() => document.querySelector("main h1") && !document.querySelector(".loading"));
+    await page.screenshot({ path: `${process.env.PICTURES}/bench${path.replaceAll("/", "-")}.png` });
+  }
   const figures = {
     first_page: await kilobytes(["portal.js", "chunk.js", "portal.css"]),
     all_files: await kilobytes(await readdir("dist")),

@@ -84,7 +84,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
       />
     );
   // That nobody knows when is no headline: the reasons come first then.
-  const isKnown = estimate?.p50_ms != null;
+  const isKnown = estimate?.p50_ms != null && (estimate.latest_ms != null || !estimate.depends_on?.length);
   const sentence = <Sentence text={capital(estimate?.text ?? "")} />;
   const when = estimate && (
     <div class="verdict">
