@@ -21,7 +21,7 @@ mkdir export/set
 echo first >export/set/a
 touch /var/lib/nfs/etab
 mount -t nfsd nfsd /proc/fs/nfsd
-exportfs -o rw,fsid=0,no_root_squash,no_subtree_check 127.0.0.1:$PWD/export
+exportfs -i -o rw,fsid=0,no_root_squash,no_subtree_check 127.0.0.1:$PWD/export
 rpc.mountd -N 2 -N 3
 rpc.nfsd -N 3 --grace-time 10 2
 
@@ -48,14 +48,15 @@ END
 }
 job mounted ro_mount rw_mount
 job copied download upload
-tidegate run wait mounted copied
+for name in mounted copied; do tidegate run wait $name; done
 [ "$(cat export/mounted/a export/copied/a)" = $'first\nfirst' ]
 
 job hangs ro_mount rw_mount 'touch /run/lab/began; until [ -e /run/lab/go ]; do sleep 0.1; done;'
 until [ -e began ]; do sleep 0.2; done
 rpc.nfsd 0
 touch go
-tidegate submit --compute two --cpus 1 --stream -- true
+echo '{command: "true", compute: two, resources: {cpus: 1}}' >other.yml
+tidegate submit other.yml --stream
 tidegate run cancel hangs
 tidegate run wait hangs || true
 tidegate run show hangs | grep Canceled
