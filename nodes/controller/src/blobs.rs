@@ -5,6 +5,7 @@ pub(crate) mod code_times;
 pub(crate) mod job_specs;
 pub(crate) mod locked_copies;
 pub(crate) mod log_copies;
+pub(crate) mod output_checks;
 pub(crate) mod output_expiry;
 pub(crate) mod piece_reader;
 pub(crate) mod requests;

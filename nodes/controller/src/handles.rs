@@ -3,6 +3,7 @@
 use crate::actors::history::HistoryActor;
 use crate::blobs::job_specs::JobSpecCache;
 use crate::blobs::locked_copies::LockedCopies;
+use crate::blobs::output_checks::OutputChecks;
 use crate::configuration::LiveSettings;
 use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
@@ -43,6 +44,7 @@ pub(crate) struct Handles {
     pub(crate) log_copies: LockedCopies,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) job_specs: JobSpecCache,
+    pub(crate) output_checks: OutputChecks,
     pub(crate) node_links: NodeLinks,
     pub(crate) peers: Peers,
     pub(crate) forwarder: Forwarder,

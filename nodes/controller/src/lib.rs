@@ -43,6 +43,7 @@ mod webhooks;
 pub use backup::NoBackup;
 pub use backup::lost_majority::LostMajority;
 pub use backup::restore::{RestorableCluster, RestoreError};
+pub use blobs::output_checks::OutputCheck;
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
 pub use config::{CloudConfig, ControllerConfig, NodeSetup, SetUpNode};

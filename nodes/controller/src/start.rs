@@ -219,6 +219,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         blobs,
         snapshots,
         job_specs: JobSpecCache::default(),
+        output_checks: Default::default(),
         node_links: NodeLinks::default(),
         forwarder: Forwarder::new(peers.clone()),
         peers,
@@ -233,7 +234,6 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         removed: RemovalSignal::default(),
     });
     handles.peers.on_events(Arc::new(DialledLinks(handles.clone())));
-
     let nodes = config.nodes_folder(&folder);
     let providers = Providers::new(nodes, authority, controllers.path().to_owned(), &member.cluster, &config);
     let pools = Pools::new(threads.pool.handle(), providers, handles.core.clone());

@@ -191,6 +191,7 @@ impl Gateway {
                     ended = server => ended,
                     () = routes::past::sampler::keep_sampling(&of_trees) => Ok(()),
                     () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
+                    () = while_leading(&of_trees, crate::trees::publishable::lead) => Ok(()),
                     () = while_leading(&of_trees, crate::trees::published::lead) => Ok(()),
                     () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
                     () = while_leading(&of_trees, serving::lead::lead) => Ok(()),

@@ -7,6 +7,7 @@ mod item_counts;
 mod models;
 pub(crate) mod pipeline;
 pub(crate) mod preview;
+pub(crate) mod publishable;
 pub(crate) mod published;
 mod results;
 pub(crate) mod reuse;

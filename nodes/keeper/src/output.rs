@@ -97,16 +97,17 @@ impl CommandOutput {
                 return Ok((CommandOutput::default(), None));
             }
         };
+        let mut order = OutputOrder::new(&request.stdout);
+        // The transfers of a run's inputs have printed there.
+        order.is_at_stderr =
+            err.as_ref().is_some_and(|log| log.metadata().is_ok_and(|found| found.len() > 0));
         let mut streams = vec![OutputStream::new(from_out, out)];
         let mut ends = PipeEnds { stdout, stderr: None };
         if let (Some(log), Some((from, end))) = (err, from_err) {
             streams.push(OutputStream::new(from, log));
             ends.stderr = Some(end);
         }
-        Ok((
-            CommandOutput { streams, ends: None, order: Some(OutputOrder::new(&request.stdout)) },
-            Some(ends),
-        ))
+        Ok((CommandOutput { streams, ends: None, order: Some(order) }, Some(ends)))
     }
 
     /// Keeps the ends of a command that has started, for as long as it counts as short.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -45,22 +46,28 @@ fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
 }
 
 impl Rclone {
-    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
-        let mut report = RcloneReport::default();
-        let command = |how: &[&str], path: &str| {
-            let words = [&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat();
-            self.command(&words, None)
-        };
-        // Nothing else is listed for a file. A key for one prefix may not be allowed to ask that about a folder.
+    fn lsjson(&self, how: &[&str], path: &str) -> Result<Command, RemoteFault> {
+        self.command(&[&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat(), None)
+    }
+
+    /// The file at the path itself, if there is one. A key for one prefix may not be allowed to ask that about a folder.
+    fn file(&self, on_moved: OnMoved<'_>) -> Result<Option<RcloneEntry>, RemoteFault> {
         let read = |printed: &mut dyn Read| {
             Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
         };
-        match self.run(command(&["--stat"], &self.target)?, &mut RcloneReport::default(), on_moved, read) {
-            Ok(Some(file)) if !file.is_dir => {
-                return RemoteListing { is_file: true, entries: vec![file.into()] }.checked();
-            }
-            Ok(_) | Err(RemoteFault::Denied { .. }) => {}
-            Err(fault) => return Err(fault),
+        match self.run(self.lsjson(&["--stat"], &self.target)?, &mut RcloneReport::default(), on_moved, read)
+        {
+            Ok(found) => Ok(found.filter(|found| !found.is_dir)),
+            Err(RemoteFault::Denied { .. }) => Ok(None),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    pub(crate) fn list(&self, depth: ListDepth, on_moved: OnMoved<'_>) -> Result<RemoteListing, RemoteFault> {
+        let mut report = RcloneReport::default();
+        // Nothing else is listed for a file.
+        if let Some(file) = self.file(on_moved)? {
+            return RemoteListing { is_file: true, is_part: false, entries: vec![file.into()] }.checked();
         }
         let read = |printed: &mut dyn Read| {
             let mut listing = RemoteListing::default();
@@ -71,7 +78,7 @@ impl Rclone {
             Ok(listing)
         };
         let how: &[&str] = if depth == ListDepth::All { &["--recursive", "--fast-list"] } else { &[] };
-        let listing = self.run(command(how, &self.folder)?, &mut report, on_moved, read)?;
+        let listing = self.run(self.lsjson(how, &self.folder)?, &mut report, on_moved, read)?;
         // rclone skips what it cannot name, and succeeds.
         report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))
     }
@@ -88,9 +95,16 @@ impl Rclone {
             _ => ("copy", &self.folder, to.to_owned()),
         };
         let to = to.to_string_lossy();
-        let words = [&[verb, "--ignore-existing"], &COPY[..], &["--", from, &to]].concat();
+        let only: &[&str] = if listing.is_part { &["--files-from-raw=-"] } else { &[] };
+        let words = [&[verb, "--ignore-existing"], only, &COPY[..], &["--", from, &to]].concat();
         self.with_retries(on_moved, |on_moved| {
-            self.run(self.command(&words, None)?, &mut RcloneReport::default(), on_moved, discard)
+            let mut command = self.command(&words, None)?;
+            if listing.is_part {
+                command.stdin(in_memory(
+                    &listing.files().map(|file| file.path.as_str()).collect::<Vec<_>>().join("\n"),
+                )?);
+            }
+            self.run(command, &mut RcloneReport::default(), on_moved, discard)
         })
     }
 
@@ -128,6 +142,16 @@ impl Rclone {
 
     /// Writes a small file below the path, or beside it, and deletes that file again. Returns its name if it stays.
     pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
+        // A bucket would take a folder of the same name, and nothing could read the two.
+        match (!is_file).then(|| self.file(&mut |_| ())) {
+            Some(Ok(Some(_))) => {
+                return Err(RemoteFault::Invalid(
+                    "a file is there; choose another path for a folder, or set `type: uri_file`".to_owned(),
+                ));
+            }
+            None | Some(Ok(None) | Err(RemoteFault::Missing)) => {}
+            Some(Err(fault)) => return Err(fault),
+        }
         let name = format!(".tidegate-check-{:016x}", rand::random::<u64>());
         let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {

@@ -206,7 +206,7 @@ pub(crate) fn scan(
     on_special: &mut dyn FnMut(String) -> Result<(), RemoteFault>,
 ) -> Result<RemoteListing, RemoteFault> {
     let found = fs::symlink_metadata(root).map_err(RemoteFault::at(root))?;
-    let mut listing = RemoteListing { is_file: found.is_file(), entries: Vec::new() };
+    let mut listing = RemoteListing { is_file: found.is_file(), is_part: false, entries: Vec::new() };
     if !found.is_dir() {
         let name = root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if found.is_file() {

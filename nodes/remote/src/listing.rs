@@ -22,6 +22,8 @@ pub enum ListDepth {
 pub struct RemoteListing {
     /// The path names one file, which is the only entry.
     pub is_file: bool,
+    /// Entries were taken out, and a download leaves them out too.
+    pub is_part: bool,
     /// Sorted by path.
     pub entries: Vec<ListedFile>,
 }
@@ -102,7 +104,7 @@ mod tests {
         let check = |paths: &[&str]| {
             let entries =
                 paths.iter().map(|path| ListedFile { path: (*path).to_owned(), ..ListedFile::default() });
-            RemoteListing { is_file: false, entries: entries.collect() }
+            RemoteListing { is_file: false, is_part: false, entries: entries.collect() }
                 .checked()
                 .map_err(|fault| fault.to_string())
         };

@@ -292,6 +292,9 @@ impl Rclone {
             None if says(&DENIALS) => {
                 RemoteFault::Denied { keys: format!("the key in the secret {}", names.join(" or ")), said }
             }
+            None if says(&["symlinks not supported"]) => {
+                RemoteFault::Invalid("this store cannot keep links; copy the file instead".to_owned())
+            }
             None if says(&ABSENCES) => RemoteFault::Missing,
             None if says(&["doesn't belong in directory"]) => RemoteFault::Name(line.object.clone()),
             None => RemoteFault::Failed(said),

@@ -87,7 +87,7 @@ impl WebFile {
             stamp,
             ..ListedFile::default()
         };
-        Ok(RemoteListing { is_file: true, entries: vec![file] })
+        Ok(RemoteListing { is_file: true, is_part: false, entries: vec![file] })
     }
 
     pub(crate) fn download(

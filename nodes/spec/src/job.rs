@@ -8,6 +8,7 @@ mod identity;
 mod input;
 mod labels;
 mod limits;
+pub(crate) mod mltable;
 mod output;
 mod queue;
 mod remote_data;

@@ -64,6 +64,7 @@ pub use expand::{CommandReference, Template};
 pub use fuzz::fuzz_read;
 pub use ignored::ignored;
 pub use image_name::ImageName;
+pub use job::mltable::{TABLE_FILE, TableError, table_files};
 pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
     DependsOn, Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment,

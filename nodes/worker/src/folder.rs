@@ -296,14 +296,16 @@ impl AttemptFolder {
         make(&self.work())
     }
 
-    /// Empties the folder but for the standard output: the command's own follows what its preparation has printed, in the file that
+    /// Empties the folder but for the logs: what the command prints follows what its preparation has printed, in the files that
     /// readers may have open.
     fn make_again(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
                 true => tidegate_os::closed_folders::remove_folder(&entry.path())?,
-                false if entry.path() != self.stdout() => fs::remove_file(entry.path())?,
+                false if ![self.stdout(), self.stderr()].contains(&entry.path()) => {
+                    fs::remove_file(entry.path())?
+                }
                 false => {}
             }
         }

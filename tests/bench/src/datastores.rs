@@ -80,7 +80,7 @@ fn download(cluster: &TestCluster, set: &str, pool: &str, says: &str) -> Result<
     let job = cluster.job(&format!("command: 'true'\ncompute: {pool}\ninputs: {{set: {input}}}"))?;
     let began = Instant::now();
     let ended = cluster.command().args(["submit", &job, "--stream"]).output()?;
-    ensure!(ended.status.success() && String::from_utf8_lossy(&ended.stdout).contains(says), "{ended:?}");
+    ensure!(ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(says), "{ended:?}");
     Ok(began.elapsed().as_secs_f64())
 }
 

@@ -37,9 +37,24 @@ outputs:
 
     // A file is in the way of one output.
     printed(&cluster, &format!("data cp job.yml {OWN}/same"))?;
-    printed(&cluster, "submit job.yml --name late --env A=late --wait")?;
-    assert!(printed(&cluster, "datastore show workspaceblobstore")?.contains("run late, output `o`"));
-    assert_eq!(printed(&cluster, &format!("data cp {OWN}/late/f.txt -"))?, "late\n");
+    typed(&cluster, "submit job.yml --name late --env A=late --wait")?.ended_with(1)?;
+    assert!(printed(&cluster, "run show late")?.contains("output `o` cannot be published"));
+    refused(&cluster, "data ls workspaceblobstore/late", "has no file")?;
+    assert_eq!(printed(&cluster, "data cp azureml://jobs/late/outputs/o/paths/f -")?, "late\n");
+
+    // A version is taken while the command runs, and others have nothing that could become one.
+    let job = "command: echo > ${{outputs.taken}}/f; echo > ${{outputs.table}}/f
+outputs: {taken: {name: made, version: '7'}, empty: {name: none}, table: {name: table, type: mltable}}";
+    cluster.home().write("job.yml", job)?;
+    printed(&cluster, "submit job.yml --name unfit --hold")?;
+    cluster.home().write("data.yml", "{name: made, version: '7', path: job.yml}")?;
+    printed(&cluster, "data apply data.yml")?;
+    printed(&cluster, "run release unfit")?;
+    assert_eq!(cluster.wait_for_end_of("unfit")?, "Failed");
+    let shown = cluster.run("unfit")?.to_string();
+    for part in ["made:7 exists", "written no file", "no file `MLTable`"] {
+        assert!(shown.contains(part), "{shown}");
+    }
     Ok(())
 }
 

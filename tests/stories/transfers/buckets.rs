@@ -54,6 +54,12 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
     assert_eq!(store.files("made/mounts")?, ["log", "model", "nothing", "z.zip"]);
     assert_eq!([store.get("made/mounts/log")?, store.get("made/mounts/model")?], ["a\nb\n", "Model\n"]);
 
+    lab.fails("over", &output("s3/paths/made/mounts/log", ""), &["a file is there"])?;
+    store.put("set/MLTable", "paths: [{folder: deep}]")?;
+    let (table, before) = (input("s3/paths/set", "type: mltable, mode: eval_download"), relay.bytes());
+    lab.run("table", "cat <in>/deep/*; test ! -e <in>/large", &table, &["other"])?;
+    ensure!(relay.bytes() - before < LARGE / 10, "a file that the table does not name was fetched");
+
     let upload = input("s3/paths/set/deep/a b.txt", "type: uri_file")
         + &output("s3/paths/made/mounts", "mode: upload");
     let left_out =

@@ -42,6 +42,33 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
     assert_eq!(fs::read_to_string(allowed.join("last/c"))?, "seen\n");
     lab.run("direct", "echo at <in>.", &input("share/paths/set", "mode: direct"), &["/allowed/set."])?;
 
+    let printed = |only: &str| lab.cluster.tidegate(["run", "logs", "again", "--only", only]);
+    assert_eq!(printed("stdout")?.stdout, "first\n");
+    ensure!(printed("stderr")?.to_string().contains("1 file, "));
+
+    // A table has the files that it names, in a datastore and as an upload.
+    lab.home.write("allowed/table/MLTable", "paths: [{file: ./a}, {pattern: '**/?*.csv'}]")?;
+    for file in ["a", "ab", "b/c/d.csv", "b/d.txt"] {
+        lab.home.write(&format!("allowed/table/{file}"), "x")?;
+    }
+    let table = |mode: &str| input("share/paths/table", &format!("type: mltable, mode: {mode}"));
+    let uploaded =
+        table("eval_mount").replace("azureml://datastores/share/paths", &allowed.display().to_string());
+    for (name, table) in
+        [("linked", table("eval_mount")), ("part", table("eval_download")), ("stored", uploaded)]
+    {
+        lab.run(
+            name,
+            "cd <in>; echo $(find -L . -type f | LC_ALL=C sort)!",
+            &table,
+            &["./MLTable ./a ./b/c/d.csv!"],
+        )?;
+    }
+    lab.home.write("allowed/table/MLTable", "paths: [{folder: c}]")?;
+    lab.fails("lacks", &table("eval_mount"), &["no file at `c`"])?;
+    lab.submit("unnamed", "true", &output("share/paths/empty", "name: empty"))?;
+    lab.expect("unnamed", "Failed", &["output `out` cannot be published", "nothing is there"])?;
+
     let closed = lab.home.write("closed/file", "not for runs")?;
     symlink(lab.home.path().join("closed"), allowed.join("link"))?;
     lab.fails("reads", &input("share/paths/link", ""), &["/closed is in no folder that"])?;

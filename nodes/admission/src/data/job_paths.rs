@@ -236,7 +236,10 @@ impl DataPinner<'_> {
         let (mut targets, is_model) = (Vec::new(), output.kind().name().ends_with("_model"));
         if let Some(path) = &output.path {
             let address = path.replace("${{output_name}}", name);
-            match self.places.place(&address, output.kind() != DataKind::UriFile)? {
+            // Only an address of Azure's storage can be a folder on the web.
+            let is_web = DataAddress::parse(&address) == Some(DataAddress::Web)
+                && DataAddress::bucket(&address).is_none();
+            match self.places.place(&address, output.kind() != DataKind::UriFile && !is_web)? {
                 DataPlace::Remote(path) if matches!(path.store, RemoteStore::Web { .. }) => {
                     return Err(wrong("an output cannot go to a web address; name a datastore"));
                 }
@@ -245,7 +248,15 @@ impl DataPinner<'_> {
                         "a registered model keeps its files in the cluster's store; remove `path` or `name`",
                     ));
                 }
-                DataPlace::Remote(path) => drop(self.remote.outputs.insert(name.to_owned(), *path)),
+                DataPlace::Remote(path) => {
+                    if is_array && !self.is_step {
+                        self.warnings.push(format!(
+                            "all elements write the output `{name}` to one path, where files of the same name replace each \
+                             other; put $TIDEGATE_ARRAY_INDEX into the names of their files"
+                        ));
+                    }
+                    self.remote.outputs.insert(name.to_owned(), *path);
+                }
                 DataPlace::Own(_) if output.mode == Some(OutputMode::Direct) => {
                     return Err(wrong(format!(
                         "{OWN_DATASTORE} has no address for other tools; remove `mode: direct`"
@@ -257,8 +268,14 @@ impl DataPinner<'_> {
         }
         if let Some(asset) = &output.name {
             let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
-            self.check_free(AssetKey::new(&self.places.workspace, kind, asset), output.version.clone())
-                .await?;
+            if is_model && output.version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0))
+            {
+                return Err(wrong("the version of a model is a number from 1 on"));
+            }
+            if self.earlier.is_null() {
+                let key = AssetKey::new(&self.places.workspace, kind, asset);
+                self.admission.check_free(key, output.version.clone()).await?;
+            }
             targets.push(format!("{kind} {asset}"));
         }
         if !targets.is_empty() {
@@ -268,21 +285,6 @@ impl DataPinner<'_> {
                 ));
             }
             job["properties"][format!("{PUBLISHES_PROPERTY}{name}")] = targets.join(", ").into();
-        }
-        Ok(())
-    }
-
-    /// Refuses now what the core would refuse when the run has completed.
-    async fn check_free(&self, key: AssetKey, version: Option<String>) -> Result<(), AdmissionError> {
-        if key.kind == AssetKind::MODEL
-            && version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0))
-        {
-            return Err(wrong("the version of a model is a number from 1 on"));
-        }
-        if self.earlier.is_null() {
-            let change = AssetChange::Put { version, definition: b"{}".to_vec(), blobs: Vec::new() };
-            let state = self.admission.controller.read(|core| core.state().fork()).await?;
-            crate::try_out::try_out(&state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))?;
         }
         Ok(())
     }
@@ -358,6 +360,13 @@ pub(crate) async fn add_pool_mounts(
 }
 
 impl Admission {
+    /// Refuses now a version that the core would refuse when the run has completed.
+    pub async fn check_free(&self, key: AssetKey, version: Option<String>) -> Result<(), AdmissionError> {
+        let change = AssetChange::Put { version, definition: b"{}".to_vec(), blobs: Vec::new() };
+        let state = self.controller.read(|core| core.state().fork()).await?;
+        Ok(crate::try_out::try_out(&state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))?)
+    }
+
     /// Refuses a mount with which the pool would refuse every run.
     pub async fn check_pool_mounts(&self, workspace: &str, pool: &PoolSpec) -> Result<(), AdmissionError> {
         for (name, wanted) in pool.mounts() {

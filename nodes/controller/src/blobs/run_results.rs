@@ -1,5 +1,6 @@
 //! Stores the results of an attempt before the core learns that the attempt has ended.
 
+use super::output_checks::checked;
 use crate::handles::Handles;
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::transfer_error::{TransferError, blocking};
@@ -33,7 +34,12 @@ pub(crate) fn store(
     }
     actix_rt::spawn(async move {
         match store_with_retries(&report, blobs, &link, &handles.blobs).await {
-            Ok(()) => handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) }),
+            Ok(()) => match checked(report, &handles).await {
+                Some(report) => {
+                    handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) })
+                }
+                None => link.close(CloseCode::Done, "the outputs of a run could not be checked"),
+            },
             Err(error) => {
                 tracing::error!(%node, fence = %report.fence, %error, "a run's results cannot be stored");
                 handles.blobs.not_stored(&error, 0);

@@ -176,6 +176,11 @@ impl DataInput {
     pub fn kind(&self) -> DataKind {
         self.kind.unwrap_or(DataKind::UriFolder)
     }
+
+    /// Whether the command gets only the files that the folder's MLTable names.
+    pub fn is_evaluated(&self) -> bool {
+        matches!(self.mode, Some(InputMode::EvalMount | InputMode::EvalDownload))
+    }
 }
 
 /// Parses an input's path, which may also be a registered asset without a scheme: `name@label`.

@@ -52,7 +52,8 @@ pub(super) fn fetch(
         short_digest(&(&source.store, source.path.trim_matches('/'), user, workspace))?
     );
     let entry = plan.cache.join(format!("{family}{}", short_digest(listing)?));
-    let all = format!("{} files, {}", listing.files().count(), size(listing.bytes()));
+    let files = listing.files().count();
+    let all = format!("{files} file{}, {}", if files == 1 { "" } else { "s" }, size(listing.bytes()));
     loop {
         let lock = open_lock(&entry)?;
         let mut waiting = activity

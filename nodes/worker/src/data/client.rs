@@ -58,14 +58,14 @@ pub(crate) async fn stage(
     let system = |error: io::Error| End::System { reason: format!("cannot prepare the run's data: {error}") };
     let (folder, attempt) =
         (folder_of(preparer, assignment.fence), preparer.node.new_attempt(assignment.fence, false));
-    let log = PreparationLog::new(attempt.stdout());
+    let log = PreparationLog::new(attempt.stderr());
     // An attempt can start anew.
     while folder.released().exists() && is_alive(&folder) {
         sleep(POLL).await;
     }
     // A new agent has deleted the log, and its readers would miss as much as they have read of it.
     let _has_no_earlier_log =
-        make(attempt.root()).and_then(|()| fs::hard_link(folder.log(), attempt.stdout()));
+        make(attempt.root()).and_then(|()| fs::hard_link(folder.log(), attempt.stderr()));
     log.open().map_err(system)?;
     if !is_alive(&folder) {
         let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
@@ -87,7 +87,7 @@ pub(crate) async fn stage(
             keep_free_bytes: preparer.config.keep_free_mib.max(256) << 20,
             cache: preparer.environments.folder().to_owned(),
             attempt: attempt.root().to_owned(),
-            log: attempt.stdout(),
+            log: attempt.stderr(),
             notice: preparer.node.new_attempt(assignment.fence, account.is_some()).notice(),
             user: account.map(|account| account.rights.clone()),
         };
@@ -116,7 +116,7 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
         for text in [&mut source.path, &mut source.address].into_iter().filter(|_| role != ItemRole::Input) {
             *text = text.replace("${{name}}", run);
         }
-        TransferItem { role, name: name.clone(), source, mode, is_written, is_file }
+        TransferItem { role, name: name.clone(), source, mode, is_written, is_file, is_evaluated: false }
     };
     let outputs = data.outputs.iter().filter_map(|(name, path)| {
         let output = job.outputs.get(name)?;
@@ -143,7 +143,10 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
             Some(DataKind::UriFolder | DataKind::Mltable) => Some(false),
             _ => None,
         };
-        Some(item(ItemRole::Input, name, path, mode, false, is_file))
+        Some(TransferItem {
+            is_evaluated: input.is_evaluated(),
+            ..item(ItemRole::Input, name, path, mode, false, is_file)
+        })
     });
     // Inputs come last, so that no long download precedes the news that an output cannot be written.
     outputs.chain(mounts).chain(inputs).collect()

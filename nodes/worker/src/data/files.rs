@@ -42,7 +42,7 @@ pub(super) struct TransferPlan {
     pub(super) keep_free_bytes: u64,
     /// Where the machine keeps downloads.
     pub(super) cache: PathBuf,
-    /// The attempt's folder, standard output and notice file.
+    /// The attempt's folder, standard error and notice file.
     pub(super) attempt: PathBuf,
     pub(super) log: PathBuf,
     pub(super) notice: PathBuf,
@@ -57,6 +57,8 @@ pub(super) struct TransferItem {
     pub(super) is_written: bool,
     /// `None`: whichever it is.
     pub(super) is_file: Option<bool>,
+    /// The command gets only the files that the MLTable names.
+    pub(super) is_evaluated: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

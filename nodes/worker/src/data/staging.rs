@@ -1,6 +1,7 @@
 //! Gives each input, output and mount of an attempt a path before the command, and sees to it that all arrives after it.
 
 mod finishing;
+mod tables;
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -134,10 +135,15 @@ impl<'a> DataStaging<'a> {
             self.activity.note(format!("{} is {instead}, since this node cannot mount: {why}", item.title()));
         }
         if can_mount && let Some((opened, real)) = remote.on_this_machine()? {
-            return self.show_folder(item, &opened, real, point, listing.is_file);
+            return self.part_of(
+                item,
+                &listing,
+                self.show_folder(item, &opened, real, point, listing.is_file)?,
+            );
         }
         if can_mount && !listing.is_file {
-            return self.mount_by_rclone(item, remote, mounts);
+            let mount = self.mount_by_rclone(item, remote, mounts)?;
+            return self.part_of(item, &listing, mount);
         }
         if item.is_written {
             return self.make_output(item);
@@ -172,7 +178,11 @@ impl<'a> DataStaging<'a> {
     /// A mount of a mistyped prefix, or with a wrong key, would succeed. So each source is listed first.
     fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<RemoteListing> {
         let RemotePath { address, listing: recorded, .. } = &item.source;
-        let depth = if can_mount && recorded.is_none() { ListDepth::One } else { ListDepth::All };
+        let depth = if can_mount && recorded.is_none() && !item.is_evaluated {
+            ListDepth::One
+        } else {
+            ListDepth::All
+        };
         let listing = remote.list_reporting(
             depth,
             &mut self.activity.progress(format!("{}: listing {address}", item.title()), None),
@@ -196,7 +206,7 @@ impl<'a> DataStaging<'a> {
                 item.title()
             ));
         }
-        Ok(listing)
+        if item.is_evaluated { self.evaluate(item, listing) } else { Ok(listing) }
     }
 
     /// Lets a container see a path.

@@ -1,4 +1,4 @@
-//! The log of a preparation: the beginning of the run's own standard output.
+//! The log of a preparation: the beginning of the run's own standard output, or for its data of the standard error.
 
 use std::{
     fs::{File, OpenOptions},

@@ -29,6 +29,8 @@ pub(crate) struct InputPlan {
     pub(crate) is_file: bool,
     /// The command may change it.
     pub(crate) writable: bool,
+    /// The command gets only the files that the MLTable names.
+    pub(crate) is_evaluated: bool,
 }
 
 /// The content of an input.
@@ -190,7 +192,8 @@ fn plan_input(name: &str, input: &JobInput) -> Option<Result<InputPlan, JobPlanE
         name: name.to_owned(),
         content,
         is_file: data.kind() == DataKind::UriFile || matches!(content, InputContent::Blob(_)),
-        writable: data.mode == Some(InputMode::Download),
+        writable: matches!(data.mode, Some(InputMode::Download | InputMode::EvalDownload)),
+        is_evaluated: data.is_evaluated(),
     }))
 }
 

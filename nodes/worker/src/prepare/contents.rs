@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, io::Read, path::Path};
 
 use tidegate_os::is_disk_full;
 use tidegate_scheduler::message::{Assignment, End};
+use tidegate_spec::{FILE_LIMIT, TABLE_FILE, TableError, table_files};
 use tidegate_store::{
     BlobStore, CodeFiles, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES, MaterializeError,
     StoreError, TreeEntry, TreeError, TreeKind, materialize,
@@ -180,7 +181,11 @@ impl FetchedContents {
         let tree = match input.content {
             InputContent::Tree(digest) => {
                 let tree = self.trees.get(&digest).ok_or(FolderFailure::Dropped)?;
-                single = plainly_named(tree).filter(|_| input.is_file);
+                single = if input.is_evaluated {
+                    Some(evaluated(tree, cache, &input.name)?)
+                } else {
+                    plainly_named(tree).filter(|_| input.is_file)
+                };
                 single.as_ref().unwrap_or(tree)
             }
             InputContent::Blob(digest) => &one_file(cache, digest, &input.name)?,
@@ -222,6 +227,23 @@ fn one_file(cache: &BlobStore, digest: Digest, name: &str) -> Result<FolderTree,
     let kind = TreeKind::File { digest, size, executable: false };
     FolderTree::new(vec![TreeEntry { path: name.to_owned(), kind }])
         .map_err(|error| system(error.to_string()))
+}
+
+/// The part of an input that its MLTable names.
+fn evaluated(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<FolderTree, FolderFailure> {
+    let refuse =
+        |error: &dyn std::error::Error| End::CannotStart { reason: format!("input `{name}`: {error}") };
+    let definition = match tree.get(TABLE_FILE) {
+        Some(TreeKind::File { digest, size, .. }) if *size <= FILE_LIMIT => cache.get(digest),
+        _ => return Err(refuse(&TableError::NoFile).into()),
+    };
+    let definition = definition.map_err(|error| End::System { reason: error.to_string() })?;
+    let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
+    let files: Vec<&str> = files.map(|entry| entry.path.as_str()).collect();
+    let kept =
+        table_files(definition.ok_or(FolderFailure::Dropped)?, &files).map_err(|error| refuse(&error))?;
+    let entries = tree.entries().iter().filter(|entry| kept.contains(&entry.path)).cloned().collect();
+    Ok(FolderTree::new(entries).map_err(|error| refuse(&error))?)
 }
 
 /// If the tree is one file whose name is not plain: the same file with a plain name, since commands are given its path.

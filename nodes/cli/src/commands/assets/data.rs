@@ -270,7 +270,8 @@ pub(crate) fn data_of(run: &RunDetails) -> String {
     let is_unnamed = |(name, _): &(&str, &str)| pinned(DATA_PROPERTY).all(|(other, _)| other != *name);
     let reads = pinned(DATA_PROPERTY).chain(remote("inputs").filter(is_unnamed)).chain(remote("mounts"));
     let reads = reads.map(|(name, from)| format!("{name} = {from}"));
-    let writes =
-        remote("outputs").chain(pinned(PUBLISHES_PROPERTY)).map(|(name, to)| format!("{name} -> {to}"));
+    let writes = remote("outputs")
+        .chain(pinned(PUBLISHES_PROPERTY))
+        .map(|(name, to)| format!("{name} -> {}", to.replace("${{name}}", &run.summary.name)));
     one_line(&reads.chain(writes).collect::<Vec<_>>().join("; ")).into_owned()
 }

@@ -79,7 +79,7 @@ pub(super) fn empty_own(workspace: &str) -> AssetView {
 }
 
 /// Looks at the files, and writes what it has found into the definition. `united` takes the place of a run's stored output.
-async fn describe(
+pub(crate) async fn describe(
     app: &App,
     caller: &Caller,
     workspace: &str,
@@ -153,6 +153,10 @@ async fn list(
             origin.files = Some(listing.entries.iter().filter(|entry| !entry.is_folder).count() as u64);
             (origin.bytes, origin.listing) = (Some(listing.bytes()), Some(listing.digest()));
             Ok(Some((listing.is_file, listing.entries.iter().any(|entry| entry.path == "MLTable"))))
+        }
+        Err(error) if matches!(error.fault, RemoteFault::NoRclone { .. }) => {
+            origin.not_listed = Some(format!("on the server's machine, {}", error.fault));
+            Ok(None)
         }
         Err(error) if error.is_lasting() && (!is_folder || matches!(error.fault, RemoteFault::Missing)) => {
             Err(source::problem(&error))

@@ -44,7 +44,7 @@ impl DataStaging<'_> {
                 Err(failure) => {
                     let kept = [self.place(item), self.cache(item).join("vfs")]
                         .into_iter()
-                        .find(|kept| kept.exists());
+                        .find(|kept| kept.read_dir().is_ok_and(|mut files| files.next().is_some()));
                     let kept = kept.map(|kept| format!("; the node keeps the files in {}", kept.display()));
                     let reason = format!("{}{}", failure.of(item).reason, kept.unwrap_or_default());
                     activity.log(&reason);

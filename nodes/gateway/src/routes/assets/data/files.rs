@@ -108,11 +108,14 @@ pub(crate) async fn list(
                 source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
             let found = found.map_err(|error| source::problem(&error))?;
             listing.is_file = found.is_file;
-            listing.items.extend(found.entries.into_iter().map(|entry| DataEntry {
-                modified: Some(entry.modified).filter(|time| !time.is_empty() && !entry.is_folder),
-                path: entry.path,
-                is_folder: entry.is_folder,
-                size: if entry.is_folder { 0 } else { entry.size },
+            listing.items.extend(found.entries.into_iter().map(|entry| {
+                DataEntry {
+                    modified: Some(entry.modified.replace(".000000000", ""))
+                        .filter(|time| !time.is_empty() && !entry.is_folder),
+                    path: entry.path,
+                    is_folder: entry.is_folder,
+                    size: if entry.is_folder { 0 } else { entry.size },
+                }
             }));
         }
     }

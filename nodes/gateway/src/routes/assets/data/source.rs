@@ -143,8 +143,17 @@ pub(super) async fn start<
 
 /// No client repeats these, so the user sees what the store has said.
 pub(super) fn problem(error: &RemoteError) -> ApiError {
-    match error.fault {
-        RemoteFault::Missing => not_found(error.to_string()),
-        _ => ApiError::new(424, "datastore", "The datastore cannot be used", error.to_string()),
-    }
+    let is_top = matches!(DataAddress::parse(&error.address), Some(DataAddress::Datastore { path, .. }) if path.is_empty());
+    let advice = match error.fault {
+        RemoteFault::Missing if is_top => {
+            return not_found(format!(
+                "{}: nothing is there: the datastore is empty, or its bucket or path does not exist",
+                error.address
+            ));
+        }
+        RemoteFault::Missing => return not_found(error.to_string()),
+        RemoteFault::NoRclone { .. } => "; install it on the server's machine",
+        _ => "",
+    };
+    ApiError::new(424, "datastore", "The datastore cannot be used", format!("{error}{advice}"))
 }

@@ -1,0 +1,82 @@
+//! Fails an attempt whose outputs cannot be published, before the core learns that it has succeeded. The gateway decides that.
+
+use crate::controller::Controller;
+use crate::handles::Handles;
+use crate::messages::SettleHistory;
+use std::sync::Arc;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::message::{End, Report};
+use tidegate_store::PUBLISHES_PROPERTY;
+use tidegate_wire::Digest;
+use tidegate_wire::artifacts::Artifacts;
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+/// `EX_IOERR`, as for files that have not arrived in a datastore.
+const UNPUBLISHED: i32 = 74;
+
+/// An attempt that has succeeded, of a job that publishes outputs.
+#[derive(Debug)]
+pub struct OutputCheck {
+    pub run: RunId,
+    pub job: Arc<[u8]>,
+    /// The stored outputs, each with its tree.
+    pub named: Vec<(String, Digest)>,
+    /// Takes a reason for each output that cannot be published. If it is dropped, the node sends its report again.
+    pub reasons: oneshot::Sender<Vec<String>>,
+}
+
+pub(crate) struct OutputChecks {
+    sender: mpsc::UnboundedSender<OutputCheck>,
+    receiver: Mutex<mpsc::UnboundedReceiver<OutputCheck>>,
+}
+
+impl Default for OutputChecks {
+    fn default() -> Self {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        Self { sender, receiver: Mutex::new(receiver) }
+    }
+}
+
+impl Controller {
+    /// Waits for the next check. Its attempt does not end before the answer.
+    pub async fn next_output_check(&self) -> Option<OutputCheck> {
+        self.0.handles.output_checks.receiver.lock().await.recv().await
+    }
+}
+
+/// The report for the core. `None` if that cannot be told now.
+pub(super) async fn checked(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
+    let Artifacts { named, stderr, .. } = Artifacts::decode(&report.artifacts).ok()?;
+    // An output in a datastore is not stored, but has a line in the standard error. So most short runs cost the core nothing here.
+    if report.end != End::Succeeded || named.is_empty() && stderr.is_none() {
+        return Some(report);
+    }
+    let fence = report.fence;
+    let find = move |core: &Core| {
+        let run = core.state().attempt(fence)?.slot.run;
+        Some((run, core.state().run(run)?.digest))
+    };
+    let Some((run, digest)) = handles.core.read(find).await.ok()? else { return Some(report) };
+    let job: Arc<[u8]> = match handles.job_specs.get(&digest) {
+        Some(job) => job,
+        None => {
+            handles.history_writer.send(SettleHistory).await.ok()?;
+            // Without its job, a run has nothing to publish.
+            handles.blobs.get(Digest::from(digest)).await.ok()?.unwrap_or_default().into()
+        }
+    };
+    if !String::from_utf8_lossy(&job).contains(PUBLISHES_PROPERTY) {
+        return Some(report);
+    }
+    let (reasons, answer) = oneshot::channel();
+    handles.output_checks.sender.send(OutputCheck { run, job, named, reasons }).ok()?;
+    let mut reasons = answer.await.ok()?;
+    if !reasons.is_empty() {
+        report.end = End::Exited { code: UNPUBLISHED };
+        reasons.push("the command itself has succeeded; no output was published".to_owned());
+        reasons.append(&mut report.notes);
+        report.notes = reasons;
+    }
+    Some(report)
+}

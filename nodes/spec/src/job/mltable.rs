@@ -1,0 +1,93 @@
+//! The files that an `MLTable` names, for the modes `eval_mount` and `eval_download`.
+
+use std::collections::BTreeSet;
+
+use crate::error::SpecError;
+use crate::fields::Field;
+use crate::load::decode_source;
+use crate::tree::parse_yaml;
+
+/// The name of the file that makes a folder a table.
+pub const TABLE_FILE: &str = "MLTable";
+
+#[derive(Debug, thiserror::Error)]
+pub enum TableError {
+    #[error(
+        "the folder has no file `MLTable` of at most {} bytes; add it, or use the mode `ro_mount`",
+        crate::FILE_LIMIT
+    )]
+    NoFile,
+    #[error("{0}")]
+    Yaml(#[from] SpecError),
+    #[error(
+        "MLTable: `paths` must be a list of `file:`, `folder:` or `pattern:`, such as `- file: ./data.csv`"
+    )]
+    Paths,
+    #[error(
+        "MLTable: `{0:.300}` is outside of its folder; move the data there, or name it as an input of its own"
+    )]
+    Outside(String),
+    #[error("MLTable: there is no file at `{0:.300}`; check the path, and that no ignore file leaves it out")]
+    Missing(String),
+}
+
+/// Those of a folder's `files` that its MLTable names, with that file itself and the folders above them.
+///
+/// # Errors
+/// When the definition cannot be read, or one of its paths names no file of the folder.
+pub fn table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSet<String>, TableError> {
+    let source = decode_source(TABLE_FILE, definition)?;
+    let keys = Field::root(&parse_yaml(&source)?, &source).object()?;
+    let entries = keys.get("paths").and_then(|paths| paths.as_array()).filter(|paths| !paths.is_empty());
+    let mut files = files.to_vec();
+    files.sort_unstable();
+    let mut kept = BTreeSet::from([TABLE_FILE.to_owned()]);
+    for entry in entries.ok_or(TableError::Paths)? {
+        let written = ["file", "folder", "pattern"].iter().find_map(|key| entry[*key].as_str());
+        let written = written.ok_or(TableError::Paths)?;
+        let mut parts: Vec<&str> = written.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+        if written.contains("://") || written.starts_with('/') || parts.contains(&"..") {
+            return Err(TableError::Outside(written.to_owned()));
+        }
+        // A table may name each of many files, so only those with the plain beginning are compared.
+        let plain = parts.join("/");
+        let start = plain.split(['*', '?']).next().unwrap_or_default();
+        parts.push("**");
+        let near = files[files.partition_point(|file| *file < start)..]
+            .iter()
+            .copied()
+            .take_while(|file| file.starts_with(start));
+        let found: Vec<&str> = near.filter(|file| is_match(&parts, file)).collect();
+        if found.is_empty() {
+            return Err(TableError::Missing(written.to_owned()));
+        }
+        for file in found {
+            kept.extend(file.match_indices('/').map(|(end, _)| file[..end].to_owned()));
+            kept.insert(file.to_owned());
+        }
+    }
+    Ok(kept)
+}
+
+/// `**` stands for any number of names; within a name, `*` for any characters and `?` for one.
+fn is_match(pattern: &[&str], path: &str) -> bool {
+    let letters = |text: &str| text.chars().collect::<Vec<_>>();
+    let is_name = |part: &&str, name: &&str| {
+        fits(&letters(part), &letters(name), &'*', |wanted, letter| *wanted == '?' || wanted == letter)
+    };
+    fits(pattern, &path.split('/').collect::<Vec<_>>(), &"**", is_name)
+}
+
+/// Only the last `any` is tried again, so no pattern takes exponential time.
+fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &T) -> bool) -> bool {
+    let (mut at, mut read, mut again) = (0, 0, None::<(usize, usize)>);
+    while read < text.len() {
+        (at, read, again) = match (pattern.get(at), again) {
+            (Some(part), _) if part == any => (at + 1, read, Some((at + 1, read))),
+            (Some(part), _) if is_same(part, &text[read]) => (at + 1, read + 1, again),
+            (_, Some((after, from))) => (after, from + 1, Some((after, from + 1))),
+            (_, None) => return false,
+        };
+    }
+    pattern[at..].iter().all(|part| part == any)
+}
