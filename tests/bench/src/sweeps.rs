@@ -29,6 +29,7 @@ pub(crate) fn grid(report: &mut BenchReport) -> Result<()> {
     sweep["trial"] = json!({"command": sweep.as_object_mut().and_then(|job| job.remove("command"))});
     sweep["search_space"] = json!({"n": {"type": "randint", "upper": RUNS}});
     sweep["sampling_algorithm"] = "grid".into();
+    sweep["type"] = "sweep".into();
     let ((array, trials), machine) = MachineSpeed::around(|| {
         let array =
             rate("array", json!({"name": "array", "job": job::smallest("/bin/true"), "count": RUNS}))?;
