@@ -68,6 +68,12 @@ impl JoinedMachines {
         }
         joined.context("no machine was to join")
     }
+
+    /// Only the first `count` nodes will get agents.
+    pub fn first(mut self, count: usize) -> JoinedMachines {
+        self.nodes.truncate(count);
+        self
+    }
 }
 
 /// Posts a request that must succeed.

@@ -16,6 +16,8 @@ use crate::{
 
 const RUNS: u64 = 100_000;
 const NODES: usize = 10_000;
+/// The heartbeats of all nodes would take the cores that the browser needs. The map draws the silent ones too.
+const AGENTS: usize = 1_000;
 const PORTAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../nodes/portal");
 const SCRIPT: &str = "node_modules/.tests/budgets.mjs";
 const CONNECTED: Duration = Duration::from_secs(600);
@@ -47,12 +49,12 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let runs: Vec<Value> = (first..first + super::BATCH).map(super::run).collect();
         connection.post("/runs:batch", &json!({ "runs": runs }))?;
     }
-    let _agents = LightAgents::start(JoinedMachines::join(&server.cluster, "lab", NODES)?)?;
-    wait::until_within(CONNECTED, "all nodes to be ready", || {
-        Ok((connection.get("/pools/lab")?["nodes"]["idle"] == NODES).then_some(()))
+    let _agents = LightAgents::start(JoinedMachines::join(&server.cluster, "lab", NODES)?.first(AGENTS))?;
+    wait::until_within(CONNECTED, "all agents to be ready", || {
+        Ok((connection.get("/pools/lab")?["nodes"]["idle"] == AGENTS).then_some(()))
     })?;
     let job = json!({"command": "train", "compute": "azureml:lab", "resources": {"cpus": 1}});
-    connection.post("/runs", &json!({ "name": "wide", "job": job, "count": NODES / 2 }))?;
+    connection.post("/runs", &json!({ "name": "wide", "job": job, "count": AGENTS / 2 }))?;
 
     let mut node = Command::new("node");
     node.current_dir(PORTAL)
