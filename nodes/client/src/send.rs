@@ -52,7 +52,9 @@ pub(crate) struct RequestSender {
 enum ServerFailure {
     /// Nothing listens at the server's address. Another server may answer.
     ConnectionRefused(ClientError),
-    /// No connection for another reason, or a broken one. Another server may answer.
+    /// The server has closed the connection before it answered, as it does at the moment when its start is complete.
+    Closed(ClientError),
+    /// No connection for another reason, or a broken answer. Another server may answer.
     Unreachable(ClientError),
     /// No answer at the moment, for example during an election. Retry on any server.
     Busy(Box<Problem>),
@@ -79,6 +81,7 @@ impl RequestSender {
         let mut retry =
             RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
         let mut refusals = 0;
+        let mut may_reconnect = !self.has_several() && !self.retry_timeout.is_zero();
         // The latest reason of a server that did answer, such as an election.
         let mut busy = None;
         loop {
@@ -97,8 +100,11 @@ impl RequestSender {
             let is_full = matches!(failure, ServerFailure::Full(_));
             let failure = match failure {
                 ServerFailure::Final(failure) => return Err(failure),
+                ServerFailure::Closed(_) if std::mem::take(&mut may_reconnect) => continue,
                 // There is no other server to try.
-                ServerFailure::Unreachable(failure) | ServerFailure::ConnectionRefused(failure)
+                ServerFailure::Unreachable(failure)
+                | ServerFailure::ConnectionRefused(failure)
+                | ServerFailure::Closed(failure)
                     if !self.has_several() =>
                 {
                     return Err(failure);
@@ -113,6 +119,7 @@ impl RequestSender {
                 ServerFailure::Busy(problem) => ClientError::Refused(busy.insert(problem).clone()),
                 ServerFailure::Unreachable(failure)
                 | ServerFailure::ConnectionRefused(failure)
+                | ServerFailure::Closed(failure)
                 | ServerFailure::Full(failure) => failure,
             };
             self.servers.switch_from(at);
@@ -160,7 +167,14 @@ impl RequestSender {
                 answer
             }
         };
-        let answer = answer.map_err(|error| self.unreachable(server, error))?;
+        let answer = answer.map_err(|error| {
+            let closed = [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof];
+            let is_closed = matches!(&error, ureq::Error::Io(error) if closed.contains(&error.kind()));
+            match self.unreachable(server, error) {
+                ServerFailure::Unreachable(failure) if is_closed => ServerFailure::Closed(failure),
+                other => other,
+            }
+        })?;
         if !answer.status().is_success() {
             return Err(self.refusal(server, answer));
         }

@@ -149,6 +149,22 @@ fn a_change_is_sent_to_the_next_server_with_the_same_key() {
 }
 
 #[test]
+fn the_only_server_is_asked_once_more_if_it_closes_without_an_answer() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = client(&[&format!("http://{}", listener.local_addr().unwrap())]);
+    let serving = std::thread::spawn(move || {
+        let closes = ServerBehaviour::Hang;
+        [closes, ServerBehaviour::Answer("7"), closes, closes].map(|behaviour| {
+            serve(&listener.accept().unwrap().0, behaviour).headers["idempotency-key"].clone()
+        })
+    });
+    assert_eq!(client.post::<u32>("/x", &[], &"body").unwrap(), 7);
+    assert!(client.post::<u32>("/x", &[], &"body").is_err());
+    let keys = serving.join().unwrap();
+    assert_eq!(keys[0], keys[1]);
+}
+
+#[test]
 fn a_hanging_server_is_replaced_by_the_next() {
     let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
     let (good, _at_good) = server(ServerBehaviour::Answer("[1]"));
