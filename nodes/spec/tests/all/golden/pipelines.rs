@@ -24,8 +24,9 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
             let request =
                 requests.iter().find(|it| it["method"] == "PUT" && it["path"].to_string().contains(&last));
             let mut spec = request.unwrap()["body"]["properties"]["componentSpec"].clone();
-            // For an inline step, the client repeats what the step says.
-            if spec["_source"] == "YAML.JOB" {
+            // For an inline step, the client repeats what the step says. It names the same source for a component's own
+            // file if the step has a `type`: only `$schema` tells the two apart.
+            if spec["_source"] == "YAML.JOB" && spec["$schema"].is_null() {
                 spec.as_object_mut()
                     .unwrap()
                     .retain(|key, _| ["type", "command", "code", "environment"].contains(&&**key));
