@@ -10,12 +10,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use rustix::io::retry_on_intr;
+use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 use tidegate_transport::host_list::HostList;
 
 use crate::access::resolve;
 use crate::error::RemoteFault;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+const PIPE_BYTES: usize = 256 << 10;
 
 pub(crate) struct CheckingProxy {
     pub(crate) address: SocketAddr,
@@ -125,15 +128,20 @@ fn dial(hosts: &HostList, host: &str, port: u16) -> Result<TcpStream, RemoteFaul
     Err(RemoteFault::Failed(format!("cannot connect to {host}:{port}: {last}")))
 }
 
-fn relay(mut from: &TcpStream, mut to: &TcpStream, shared: &ProxyState) -> io::Result<()> {
+/// The bytes pass through a pipe, so that the kernel moves their pages and nothing is copied.
+fn relay(from: &TcpStream, to: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     to.set_nodelay(true)?;
-    let mut buffer = vec![0; 256 << 10];
+    let (outlet, inlet) = io::pipe()?;
+    let _else_it_stays_small = fcntl_setpipe_size(&inlet, PIPE_BYTES);
     loop {
-        let count = from.read(&mut buffer)?;
+        let count = retry_on_intr(|| splice(from, None, &inlet, None, PIPE_BYTES, SpliceFlags::MOVE))?;
         if count == 0 {
             return Ok(());
         }
-        to.write_all(&buffer[..count])?;
+        let mut left = count;
+        while left > 0 {
+            left -= retry_on_intr(|| splice(&outlet, None, to, None, left, SpliceFlags::MOVE))?;
+        }
         shared.bytes.fetch_add(count as u64, Relaxed);
     }
 }
