@@ -2,6 +2,7 @@
 
 use super::view;
 use crate::commands::assets::AssetFile;
+use crate::commands::submit::{scalar, set_all};
 use crate::error::CliError;
 use crate::log::{self, LogTarget};
 use crate::output::{OutputFormat, note};
@@ -36,6 +37,9 @@ pub(crate) enum DeploymentSubcommand {
         /// Name of its endpoint; overrides `endpoint_name` in the file
         #[arg(short, long, alias = "endpoint-name")]
         endpoint: Option<String>,
+        /// Set a key of the deployment, such as `instance_count=3`; can be repeated
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
         /// Give it all requests, once it is ready
         #[arg(long, conflicts_with = "no_wait")]
         all_traffic: bool,
@@ -75,10 +79,16 @@ pub(crate) fn command() -> Command {
 impl DeploymentSubcommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
-            DeploymentSubcommand::Apply { file, name, endpoint, all_traffic, no_wait } => {
-                let mut spec = DeploymentSpec::from_file(&file)?;
+            DeploymentSubcommand::Apply { file, name, endpoint, set, all_traffic, no_wait } => {
+                let (mut spec, folder) =
+                    (DeploymentSpec::from_file(&file)?, file.parent().unwrap_or(Path::new("")));
+                if !set.is_empty() {
+                    set_all(&mut spec.keys, &set, scalar)?;
+                    spec = DeploymentSpec::from_json(&spec.keys, Some(folder))
+                        .map_err(|error| CliError::Usage(format!("--set: {error}")))?;
+                }
                 (spec.name, spec.endpoint) = (name.or(spec.name), endpoint.or(spec.endpoint));
-                let file = AssetFile::of_deployment(spec, file.parent().unwrap_or(Path::new("")))?;
+                let file = AssetFile::of_deployment(spec, folder)?;
                 let whole = file.name.clone().unwrap_or_default();
                 file.send(&whole, client)?;
                 let (endpoint, name) = split(&whole)?;
