@@ -171,7 +171,8 @@ fn admission_gives_a_job_only_the_places_that_the_operator_allows() -> Result<()
     ] {
         refused(&cluster, line, words)?;
     }
-    printed(&cluster, "secret delete datastore.lab.access_key_id")?;
+    let deleted = typed(&cluster, "secret delete datastore.lab.access_key_id")?.succeeded()?;
+    assert!(deleted.stderr.contains("datastore lab cannot be used"), "{deleted}");
     refused(&cluster, "submit job.yml --input d=s3://b/p/q", "tidegate secret set")
 }
 
@@ -191,7 +192,9 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
     fs::write(files.join("set/b"), "two")?;
     assert_eq!(printed(&cluster, &register)?, "set:2\n");
     refused(&cluster, &format!("{register}s"), "nothing is there")?;
-    printed(&cluster, "data cp azureml:set:2 down")?;
+    for (line, has_changed) in [("data cp azureml:set:1 old", true), ("data cp azureml:set:2 down", false)] {
+        assert_eq!(typed(&cluster, line)?.succeeded()?.stderr.contains("have changed since"), has_changed);
+    }
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
     refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no folder that")?;

@@ -90,6 +90,9 @@ pub struct DataListing {
     /// For a recursive list of files in the cluster's store, the digest of the blob that lists them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tree: Option<String>,
+    /// For a recursive list of a version in a datastore: its files are no longer those that it was made of.
+    #[serde(default)]
+    pub has_changed: bool,
 }
 
 /// A file or folder.

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use tidegate_api::{SecretPut, SecretView};
 use tidegate_client::Client;
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::DatastoreSpec;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -80,6 +82,16 @@ impl SecretDeleteArgs {
         for name in &self.names {
             client.delete_secret(name)?;
             note(format_args!("secret {name} is deleted; queued runs that need it will fail"));
+        }
+        // A server of an earlier release has no datastores.
+        for datastore in client.assets(AssetKind::DATASTORE).into_iter().flat_map(|page| page.items) {
+            let spec = datastore.definition.and_then(|keys| DatastoreSpec::from_json(&keys).ok());
+            for name in spec.iter().flat_map(|it| it.store.secrets()).filter(|it| self.names.contains(it)) {
+                note(format_args!(
+                    "warning: datastore {} cannot be used until `tidegate secret set {name}`",
+                    datastore.name
+                ));
+            }
         }
         Ok(())
     }

@@ -75,7 +75,11 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         to: name.as_ref().map_or(path.to_owned(), |name| folder.join(name)).display().to_string(),
         files: files.len() as u64,
         bytes: files.iter().map(|file| file.size).sum(),
-        warnings: Vec::new(),
+        warnings: Vec::from_iter(
+            listing
+                .has_changed
+                .then(|| format!("the files of {from} have changed since this version was made")),
+        ),
     };
     if let Some(digest) = listing.tree.as_ref().and_then(|tree| tree.parse().ok()) {
         let tree = FolderTree::decode(&list_blob(client, from, digest)?).map_err(anyhow::Error::from)?;

@@ -104,10 +104,12 @@ pub(crate) async fn list(
         }
         FoundFiles::Remote(path) => {
             let depth = if is_recursive { ListDepth::All } else { ListDepth::One };
+            let recorded = path.listing.clone().filter(|_| is_recursive);
             let found =
                 source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
             let found = found.map_err(|error| source::problem(&error))?;
             listing.is_file = found.is_file;
+            listing.has_changed = recorded.is_some_and(|recorded| recorded != found.digest());
             listing.items.extend(found.entries.into_iter().map(|entry| {
                 DataEntry {
                     modified: Some(entry.modified.replace(".000000000", ""))

@@ -35,9 +35,10 @@ pub(super) async fn find(
     is_folder: bool,
 ) -> ApiResult<(FoundFiles, Option<String>)> {
     let (admission, places) = (&app.admission, app.admission.data_places(workspace).await?);
-    let (mut address, mut is_file, mut run) = (address.to_owned(), false, None);
+    let (mut address, mut is_file, mut run, mut listing) = (address.to_owned(), false, None, None);
     if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
         let (_, data) = places.data(&name, &version)?;
+        listing = data.origin.and_then(|origin| origin.listing);
         (address, is_file) = (data.path, data.kind.as_deref() == Some(DataKind::UriFile.name()));
     } else if let Some((name, remote)) = remote_output(app, workspace, &address).await? {
         (address, run) = (remote, Some(name));
@@ -54,7 +55,7 @@ pub(super) async fn find(
         FoundFiles::Stored(admission.whole_tree(digest).await?, is_file)
     } else {
         match places.place(&address, is_folder)? {
-            DataPlace::Remote(path) => FoundFiles::Remote(path),
+            DataPlace::Remote(path) => FoundFiles::Remote(Box::new(RemotePath { listing, ..*path })),
             DataPlace::Own(path) => {
                 let (tree, is_file) = admission.own_files(&places, &path).await?;
                 FoundFiles::Stored(tree, is_file)
