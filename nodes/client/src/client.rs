@@ -91,7 +91,7 @@ impl Client {
         self.sender.token.as_deref()
     }
 
-    /// All server URLs as text.
+    /// All server URLs as text for a message. An address is made of [`Client::current_server`].
     pub fn server(&self) -> String {
         self.sender.servers.list()
     }

@@ -27,6 +27,9 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     let key = said(&replicas, "endpoint key e")?.stdout;
     apply(&replicas, "blue", "blue")?;
     apply(&replicas, "green", "green")?;
+    // The client knows three controllers, and an address has only one.
+    assert!(said(&replicas, "endpoint invoke e --data {}")?.stdout.contains("blue"));
+    assert_eq!(said(&replicas, "endpoint show e")?.stdout.matches("http://").count(), 1);
     let callers = others.map(|at| EndpointCaller::new(replicas.caller(at).address(), key.trim()));
     let (is_over, last) = (AtomicBool::new(false), [(); 2].map(|()| Mutex::new(Value::Null)));
     let load = |at: usize| {

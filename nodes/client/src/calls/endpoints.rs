@@ -44,7 +44,7 @@ impl Client {
         deployment: Option<&str>,
         (content_type, body): (&str, &[u8]),
     ) -> io::Result<(u16, impl Read + use<>)> {
-        let mut request = self.sender.agent.post(self.server() + &endpoint.scoring_path);
+        let mut request = self.sender.agent.post(self.current_server().to_owned() + &endpoint.scoring_path);
         request = request.header("authorization", format!("Bearer {}", self.token().unwrap_or_default()));
         if let Some(deployment) = deployment {
             request = request.header(DEPLOYMENT_HEADER, deployment);

@@ -145,7 +145,7 @@ impl DeployArgs {
         let key =
             endpoint.takes_keys.then(|| client.create_endpoint_key(&name)).transpose()?.map(|it| it.key);
         let (url, example) = (
-            client.server() + &endpoint.scoring_path,
+            client.current_server().to_owned() + &endpoint.scoring_path,
             example(client, &job).filter(|_| self.script.is_none()),
         );
         note(format_args!(

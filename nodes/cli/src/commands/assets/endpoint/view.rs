@@ -40,7 +40,7 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
             ids => ids,
         };
         let mut parts =
-            vec![format!("address  {}{}\nkeys     {keys}", client.server(), endpoint.scoring_path)];
+            vec![format!("address  {}{}\nkeys     {keys}", client.current_server(), endpoint.scoring_path)];
         parts.push(list(std::slice::from_ref(endpoint)));
         let instances = endpoint.deployments.iter().flat_map(|it| &it.instances);
         let rows = instances.map(|it| {
