@@ -7,38 +7,32 @@ else
   bold='' dim='' green='' red='' plain=''
 fi
 
-checks=()
-failed=0
+checks=0
 
 heading() { printf '\n%s%s%s\n' "$bold" "$1" "$plain"; }
 say() { printf '  %s\n' "$1"; }
+typed() { printf '  %s$ %s%s\n' "$dim" "$1" "$plain"; }
 
-# Prints a `tidegate` command, runs it, and prints its output indented. Sets `code` to its exit code and `output` to its
-# output.
+# Each part needs those before it, so the first failure ends the demo.
+fail() {
+  printf '  %s✗ %s%s\nThe last lines of the log of the server:\n' "$red" "$1" "$plain" >&2
+  tail -n 30 "$home/server.log" >&2
+  exit 1
+}
+
+# Prints a `tidegate` command, runs it, and prints its output indented. Sets `output` to that output.
 show() {
-  printf '  %s$ tidegate %s%s\n' "$dim" "$*" "$plain"
-  code=0
-  : >"$home/output"
-  "$tidegate" "$@" >>"$home/output" 2>&1 &
-  local pid=$!
-  # Shows output as soon as the command prints it.
-  tail -n +1 -s 0.1 -f --pid=$pid "$home/output" 2>/dev/null | sed -u 's/^/    /'
-  wait $pid || code=$?
+  typed "tidegate $*"
+  "$tidegate" "$@" 2>&1 | tee "$home/output" | while IFS= read -r line || [ -n "$line" ]; do say "  $line"; done ||
+    fail "the command failed"
   output=$(<"$home/output")
 }
 
 # check DESCRIPTION COMMAND...: passes if the command succeeds.
 check() {
-  local what=$1
-  shift
-  if "$@" >/dev/null 2>&1; then
-    checks+=("${green}ok${plain}      $what")
-    printf '  %s✓%s %s\n' "$green" "$plain" "$what"
-  else
-    checks+=("${red}FAILED${plain}  $what")
-    failed=$((failed + 1))
-    printf '  %s✗ %s%s\n' "$red" "$what" "$plain"
-  fi
+  "${@:2}" >/dev/null 2>&1 || fail "$1"
+  checks=$((checks + 1))
+  printf '  %s✓%s %s\n' "$green" "$plain" "$1"
 }
 
 # within SECONDS COMMAND...: retries the command every quarter of a second until it succeeds.
@@ -57,6 +51,3 @@ value() {
   shift
   "$tidegate" "$@" -o json 2>/dev/null | python3 -c "import json, sys; x = json.load(sys.stdin); print($expression)"
 }
-
-state_is() { [ "$(value 'x["state"]' run show "$1")" = "$2" ]; }
-nodes_of() { value 'len(x["items"])' node list --pool "$1"; }
