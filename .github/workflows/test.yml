@@ -1,0 +1,43 @@
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        targets: [demo test, test-clients]
+        include:
+          - {runner: ubuntu-24.04, targets: lint-workflows deny upgrade-test}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # Fault tests make network namespaces, cgroups and mounts, and leave orphans to reap.
+      options: --privileged --init
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade test builds the last release.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
+      # Tests that need the reference data are skipped, and named at the end.
+      - run: make ${{ matrix.targets }}
