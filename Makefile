@@ -2,6 +2,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+.PHONY: reference lint-workflows
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python python-types clients portal test-portal
 
@@ -53,7 +54,7 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # A debug build: compiles in half the time of a release build and is fast enough for the demo.
-demo: ## Show the main features with real runs on a local cluster (two minutes after the build)
+demo: ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up)
 	.ci/needs python
 	cargo build --locked -p tidegate
 	demo/run.sh $(TARGET)/debug/tidegate
@@ -98,7 +99,8 @@ lint-python: $(PYTHON_TOOLS)
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
 	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
-	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl
+	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl demo
+	$(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-demo demo/src
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
@@ -146,6 +148,15 @@ lint: ## Check format, lints and documentation; a warning is an error
 lint-embedded:
 	cargo clippy --locked -p tidegate-embedded -- -D warnings
 	cargo clippy --locked -p tidegate-embedded --features disk -- -D warnings
+
+reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command or an environment variable
+	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_has_
+
+lint-workflows: $(TOOLS)/actionlint/bin/actionlint ## Check the workflows of GitHub Actions
+	$< .github/workflows/*.yml
+
+$(TOOLS)/actionlint/bin/actionlint:
+	micromamba create --quiet --yes --prefix $(TOOLS)/actionlint --override-channels --channel conda-forge actionlint=1.7
 
 fmt: ## Format all sources
 	cargo fmt --all

@@ -11,6 +11,7 @@ mod os;
 mod packages;
 mod promised_words;
 mod purity;
+mod reference;
 mod skips;
 mod tree;
 mod type_names;

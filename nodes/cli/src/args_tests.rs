@@ -244,7 +244,7 @@ fn wrong_command_lines_are_usage_errors() {
 
 #[test]
 fn help_texts() {
-    let mut command = Cli::command().term_width(100);
+    let mut command = crate::help::grouped(Cli::command()).term_width(100);
     command.build();
     let mut text = command.render_help().to_string();
     for path in [

@@ -15,6 +15,7 @@ mod exec;
 mod failures;
 mod follow;
 mod global_options;
+mod help;
 mod interrupt;
 mod invalid_argument;
 mod join_token;
@@ -32,7 +33,7 @@ mod upload;
 mod use_text;
 mod wait_reason;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
@@ -45,7 +46,15 @@ fn main() -> ExitCode {
     }
     tidegate_worker::set_version(env!("BUILD_VERSION"));
     tidegate_gateway::set_portal(tidegate_portal::file);
-    let cli = args::Cli::parse_from(commands::plan::mark_questions(std::env::args_os()));
+    let mut program = help::grouped(args::Cli::command());
+    let cli = program
+        .try_get_matches_from_mut(commands::plan::mark_questions(std::env::args_os()))
+        .and_then(|mut found| {
+            args::Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut program))
+        })
+        .unwrap_or_else(|error| error.exit());
+    // Servers and agents live long, and need it no more.
+    drop(program);
     let workspace = cli.global.workspace.clone();
     match cli.run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -20,7 +20,7 @@ The version that was added last is used. Its host must be in `webhooks.allow` of
 pub(super) fn explain(command: Command) -> Command {
     let name = || Arg::new("name").value_name("NAME").help("Name of the webhook");
     command
-        .about("Tell Slack, Teams or a program when runs end, and when pools or nodes are in trouble")
+        .about("Tell Slack, Teams or a program when runs end, or pools or nodes are in trouble")
         .mut_subcommand("apply", |apply| apply.after_help(EXAMPLE))
         .mut_subcommand("delete", |delete| {
             let names =
