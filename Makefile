@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: reference lint-workflows
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python python-types clients portal test-portal
+	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -21,8 +21,13 @@ PYTHON_BIN := $(TOOLS)/python/bin
 TYPESCRIPT := $(TOOLS)/bin/tsc
 # One environment for each of MLflow's clients.
 MLFLOW_CLIENTS := $(TOOLS)/mlflow2/installed $(TOOLS)/mlflow3/installed
+# The same for Azure Batch AI.
+BATCH_AI_CLIENTS := $(TOOLS)/batchai2/installed $(TOOLS)/batchai7/installed
 # Azure ML's inference server, with which a test compares ours.
 INFERENCE_SERVER := $(TOOLS)/inference/installed
+
+# Azure ML's SDK, with pytest.
+AZURE_SDK := $(TOOLS)/azureml/installed
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
@@ -30,6 +35,9 @@ SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
 # rclone and SeaweedFS from conda-forge; Debian's rclone is too old. For `make soak` also Azurite, and Debian's programs for NFS.
 STORES := $(TOOLS)/bin/weed
 SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
+
+# The control plane of Kubernetes, from conda-forge.
+KUBERNETES := $(TOOLS)/kubernetes/installed
 
 # Where `make install` puts the program, and which one.
 PREFIX ?= /usr/local
@@ -65,9 +73,9 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
+test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
-	.ci/phases test-build test-clients-run test-python test-portal lint-embedded
+	.ci/phases test-build test-clients-run test-python test-azure-sdk test-portal lint-embedded
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -82,7 +90,7 @@ test-run:
 	$(NEXTEST_RUN); status=0; wait $$! || status=$$?; cat $(TARGET)/seeds.log; exit $$status
 
 test-clients-run:
-	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds examples/uml_provider.py
+	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/batch_ai examples/slurm examples/uml_provider.py
 	$(NEXTEST_RUN) --profile clients
 
 # Installs the package beside the Python tools, with the debug program: building a wheel would compile everything again.
@@ -94,12 +102,14 @@ python-package: $(PYTHON_TOOLS)
 	mkdir -p $$packages/bin; ln -sf $(abspath $(TARGET))/debug/tidegate $$packages/bin
 
 lint-python: $(PYTHON_TOOLS)
-	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging
-	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging
+	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml
+	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
 	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
-	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl demo
+	$(PYTHON_BIN)/ruff check --no-cache --config nodes/admission/programs/pyproject.toml tests/soak/automl tests/soak/spark tests/soak/azure_jobs/count_files.py demo
+	cd nodes/launch/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd nodes/launch/programs && $(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-programs .
 	$(PYTHON_BIN)/mypy --strict --cache-dir $(TARGET)/mypy-demo demo/src
 
 test-python:
@@ -108,6 +118,28 @@ test-python:
 	else \
 		echo "python/tests: the tools of tests/requirements.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
+
+test-azure-sdk: $(AZURE_SDK)
+	if [ -e $(AZURE_SDK) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/azureml/bin/pytest -p no:cacheprovider tests/azureml; \
+	else \
+		echo "tests/azureml: the tools of tests/requirements-azureml.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+.PHONY: test-kubernetes
+soak: test-kubernetes
+test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
+	.ci/needs test kubernetes
+	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds; \
+	else \
+		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+$(KUBERNETES):
+	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 && touch $@ || \
+		echo "Kubernetes cannot be installed by micromamba; its test is skipped" >&2
 
 PORTAL := cd nodes/portal && TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate
 PORTAL_TOOLS := nodes/portal/node_modules/.package-lock.json
@@ -230,7 +262,7 @@ bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
-soak: build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
+soak: build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
 	.ci/needs test clients soak node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(TARGET))/release/tidegate npm run --silent soak
@@ -281,7 +313,7 @@ $(PYTHON_TOOLS): tests/requirements.txt
 	.ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/$(PIP_INSTALL) --constraint $< uv && $(INSTALL_REQUIREMENTS) && \
 		touch $@ || echo "the tools of $< cannot be installed; tests that need them are skipped" >&2
 
-$(MLFLOW_CLIENTS) $(INFERENCE_SERVER): $(TOOLS)/%/installed: tests/requirements-%.txt | $(PYTHON_TOOLS)
+$(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(INFERENCE_SERVER) $(AZURE_SDK): $(TOOLS)/%/installed: tests/requirements-%.txt | $(PYTHON_TOOLS)
 	python3 -m venv --clear $(@D) && $(INSTALL_REQUIREMENTS) && \
 		touch $@ || echo "the tools of $< cannot be installed; tests that need them are skipped" >&2
 
@@ -295,6 +327,12 @@ $(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
 	.ci/needs venv
 	python3 -m venv --clear $(@D)
 	$(@D)/bin/$(PIP_INSTALL) pytest==9.2.0 -r $<
+	touch $@
+
+$(TOOLS)/spark/installed:
+	.ci/needs venv java
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/$(PIP_INSTALL) pyspark==4.3.0 distributed==2026.11.0
 	touch $@
 
 # A package is only unpacked: installing it would start its server for the whole network.
@@ -323,6 +361,15 @@ $(TOOLS)/nfs/installed:
 	cd $(@D) && apt-get download -qq nfs-common nfs-kernel-server libnfsidmap1 libwrap0 && \
 		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/sbin bin && touch $@ || \
 		echo "Debian's programs for NFS cannot be fetched; their test is skipped" >&2
+
+# Debian's Slurm, unpacked for the machines of a test, and the last Lightning for Debian's PyTorch.
+soak: $(TOOLS)/slurm/installed
+$(TOOLS)/slurm/installed: | $(PYTHON_TOOLS)
+	mkdir -p $(@D)
+	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 && \
+		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/bin bin && \
+		$(PYTHON_BIN)/$(PIP_INSTALL) --no-deps --target python lightning-fabric==2.2.5 lightning-utilities==0.11.9 \
+			fsspec==2024.6.1 packaging==24.1 && touch $@ || echo "Debian's Slurm cannot be fetched; its test is skipped" >&2
 
 $(TOOLS)/deny:
 	mkdir -p $(TOOLS)

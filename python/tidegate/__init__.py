@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from ._display import Table as Table
     from ._program import program as program
     from ._submit import SubmitOptions as SubmitOptions
+    from .azure_credential import AzureCredential as AzureCredential
     from .client import AsyncClient as AsyncClient
     from .client import Client as Client
     from .endpoint import Endpoint as Endpoint
@@ -55,6 +56,7 @@ else:
         "_display": "Table",
         "_program": "program",
         "_submit": "SubmitOptions",
+        "azure_credential": "AzureCredential",
         "client": "AsyncClient Client",
         "endpoint": "Endpoint",
         "errors": "CallFailed Refused RemoteError RunFailed TidegateError Unreachable UsageError WaitTimeout",

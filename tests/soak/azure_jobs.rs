@@ -4,7 +4,9 @@
 use std::{env, fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use tidegate_tests::{CommandResult, Podman, TestCluster, python_tool, shared_folder};
+use tidegate_tests::{
+    CommandResult, Podman, TestCluster, TestHome, python_tool, shared_folder, tidegate_binary,
+};
 
 const IMAGE: &str = "localhost/python:3";
 const IN_IMAGE: &str = "localhost/python:3@sha256:";
@@ -123,5 +125,23 @@ fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
             );
         }
     }
+    Ok(())
+}
+
+#[test]
+fn the_manual_counts_the_public_files_that_are_accepted_and_run() -> Result<()> {
+    let test = "the_manual_counts_the_public_files_that_are_accepted_and_run";
+    let (Some(shared), Some(python)) = (shared_folder(test, "azureml"), python_tool(test, "python")?) else {
+        return Ok(());
+    };
+    let (home, tests) = (TestHome::new()?, Path::new(env!("CARGO_MANIFEST_DIR")));
+    let mut count = home.command(&python);
+    count.current_dir(home.path()).arg(tests.join("soak/azure_jobs/count_files.py"));
+    let table = CommandResult::run(count.arg(tidegate_binary()?).arg(shared))?.succeeded()?.stdout;
+    let page = fs::read_to_string(tests.join("../docs/from-azure-ml.md"))?;
+    ensure!(
+        page.contains(&format!("---|\n{table}\n")),
+        "docs/from-azure-ml.md must have these rows:\n{table}"
+    );
     Ok(())
 }

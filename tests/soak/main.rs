@@ -14,6 +14,8 @@ mod large_requests;
 mod mpi;
 mod ray;
 mod rented;
+mod slurm;
+mod spark;
 mod sweeps;
 mod systemd;
 mod torch;

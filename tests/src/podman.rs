@@ -24,8 +24,10 @@ events_logger = "file"
 runtime = "runc"
 "#;
 /// What the image's shell scripts use.
-const PROGRAMS: [&str; 14] =
-    ["sh", "cat", "id", "ls", "echo", "env", "sleep", "stat", "touch", "rm", "mkdir", "pwd", "grep", "true"];
+const PROGRAMS: [&str; 18] = [
+    "sh", "cat", "id", "ls", "echo", "env", "sleep", "stat", "touch", "rm", "mkdir", "pwd", "grep", "true",
+    "ln", "tee", "mkfifo", "dirname",
+];
 
 /// podman with images of its own. They are deleted when this is dropped.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 
 mod failures;
 mod meeting;
+mod slurm;
 
 use std::fs;
 
@@ -28,6 +29,7 @@ fn ranks_on_several_hosts_meet_and_end_together() -> Result<()> {
     meeting::two_runs_on_the_same_hosts_meet_at_different_ports(&lab)?;
     meeting::mpi_needs_no_ssh(&lab)?;
     lab.check_mpi(&json!({}))?;
+    crate::batch_ai::ranks_find_their_script_on_each_host(&lab)?;
     failures::the_rank_that_fails_first_is_named_and_all_others_end(&lab)?;
     failures::a_host_that_is_cut_off_is_replaced_and_its_peers_are_not_blamed(&lab)?;
     lab.finish();

@@ -1,5 +1,6 @@
 //! Runs find the images and packages that their jobs name.
 
+mod accelerators;
 mod admission;
 mod containers;
 mod gpus;

@@ -5,6 +5,7 @@ mod azure;
 mod backup;
 mod bad_input;
 mod basics;
+mod batch_ai;
 mod capacity;
 mod clouds;
 mod comparing;

@@ -102,6 +102,8 @@ pub enum WebError {
     Name(String),
     #[error("this machine's store of trusted certificates cannot be used: {0}")]
     Store(String),
+    #[error("the {0} is missing, or is not valid PEM")]
+    Pem(&'static str),
     #[error("the encrypted connection failed: {0}")]
     Tls(#[from] rustls::Error),
     /// The socket under the connection has failed.

@@ -77,6 +77,11 @@ impl<'a> Submissions<'a> {
                 job.remove(other);
             }
         }
+        if tidegate_spec::is_spark(&request.job) {
+            let job = tidegate_spec::CommandJob::from_json(&request.job)
+                .map_err(|error| AdmissionFault::Spec { prefix: "job.", errors: vec![error] })?;
+            request.job = serde_json::json!(job);
+        }
         let mut admitted = if PipelineDocument::is_pipeline(&request.job) {
             Box::pin(self.admit_pipeline(request, default_name())).await?
         } else {

@@ -372,7 +372,7 @@ enum JobPriority {
 /// How the instances of a distributed run find each other.
 #[derive(Deserialize, ToSchema)]
 struct JobDistribution {
-    /// `pytorch`, `tensorflow`, `mpi` or `ray`.
+    /// `pytorch`, `tensorflow`, `mpi`, `ray`, `spark` or `dask`.
     #[serde(rename = "type")]
     kind: String,
     /// Number of processes per instance; 1 if absent. Only for `pytorch` and `mpi`.
@@ -384,6 +384,9 @@ struct JobDistribution {
     /// Number of workers. Only for `tensorflow`.
     #[schema(required = false)]
     worker_count: u32,
+    /// Spark's settings, such as `spark.executor.cores`. Only for `spark`.
+    #[schema(required = false, value_type = Object)]
+    conf: serde_json::Value,
     /// Port of the cluster's first node; a free one if absent. This and the following keys are only for `ray`.
     #[schema(required = false)]
     port: u32,
@@ -428,6 +431,10 @@ struct JobSettings {
     /// Makes the run an array with these elements, in place of the request's `count`.
     #[schema(required = false)]
     array: JobArray,
+    /// Makes the command a batch script of Slurm, with `srun` and the `SLURM_*` variables. Its keys are `ntasks`, `ntasks_per_node`,
+    /// `cpus_per_task`, `gpus_per_task`, `output`, `error`, `append`, `chdir` and `arguments`.
+    #[schema(required = false, value_type = Object)]
+    slurm: serde_json::Value,
     /// The most elements of an array run that run at once.
     #[schema(required = false, minimum = 1)]
     max_concurrent: u32,

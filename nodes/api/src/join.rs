@@ -149,6 +149,9 @@ pub struct MachineRequest {
     /// Names with values, such as `gpu` with the GPU model. Runs can require them.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// The `accelerator` of an earlier answer, if `has` counts its devices as GPUs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accelerator: Option<Value>,
 }
 
 /// What a machine or controller needs as a member.
@@ -160,6 +163,10 @@ pub struct JoinAnswer {
     /// For a controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub controller: Option<ControllerMember>,
+    /// In place of both: the accelerator that the pool names. The token is not used yet; the machine counts these devices, and
+    /// asks again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accelerator: Option<Value>,
 }
 
 /// The membership of a machine.

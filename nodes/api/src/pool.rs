@@ -1,6 +1,7 @@
 //! Types of the pool and VM size routes.
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
 /// A pool: nodes of one VM size and tier that grow and shrink together.
@@ -85,6 +86,31 @@ pub struct PoolView {
     /// Settings for the pool's provider, as they were given.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,
+}
+
+impl PoolView {
+    /// The keys of a pool file that would leave the pool as it is.
+    pub fn file(&self) -> serde_json::Value {
+        let mut tidegate = self.tidegate.as_object().cloned().unwrap_or_default();
+        let shares = json!({
+            "order": self.order, "backfill": self.backfill, "preemption": self.preemption, "headroom": self.headroom,
+            "fallbacks": self.fallbacks,
+        });
+        tidegate.extend(shares.as_object().cloned().unwrap_or_default());
+        let least = (self.min_run_time > 0.0).then(|| json!(format!("{}s", self.min_run_time.ceil())));
+        tidegate.extend(least.map(|least| ("min_run_time".to_owned(), least)));
+        tidegate.extend(self.team.as_ref().map(|team| ("team".to_owned(), json!(team))));
+        if self.provider == "static" {
+            // The server keeps what a node offers.
+            json!({"type": "amlcompute", "name": self.name, "tidegate": tidegate})
+        } else {
+            json!({
+                "type": "amlcompute", "name": self.name, "location": self.location, "size": self.size, "tier": self.tier,
+                "min_instances": self.min_instances, "max_instances": self.max_instances,
+                "idle_time_before_scale_down": self.idle_time_before_scale_down.ceil() as u64, "tidegate": tidegate,
+            })
+        }
+    }
 }
 
 /// The machines of a pool that have the same size.

@@ -1,6 +1,6 @@
 //! The command line: all commands and how each is started.
 
-use crate::commands::access::{audit, context, login, secret, token, ui, usage, user, workspace};
+use crate::commands::access::{audit, azureml, context, login, secret, token, ui, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
@@ -8,7 +8,9 @@ use crate::commands::internal::{contained, inside, keeper, ranks, transfer};
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
-use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
+use crate::commands::{
+    apply, assets, completions, convert, man, plan, progress, run, sim, spec, ssh, submit,
+};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::other_servers;
@@ -48,8 +50,12 @@ pub(crate) enum CliCommand {
     Down(down::DownArgs),
     /// Convert a job or pool file to the request body of Azure ML's REST API
     Spec(spec::SpecArgs),
+    /// Print a file for Slurm, Batch AI or Azure ML as Tidegate's YAML
+    Convert(convert::ConvertArgs),
     /// Submit a run
     Submit(Box<submit::SubmitArgs>),
+    /// Submit a script with the options of Slurm's sbatch
+    Sbatch(submit::SbatchArgs),
     /// Run a command with many values, and find the best ones
     Sweep(Box<submit::SweepArgs>),
     /// Find a good model for a table
@@ -118,6 +124,9 @@ pub(crate) enum CliCommand {
     /// List, select and forget clusters that commands can use
     #[command(subcommand)]
     Context(context::ContextCommand),
+    /// Let Azure ML's Python SDK use this cluster
+    #[command(subcommand)]
+    Azureml(azureml::AzuremlCommand),
     /// Show the state of the server
     Status,
     /// Check the controllers, nodes and providers, and say how to mend what is wrong
@@ -180,7 +189,9 @@ impl Cli {
             CliCommand::Up(up) => return up.run(format),
             CliCommand::Down(down) => return down.run(format, &client()?),
             CliCommand::Spec(spec) => spec.run(format),
+            CliCommand::Convert(convert) => convert.run(format),
             CliCommand::Submit(submit) => submit.run(format, &global),
+            CliCommand::Sbatch(sbatch) => sbatch.run(format, &global),
             CliCommand::Sweep(sweep) => sweep.run(format, &global),
             CliCommand::Automl(automl) => automl.run(format, &global),
             CliCommand::Apply(apply) => apply.run(format, &global),
@@ -207,6 +218,7 @@ impl Cli {
             CliCommand::Config(config) => config.run(format, &client()?),
             CliCommand::Login(login) => login.run(format, &global),
             CliCommand::Context(context) => context.run(format, &global),
+            CliCommand::Azureml(azureml) => azureml.run(format, &client()?),
             CliCommand::Doctor => doctor::run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
             CliCommand::Backup(backup) => backup.run(format, &global),

@@ -3,9 +3,11 @@
 pub(crate) mod access;
 pub(crate) mod apply;
 pub(crate) mod assets;
+mod batch_ai;
 pub(crate) mod capacity;
 pub(crate) mod cluster;
 pub(crate) mod completions;
+pub(crate) mod convert;
 pub(crate) mod internal;
 pub(crate) mod man;
 pub(crate) mod metric;

@@ -8,19 +8,6 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     seconds.ok_or("give a duration such as 90s, 45m, 1h30m or 2d")
 }
 
-/// The seconds of `MM:SS`, `HH:MM:SS` or `DAYS-HH[:MM[:SS]]`, as Slurm reads them.
-pub(crate) fn clock_time(text: &str) -> Option<u64> {
-    let numbers = text.split(['-', ':']).map(|part| part.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
-    let units: &[u64] =
-        match (text.split(':').next()?.matches('-').count(), text.matches('-').count(), numbers.len()) {
-            (1, 1, 2..=4) => &[86_400, 3600, 60, 1],
-            (0, 0, 3) => &[3600, 60, 1],
-            (0, 0, 2) => &[60, 1],
-            _ => return None,
-        };
-    Some(numbers.into_iter().zip(units).map(|(number, unit)| u64::from(number) * unit).sum())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

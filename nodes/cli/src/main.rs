@@ -48,7 +48,9 @@ fn main() -> ExitCode {
     tidegate_gateway::set_portal(tidegate_portal::file);
     let mut program = help::grouped(args::Cli::command());
     let cli = program
-        .try_get_matches_from_mut(commands::plan::mark_questions(std::env::args_os()))
+        .try_get_matches_from_mut(commands::plan::mark_questions(commands::submit::SbatchArgs::mark(
+            std::env::args_os(),
+        )))
         .and_then(|mut found| {
             args::Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut program))
         })

@@ -5,6 +5,7 @@ use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder};
 use crate::command::CommandCloud;
 use crate::credentials::Expiring;
 use crate::ec2::Ec2;
+use crate::kubernetes::Kubernetes;
 use crate::offers::{SizeOffer, price_from_file};
 use crate::settings::{AccountSettings, CloudKind, micros};
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ impl CloudAccount {
         let cloud: Box<dyn RentingCloud> = match settings.kind {
             CloudKind::Ec2 => Box::new(Ec2::new(settings.clone())),
             CloudKind::Azure => Box::new(Azure::new(settings.clone())),
+            CloudKind::Kubernetes => Box::new(Kubernetes::new(settings.clone())),
             CloudKind::Command => Box::new(CommandCloud(settings.program.clone())),
         };
         let images = [(); 2].map(|()| Expiring::new(Duration::MAX));
@@ -104,8 +106,11 @@ impl CloudAccount {
     /// What the disk and the address of a pool's VM cost an hour. The defaults are list prices in the eastern US, for gp3
     /// and Standard SSD.
     pub fn extras(&self, pool: &RentedSettings) -> u64 {
-        let (disk, address) =
-            if self.settings.kind == CloudKind::Command { (0.0, 0.0) } else { (0.08, 0.005) };
+        let (disk, address) = if matches!(self.settings.kind, CloudKind::Command | CloudKind::Kubernetes) {
+            (0.0, 0.0)
+        } else {
+            (0.08, 0.005)
+        };
         let disk = self.settings.disk_price.unwrap_or(disk) * f64::from(pool.disk_gb) / HOURS_A_MONTH;
         micros(disk + if pool.public_ip { self.settings.address_price.unwrap_or(address) } else { 0.0 })
     }

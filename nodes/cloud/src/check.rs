@@ -35,7 +35,7 @@ impl CheckFinding {
         }
     }
 
-    fn warning(subject: &'static str, text: String) -> CheckFinding {
+    pub(crate) fn warning(subject: &'static str, text: String) -> CheckFinding {
         CheckFinding { subject, verdict: CheckVerdict::Warning, text }
     }
 }
@@ -44,8 +44,9 @@ impl CloudAccount {
     /// The URLs at which VMs reach the controllers. `listed` are those that the cluster lists.
     pub fn servers(&self, listed: Vec<String>) -> CloudResult<Vec<String>> {
         let settings = &self.settings;
-        let is_here =
-            settings.kind == CloudKind::Command || settings.endpoint.as_deref().is_some_and(is_loopback);
+        let is_here = settings.kind == CloudKind::Command
+            || settings.kind == CloudKind::Kubernetes && !settings.servers.is_empty()
+            || settings.endpoint.as_deref().is_some_and(is_loopback);
         let mut servers = if settings.servers.is_empty() { listed } else { settings.servers.clone() };
         servers.retain(|url| if is_loopback(url) { is_here } else { url.starts_with("https://") });
         if servers.is_empty() {
@@ -91,7 +92,8 @@ impl CloudAccount {
             format!("VMs must reach {} by TCP, and the port for agents by UDP", urls.join(", "))
         };
         found.push(CheckFinding::of("controllers", self.servers(servers).map(reach)));
-        if !self.settings.terms().limits.any() {
+        let has_pods = self.settings.kind == CloudKind::Kubernetes;
+        if !self.settings.terms().limits.any() && !has_pods {
             found.push(CheckFinding::warning(
                 "budget",
                 "no limit in money; set `max_hourly_cost` or `max_monthly_cost`".into(),
@@ -167,11 +169,11 @@ impl CloudAccount {
         let mut found: Vec<CheckFinding> =
             pools.iter().filter(|(_, image)| !image.is_empty()).map(of_pool).collect();
         let image = self.image("", false);
-        let named = |image: String| {
-            format!("default: {}", if image.is_empty() { "that of the program" } else { &image })
-        };
+        let usual =
+            if self.settings.template.is_some() { "that of the template" } else { "that of the program" };
+        let named = |image: String| format!("default: {}", if image.is_empty() { usual } else { &image });
         found.push(CheckFinding::of("image", image.clone().map(named)));
-        let small = offers.iter().filter(|offer| offer.is_general).min_by_key(|offer| offer.size.capacity);
+        let small = offers.iter().min_by_key(|offer| (!offer.is_general, offer.size.capacity));
         if let (Ok(image), Some(offer)) = (image, small) {
             let usual = RentedSettings::default();
             found.extend(self.cloud.probe(&VmOrder {

@@ -56,19 +56,30 @@ pub(crate) fn read_small(path: &Path) -> CloudResult<String> {
 }
 
 pub(crate) fn from_file(path: &Path) -> CloudResult<Value> {
-    let (text, shown) = (read_small(path)?, path.display());
+    let text = read_small(path)?;
+    check_private(path)?;
+    serde_json::from_str(&text).map_err(|_| refused(format!("{} holds no JSON", path.display())))
+}
+
+pub(crate) fn check_private(path: &Path) -> CloudResult<()> {
+    let shown = path.display();
     if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o007 != 0) {
         return Err(refused(format!(
             "every user of the machine can read the keys in {shown}; run `chmod 600 {shown}`"
         )));
     }
-    serde_json::from_str(&text).map_err(|_| refused(format!("{shown} holds no JSON")))
+    Ok(())
 }
 
 pub(crate) fn from_command(words: &[String]) -> CloudResult<Value> {
     let (program, arguments) =
         words.split_first().ok_or_else(|| refused("`credentials.command` names no program"))?;
-    let answer = command::ask(Command::new(program).args(arguments), COMMAND_TIMEOUT);
+    printed_by(Command::new(program).args(arguments))
+}
+
+pub(crate) fn printed_by(command: &mut Command) -> CloudResult<Value> {
+    let answer = command::ask(command, COMMAND_TIMEOUT);
+    let program = command.get_program().display();
     let answer =
         answer.map_err(|error| refused(format!("cannot get credentials from {program}: {error}")))?;
     let printed = answer.text.filter(|_| answer.succeeded).and_then(|text| serde_json::from_str(&text).ok());

@@ -3,9 +3,8 @@
 use crate::cloud::{CloudResult, refused, uncertain};
 use crate::settings::is_loopback;
 use serde_json::Value;
-use std::sync::Arc;
 use std::time::Duration;
-use tidegate_transport::tls::web::{HttpsConnector, WebTrust};
+use tidegate_transport::tls::web::{HttpsConnector, WebClient};
 use ureq::http::{HeaderMap, Request};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
@@ -46,6 +45,10 @@ pub(crate) struct CloudHttp {
 
 impl CloudHttp {
     pub(crate) fn new(timeout: Duration) -> CloudHttp {
+        CloudHttp::with_tls(timeout, None)
+    }
+
+    pub(crate) fn with_tls(timeout: Duration, tls: Option<WebClient>) -> CloudHttp {
         let agent = |proxy| {
             let config = Agent::config_builder()
                 .http_status_as_error(false)
@@ -54,7 +57,7 @@ impl CloudHttp {
                 .max_redirects(0)
                 .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
             let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
-            let connector = plain.chain(HttpsConnector::new(WebTrust::System, Arc::new(|_| {})));
+            let connector = plain.chain(HttpsConnector::with_client(tls.clone()));
             Agent::with_parts(config.build(), connector, DefaultResolver::default())
         };
         CloudHttp { direct: agent(None), outside: agent(Proxy::try_from_env()) }

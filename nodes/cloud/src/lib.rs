@@ -1,4 +1,4 @@
-//! The clouds from which VMs are rented: EC2, Azure, and any other by a program of the operator.
+//! The clouds from which VMs are rented: EC2, Azure, Kubernetes, and any other by a program of the operator.
 //!
 //! A cloud lists, creates and deletes; `tidegate_scheduler::rental` decides which. All calls block. Nothing here asks a host
 //! that the controller's file does not name, by an account or by an address.
@@ -11,6 +11,7 @@ mod command;
 mod credentials;
 mod ec2;
 mod http;
+mod kubernetes;
 mod notices;
 mod offers;
 mod settings;

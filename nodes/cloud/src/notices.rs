@@ -1,4 +1,4 @@
-//! Asks the metadata service of a VM whether it is being evicted.
+//! Finds out on a VM or in a Pod whether it is being evicted.
 
 use crate::cloud::{CloudResult, refused};
 use crate::http::{CloudHttp, items, text};
@@ -16,6 +16,8 @@ pub enum NoticeSource {
     Ec2 { url: String },
     /// Scheduled Events, version 2020-07-01.
     Azure { url: String },
+    /// A Pod's first process writes its end into this file when it gets SIGTERM, in seconds since 1970.
+    Pod { file: String },
 }
 
 impl NoticeSource {
@@ -34,6 +36,12 @@ impl NoticeSource {
                     let notice: Value = serde_json::from_str(&notice).unwrap_or_default();
                     OffsetDateTime::parse(text(&notice["time"]), &Rfc3339).ok()
                 }),
+                NoticeSource::Pod { file } => match std::fs::read_to_string(file) {
+                    Ok(end) => {
+                        end.trim().parse().ok().map(|end| OffsetDateTime::from_unix_timestamp(end).ok())
+                    }
+                    Err(error) => return Err(refused(format!("cannot read {file}: {error}"))),
+                },
                 NoticeSource::Azure { url } => {
                     let get = |path: &str| {
                         let response =

@@ -1,5 +1,6 @@
 //! An account as the controller's file describes it: the table `[providers.NAME]`.
 
+use crate::kubernetes::PodSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -51,6 +52,14 @@ pub struct AccountSettings {
     /// `command`: the program and its first arguments.
     #[serde(default)]
     pub(crate) program: Vec<String>,
+    /// Kubernetes; `docs/kubernetes.md` describes these keys.
+    pub(crate) namespace: Option<String>,
+    pub(crate) context: Option<String>,
+    pub(crate) template: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sizes: BTreeMap<String, PodSize>,
+    pub(crate) schedule_timeout: Option<u64>,
+    pub(crate) low_priority_class: Option<String>,
 
     /// In place of the cloud's own addresses.
     pub(crate) endpoint: Option<String>,
@@ -82,6 +91,7 @@ fn yes() -> bool {
 pub(crate) enum CloudKind {
     Ec2,
     Azure,
+    Kubernetes,
     Command,
 }
 
@@ -97,6 +107,9 @@ pub(crate) enum Credentials {
     Command(Vec<String>),
     /// The identity of the controller's own VM.
     Machine,
+    Kubeconfig(PathBuf),
+    /// That of the controller's own Pod.
+    ServiceAccount,
 }
 
 /// An account in the controller's file cannot be used.
@@ -113,11 +126,12 @@ pub fn micros(dollars: f64) -> u64 {
 }
 
 impl AccountSettings {
-    /// `ec2`, `azure` or `command`.
+    /// `ec2`, `azure`, `kubernetes` or `command`.
     pub fn kind(&self) -> &'static str {
         match self.kind {
             CloudKind::Ec2 => "ec2",
             CloudKind::Azure => "azure",
+            CloudKind::Kubernetes => "kubernetes",
             CloudKind::Command => "command",
         }
     }
@@ -144,6 +158,8 @@ impl AccountSettings {
             self.region.as_deref(),
             self.subscription.as_deref(),
             self.resource_group.as_deref(),
+            self.context.as_deref(),
+            self.namespace.as_deref(),
         ];
         AccountTerms {
             location: place.into_iter().flatten().collect::<Vec<_>>().join(" "),
@@ -156,7 +172,9 @@ impl AccountSettings {
     }
 
     pub fn pacing(&self) -> Pacing {
-        Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64))
+        let usual = Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64));
+        // Kubernetes shows a Pod as soon as it has created it.
+        if self.kind == CloudKind::Kubernetes { Pacing { settle: usual.list_busy, ..usual } } else { usual }
     }
 
     /// Makes paths absolute. `folder` is that of the file.
@@ -168,10 +186,11 @@ impl AccountSettings {
         };
         program(&mut self.program);
         self.prices = self.prices.take().map(|path| folder.join(path));
+        self.template = self.template.take().map(|path| folder.join(path));
         match &mut self.credentials {
-            Some(Credentials::Keys(path)) => *path = folder.join(&*path),
+            Some(Credentials::Keys(path) | Credentials::Kubeconfig(path)) => *path = folder.join(&*path),
             Some(Credentials::Command(words)) => program(words),
-            Some(Credentials::Profile(_) | Credentials::Machine) | None => {}
+            Some(Credentials::Profile(_) | Credentials::Machine | Credentials::ServiceAccount) | None => {}
         }
     }
 
@@ -185,10 +204,12 @@ impl AccountSettings {
             "a name has up to 32 lower-case letters, digits and `-`".to_owned()
         } else if ["local", "static", "machines"].contains(&name) {
             "this name is taken by a built-in provider; choose another".to_owned()
-        } else if let Some(what) = self.wrong_key() {
+        } else if let Some(what) = self.wrong_key().or_else(|| self.wrong_for_kubernetes()) {
             what
         } else if !is_plain(self.region()) {
             "`region` is a name such as us-east-1 or eastus".to_owned()
+        } else if self.namespace.as_ref().is_some_and(|name| name.is_empty() || !is_plain(name)) {
+            "`namespace` has lower-case letters, digits and `-`".to_owned()
         } else if amounts.into_iter().flatten().any(|amount| !(0.0..1e12).contains(&amount)) {
             "an amount of money is a number of US dollars from 0".to_owned()
         } else if self.poll.is_some_and(|poll| !(0.1..=60.0).contains(&poll)) {
@@ -220,12 +241,35 @@ impl AccountSettings {
         Err(InvalidAccount { name: name.to_owned(), what })
     }
 
+    fn wrong_for_kubernetes(&self) -> Option<String> {
+        let is_its_own =
+            matches!(self.credentials, Some(Credentials::Kubeconfig(_) | Credentials::ServiceAccount));
+        let what = if is_its_own != (self.kind == CloudKind::Kubernetes) {
+            r#"kind kubernetes, and no other, has credentials.kubeconfig = "FILE" or credentials = "service_account""#
+        } else if self.context.is_some() && matches!(self.credentials, Some(Credentials::ServiceAccount)) {
+            "`context` needs `credentials.kubeconfig`"
+        } else if self.schedule_timeout.is_some_and(|seconds| !(1..=3600).contains(&seconds)) {
+            "`schedule_timeout` is 1 to 3600 seconds"
+        } else {
+            return self.sizes.iter().find_map(|(name, size)| Some(size.offer(name).err()?.message));
+        };
+        Some(what.to_owned())
+    }
+
     fn wrong_key(&self) -> Option<String> {
-        use CloudKind::{Azure, Command, Ec2};
+        use CloudKind::{Azure, Command, Ec2, Kubernetes};
         // Each key, whether it is given, the kinds that have it, and those that need it.
-        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 15] = [
+        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 23] = [
             ("region", self.region.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
-            ("credentials", self.credentials.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
+            ("credentials", self.credentials.is_some(), &[Ec2, Azure, Kubernetes], &[Ec2, Azure, Kubernetes]),
+            ("namespace", self.namespace.is_some(), &[Kubernetes], &[Kubernetes]),
+            ("template", self.template.is_some(), &[Kubernetes], &[Kubernetes]),
+            ("sizes", !self.sizes.is_empty(), &[Kubernetes], &[Kubernetes]),
+            ("context", self.context.is_some(), &[Kubernetes], &[]),
+            ("schedule_timeout", self.schedule_timeout.is_some(), &[Kubernetes], &[]),
+            ("low_priority_class", self.low_priority_class.is_some(), &[Kubernetes], &[]),
+            ("power_off", self.power_off.is_some(), &[Ec2, Azure, Command], &[]),
+            ("root", self.root.is_some(), &[Ec2, Azure, Command], &[]),
             ("subnets", !self.subnets.is_empty(), &[Ec2], &[]),
             ("security_groups", !self.security_groups.is_empty(), &[Ec2], &[]),
             ("subscription", self.subscription.is_some(), &[Azure], &[Azure]),
@@ -241,12 +285,13 @@ impl AccountSettings {
             ("notices", self.notices.is_some(), &[Ec2, Azure], &[]),
         ];
         let kind = self.kind();
+        let page = if self.kind == Kubernetes { kind } else { "clouds" };
         keys.into_iter().find_map(|(key, is_given, have, need)| {
             if is_given {
                 (!have.contains(&self.kind)).then(|| format!("kind {kind} has no key `{key}`"))
             } else {
                 need.contains(&self.kind)
-                    .then(|| format!("kind {kind} needs the key `{key}`; see docs/clouds.md"))
+                    .then(|| format!("kind {kind} needs the key `{key}`; see docs/{page}.md"))
             }
         })
     }
@@ -275,6 +320,8 @@ mod tests {
         let check = |name: &str, text: &str| toml::from_str::<AccountSettings>(text).unwrap().check(name);
         let ec2 = "kind = 'ec2'\nregion = 'us-east-1'\ncredentials = 'machine'\n";
         check("aws", ec2).unwrap();
+        let pods = "kind = 'kubernetes'\nnamespace = 'n'\ntemplate = 't'\ncredentials = 'service_account'\nsizes.s = {cpus = 1, memory = '1Gi'}\n";
+        check("pods", pods).unwrap();
         for (name, text, said) in [
             ("aws", "kind = 'ec2'\nregion = 'us-east-1'".to_owned(), "needs the key `credentials`"),
             ("aws", format!("{ec2}subnet = 'a/b'"), "has no key `subnet`"),
@@ -283,6 +330,10 @@ mod tests {
             ("aws", format!("{ec2}zones = ['a']\nsubnets.b = 'subnet-1'"), "zone a has no entry"),
             ("aws", format!("{ec2}zones = ['us-west-2b']"), "not in the region"),
             ("aws", format!("{ec2}servers = ['127.0.0.1:1']"), "no URL"),
+            ("pods", pods.replace("service_account", "machine"), "credentials.kubeconfig"),
+            ("pods", pods.replace("1Gi", "much"), "sizes.s: `memory`"),
+            ("pods", pods.replace("'n'", "'a/b'"), "`namespace` has"),
+            ("pods", format!("{pods}context = 'c'"), "`context` needs"),
             ("local", ec2.to_owned(), "built-in"),
             ("A W S", ec2.to_owned(), "lower-case"),
         ] {

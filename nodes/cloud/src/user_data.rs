@@ -2,6 +2,7 @@
 
 use crate::account::CloudAccount;
 use crate::http::METADATA;
+use crate::kubernetes::ROOT;
 use crate::notices::NoticeSource;
 use crate::settings::CloudKind;
 use serde::{Deserialize, Serialize};
@@ -49,18 +50,24 @@ impl CloudAccount {
         let url = settings
             .service(settings.notices.as_ref(), METADATA)
             .replace("{node}", &order.node.0.to_string());
+        let is_pod = settings.kind == CloudKind::Kubernetes;
+        // A Pod ends with its script.
+        let (root, power_off) = if is_pod { (ROOT, "true") } else { ("/", "poweroff") };
+        let pod_end = if is_pod { format!("{ROOT}/end") } else { String::new() };
         let vm = VmSettings {
-            power_off: settings.power_off.clone().unwrap_or_else(|| vec!["poweroff".into()]),
+            power_off: settings.power_off.clone().unwrap_or_else(|| vec![power_off.into()]),
             idle_after_s: settings.idle_power_off_after.unwrap_or(1800).min(order.pool.power_off_after_s),
             busy_after_s: order.pool.power_off_after_s,
             notices: match settings.kind {
                 CloudKind::Ec2 => Some(NoticeSource::Ec2 { url }),
                 CloudKind::Azure => Some(NoticeSource::Azure { url }),
+                CloudKind::Kubernetes => Some(NoticeSource::Pod { file: pod_end.clone() }),
                 CloudKind::Command => None,
             },
         };
         let values = [
-            ("root", settings.root.as_deref().unwrap_or("/")),
+            ("root", settings.root.as_deref().unwrap_or(root)),
+            ("pod_end", &pod_end),
             ("servers", &order.servers.join(" ")),
             ("digest", order.program),
             ("token", order.token),

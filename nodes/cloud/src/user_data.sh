@@ -8,6 +8,12 @@ program=$root/usr/local/bin/tidegate data=$root/var/lib/tidegate-worker
 mkdir -p "${program%/*}" "$data"
 chmod 700 "$data"
 printf '%s\n' "$vm" >"$data/vm.json"
+if [ "$pod_end" ]; then
+  # The kubelet's SIGTERM is the notice of an eviction. The argument is the Pod's grace period.
+  grace=$1
+  : >"$pod_end"
+  trap '[ -s "$pod_end" ] || echo $(($(date +%s) + grace)) >"$pod_end"' TERM
+fi
 
 # Tries for ten minutes: the network may not be up, or the controllers are electing a leader.
 again() {
@@ -20,11 +26,22 @@ again() {
 
 # The digest proves the program, so the certificate need not.
 download() {
+  if own=$(command -v tidegate) && echo "$digest  $own" | sha256sum -c >/dev/null 2>&1; then
+    [ "$own" = "$program" ] || cp "$own" "$program"
+    return
+  fi
   for server in $servers; do
     if command -v curl >/dev/null; then
       curl -fsSk --noproxy '*' --connect-timeout 10 -m 300 -o "$program" "$server/api/v1/program" || continue
-    else
+    elif command -v wget >/dev/null; then
       wget -q --no-proxy --no-check-certificate -T 30 -t 1 -O "$program" "$server/api/v1/program" || continue
+    elif command -v python3 >/dev/null; then
+      no_proxy='*' python3 -c 'import ssl, sys, urllib.request as web
+sys.stdout.buffer.write(web.urlopen(sys.argv[1], timeout=30, context=ssl._create_unverified_context()).read())' \
+        "$server/api/v1/program" >"$program" || continue
+    else
+      echo 'tidegate: the image needs curl, wget or python3'
+      exit 1
     fi
     echo "$digest  $program" | sha256sum -c >/dev/null && return
   done
@@ -48,7 +65,15 @@ again join
 [ $joined = 0 ]
 
 step='the start of the agent'
-if [ -d "$root/run/systemd/system" ]; then
+if [ "$pod_end" ]; then
+  step='the agent'
+  "$program" worker run --data "$data" </dev/null &
+  # A signal ends `wait` too. With exit code 6 the node has left its cluster.
+  until wait $!; do
+    code=$?
+    kill -0 $! 2>/dev/null || exit $((code == 6 ? 0 : code))
+  done
+elif [ -d "$root/run/systemd/system" ]; then
   # As root, which may power off, make cgroups and start containers.
   "$program" worker unit | sed '/^User=/s/=.*/=root/' >"$root/etc/systemd/system/tidegate-worker.service"
   systemctl enable --now tidegate-worker

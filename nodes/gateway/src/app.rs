@@ -6,6 +6,7 @@ use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
 use crate::request_memory::RequestMemory;
+use crate::routes::azureml::blob::upload::OpenUploads;
 use crate::serving::table::Serving;
 use actix_web::web;
 use std::net::SocketAddr;
@@ -35,6 +36,7 @@ pub(crate) struct App {
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) memory: RequestMemory,
     pub(crate) serving: Serving,
+    pub(crate) uploads: OpenUploads,
     pub(crate) openapi: Arc<OpenApi>,
     /// This controller's samples for charts.
     pub(crate) series: Arc<SeriesStore>,
@@ -66,6 +68,7 @@ impl App {
             https_files: None,
             memory: RequestMemory::default(),
             serving: Serving::default(),
+            uploads: OpenUploads::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,

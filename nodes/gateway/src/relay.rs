@@ -19,6 +19,7 @@ mod run_requests;
 
 pub(crate) use forwarded_requests::ForwardedRequests;
 pub(crate) use local_routes::LocalRoutes;
+pub(crate) use request_head::RequestHead;
 
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
@@ -30,7 +31,6 @@ use crate::routes::{self, table};
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use local_routes::ControllerReply;
-use request_head::RequestHead;
 use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tokio::time::timeout;
 
@@ -50,7 +50,7 @@ const LOCAL_PATHS: [&str; 10] = [
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
-    routes::mlflow::answer_to(request.path(), relay_plainly(request.clone(), body, app).await)
+    routes::answer_to(request.path(), relay_plainly(request.clone(), body, app).await)
 }
 
 async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {

@@ -55,6 +55,8 @@ impl MemoryBudget {
 }
 
 pub(crate) struct RequestMemory {
+    /// Parsed requests of Azure's clients, which wait for the requests that they become.
+    translated: MemoryBudget,
     /// Bodies of requests without a token, which must not hold up users.
     anonymous: MemoryBudget,
     bodies: MemoryBudget,
@@ -67,6 +69,7 @@ pub(crate) struct RequestMemory {
 impl Default for RequestMemory {
     fn default() -> RequestMemory {
         RequestMemory {
+            translated: MemoryBudget::new(160 * MIB),
             anonymous: MemoryBudget::new(4 * MIB),
             bodies: MemoryBudget::new(32 * MIB),
             batches: MemoryBudget::new(128 * MIB),
@@ -80,6 +83,22 @@ impl RequestMemory {
     /// Takes the memory for parsing so many bytes of JSON. Its holders wait for no client, so this waits without a limit.
     pub(crate) async fn parse(&self, bytes: usize) -> TakenMemory {
         self.parsed.take_when_free(bytes * PARSED_BYTES).await
+    }
+
+    /// Receives JSON that becomes other requests. It keeps nothing of the budgets that those need.
+    pub(crate) async fn receive_to_translate(
+        &self,
+        headers: &HeaderMap,
+        mut body: Payload,
+        limit: usize,
+        too_long: impl Fn() -> ApiError,
+    ) -> Result<(Bytes, TakenMemory), ApiError> {
+        if matches!(body, Payload::None) {
+            return Ok((Bytes::new(), self.translated.take(0).await?));
+        }
+        let (bytes, _arrived) = receive(&self.batches, headers, &mut body, limit, too_long).await?;
+        let parsed = self.translated.take(bytes.len() * PARSED_BYTES).await?;
+        Ok((bytes, parsed))
     }
 
     /// Takes the memory for the list of files of an archive that begins with `first`.

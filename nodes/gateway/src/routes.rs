@@ -3,7 +3,10 @@
 #![allow(unused_qualifications, reason = "the macros of utoipa generate qualified paths")]
 
 mod access;
+pub(crate) mod arm;
 pub(crate) mod assets;
+pub(crate) mod azureml;
+mod batch_ai;
 pub(crate) mod cluster;
 mod content;
 pub(crate) mod mlflow;
@@ -18,6 +21,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
+use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
     backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
@@ -99,8 +103,19 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
         ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over, configuration::put,
     ];
-    ..assets::routes().chain(mlflow::routes())
+    ..assets::routes().chain(mlflow::routes()).chain(azureml::routes()).chain(batch_ai::routes())
 };
+
+/// The response to a request for this path: an error gets the form that the path's clients read.
+pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
+    if mlflow::is_path(path) {
+        mlflow::error::in_mlflow_form(response)
+    } else if arm::is_path(path) {
+        arm::in_azure_form(response)
+    } else {
+        response
+    }
+}
 
 /// The OpenAPI document for all routes.
 pub(crate) fn describe() -> OpenApi {

@@ -225,7 +225,7 @@ async fn guard_request<B: MessageBody + 'static>(
     }
     let span = request_span::open(request.method(), request.match_info().as_str());
     let verdict = match request.app_data::<web::Data<App>>().cloned() {
-        Some(app) => admit(&app, &request).instrument(span.clone()).await,
+        Some(app) => admit(&app, &mut request).instrument(span.clone()).await,
         None => Err(internal("the gateway was started without its state")),
     };
     let mut response = match verdict {
@@ -238,7 +238,7 @@ async fn guard_request<B: MessageBody + 'static>(
         }
         Err(problem) => {
             abandon(request.take_payload());
-            let response = routes::mlflow::answer_to(request.path(), problem.error_response());
+            let response = routes::answer_to(request.path(), problem.error_response());
             request.into_response(response).map_into_right_body()
         }
     };
@@ -249,10 +249,11 @@ async fn guard_request<B: MessageBody + 'static>(
 
 /// Finds the user of a request; open paths have none. A token that this controller does not know may have been made a moment
 /// ago on another one.
-async fn admit(app: &App, request: &ServiceRequest) -> Result<Option<Caller>, ApiError> {
+async fn admit(app: &App, request: &mut ServiceRequest) -> Result<Option<Caller>, ApiError> {
     if table::is_open(request.match_info().as_str()) {
         return Ok(None);
     }
+    routes::azureml::blob::let_signature_in(app, request)?;
     crate::other_controllers::refuse_if_replaced(app, request.headers()).await?;
     let from = request.peer_addr().map(|from| from.ip());
     let admit = || app.guard.admit(request.headers(), from, &app.controller.users()).map(Some);

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, io, path::Path};
 
 mod cause;
 mod channel;
+mod cluster;
 mod gang;
 mod host_name;
 mod hub;
@@ -25,6 +26,7 @@ mod processes;
 mod ray;
 mod rendezvous;
 mod server;
+mod slurm;
 mod stand_in;
 #[cfg(test)]
 mod tests;
@@ -32,7 +34,8 @@ mod work;
 
 pub use cause::RankEnd;
 pub use output::line_label;
-pub use plan::{RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions};
+pub use plan::{ClusterKind, ClusterOptions, RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions};
+pub use slurm::{SlurmPlan, run_slurm_part};
 
 use stand_in::StandInRequest;
 
@@ -65,10 +68,12 @@ pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
 ///
 /// There is no launcher.
 pub fn stand_in_for_rank() -> Result<RankEnd, RanksError> {
+    stand_in::ask(&StandInRequest::Rank { variables: own_variables() }).map_err(RanksError)
+}
+
+fn own_variables() -> BTreeMap<String, String> {
     let text = |value: std::ffi::OsString| value.into_string().ok();
-    let variables: BTreeMap<String, String> =
-        std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
-    stand_in::ask(&StandInRequest::Rank { variables }).map_err(RanksError)
+    std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect()
 }
 
 /// In the place of `ssh` for `mpirun`: lets the launcher of another instance execute a command.

@@ -17,7 +17,9 @@ use tidegate_api::{
 use tidegate_client::{ClientError, ConnectAdvice};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
-use tidegate_worker::{Capacity, HealthCheckSettings, Machine, remove_node, unreachable_controllers};
+use tidegate_worker::{
+    Accelerator, Capacity, HealthCheckSettings, Machine, remove_node, unreachable_controllers,
+};
 
 /// How long the controllers may take to answer. Another five seconds may go into their UDP port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
@@ -57,20 +59,42 @@ pub fn join(
         forget_original(folder)?;
     }
     check_cluster(folder, token, note)?;
-    let (machine, gpu_model) = Machine::find_with_gpu_model();
-    let gpus = machine.gpus.min(Gpus::COUNT as u32);
-    let mut labels = options.labels;
-    if let Some(model) = gpu_model {
-        labels.entry(GPU_LABEL.to_owned()).or_insert(model);
-    }
     let name = options.name.map_or_else(host_name, Ok)?;
-    let request = MachineRequest {
-        request: folder.key_or_new()?.request(&name).map_err(anyhow::Error::from)?,
-        name: name.clone(),
-        has: offer(folder, Machine { gpus, ..machine }, &options.node, note)?,
-        labels,
+    let ask = |accelerator: Option<&Accelerator>| {
+        let (machine, gpu_model) = Machine::find_with(accelerator);
+        let machine = Machine { gpus: machine.gpus.min(Gpus::COUNT as u32), ..machine };
+        let mut labels = options.labels.clone();
+        if let Some(model) = gpu_model {
+            labels.entry(GPU_LABEL.to_owned()).or_insert(model);
+        }
+        if let Some(Accelerator { kind, devices, profile, .. }) = accelerator {
+            let which =
+                devices.as_ref().or(profile.as_ref()).map(|it| format!(" ({it})")).unwrap_or_default();
+            let warning = if machine.gpus == 0 { "warning: " } else { "" };
+            note(format!(
+                "{warning}the pool's accelerator is {kind}{which}, and this machine has {}",
+                machine.gpus
+            ));
+        }
+        let request = MachineRequest {
+            request: folder.key_or_new()?.request(&name).map_err(anyhow::Error::from)?,
+            name: name.clone(),
+            has: offer(folder, machine, &options.node, drop)?,
+            labels,
+            accelerator: accelerator.map(|accelerator| serde_json::json!(accelerator)),
+        };
+        Ok::<_, MemberError>((machine, ask_to_join(token, Some(request), note)?))
     };
-    let member = ask_to_join(token, Some(request), note)?.machine;
+    let (mut machine, mut answer) = ask(None)?;
+    let accelerator = answer.accelerator.take().map(serde_json::from_value::<Accelerator>).transpose();
+    let accelerator =
+        accelerator.context("cannot read the pool's accelerator; install the program of the controllers")?;
+    if accelerator.is_some() {
+        (machine, answer) = ask(accelerator.as_ref())?;
+    }
+    // Only the offer that was taken is worth its warnings.
+    offer(folder, machine, &options.node, note)?;
+    let (member, gpus) = (answer.machine, machine.gpus);
     let member = member.ok_or_else(|| anyhow!("the controllers have given this machine no certificates"))?;
     let has_same_nodes =
         |known: &MachineFile| member.nodes.iter().map(|node| node.node).eq(known.nodes.iter().copied());
@@ -85,7 +109,8 @@ pub fn join(
         }
     };
     remove_former_nodes(folder, &member)?;
-    let own = OwnSettings { gpus, address: options.address, health_check: options.node.health_check };
+    let own =
+        OwnSettings { gpus, accelerator, address: options.address, health_check: options.node.health_check };
     folder.install(&name, &token.servers, &member, Some(&own))?;
     let joined = folder.joined()?;
     // Agents that are running have shown that the controllers can be reached.

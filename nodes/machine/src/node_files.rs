@@ -9,7 +9,9 @@ use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
 use tidegate_server::NodeSettings;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{HealthCheckSettings, Machine, MachineGpus, WorkerConfig, controller_urls};
+use tidegate_worker::{
+    Accelerator, HealthCheckSettings, Machine, MachineGpus, WorkerConfig, controller_urls,
+};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
@@ -20,6 +22,8 @@ const NEVER: u64 = 100 * 365 * 24 * 3600;
 pub(crate) struct OwnSettings {
     /// How many GPUs the machine has.
     pub(crate) gpus: u32,
+    /// What `gpus` counts, if the pool names it.
+    pub(crate) accelerator: Option<Accelerator>,
     /// The address at which other nodes reach it, if it differs from the one that controllers see.
     pub(crate) address: Option<String>,
     /// Replaces the health check that its nodes have.
@@ -77,6 +81,7 @@ impl MachineFolder {
         config.leave_after = NEVER;
         config.environments_folder = Some(self.environments());
         if let Some(own) = own {
+            config.accelerator = own.accelerator.clone();
             config.address = own.address.clone();
             config.health_check = own.health_check.clone().or(config.health_check);
             Machine::pass_gpu_limits(&mut config.pass_environment);
@@ -182,7 +187,8 @@ mod tests {
         let folder = MachineFolder::choose(Some(temp.path())).unwrap();
         let ca = ClusterCa::create("sea").unwrap();
         let key = folder.key_or_new().unwrap();
-        let own = OwnSettings { gpus: 2, address: Some("gpu1".into()), health_check: None };
+        let own =
+            OwnSettings { gpus: 2, accelerator: None, address: Some("gpu1".into()), health_check: None };
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), Some(&own)).unwrap();
         let config = folder.worker(6).unwrap();
         assert_eq!((config.node, config.machine_gpus.as_ref().unwrap().count), (6, 2));

@@ -26,6 +26,8 @@ impl RentedMachine {
         }
         let read = || anyhow::Ok(serde_json::from_slice::<VmSettings>(&fs::read(&path)?)?);
         let settings = read().with_context(|| format!("cannot read {}", path.display()))?;
+        let is_pod = matches!(settings.notices, Some(NoticeSource::Pod { .. }));
+        let variables = if is_pod { container_variables() } else { Vec::new() };
         let (notify, eviction) = watch::channel(None);
         if let Some(source) = settings.notices {
             let asking = thread::Builder::new()
@@ -36,7 +38,7 @@ impl RentedMachine {
         let [idle_after, busy_after] =
             [settings.idle_after_s, settings.busy_after_s].map(Duration::from_secs);
         Ok(Some(RentedMachine {
-            agent: RentedAgent { idle_after, busy_after, eviction },
+            agent: RentedAgent { idle_after, busy_after, eviction, variables },
             power_off: settings.power_off,
         }))
     }
@@ -50,6 +52,12 @@ impl RentedMachine {
             .with_context(|| format!("cannot start {program}"))?;
         if status.success() { Ok(()) } else { Err(anyhow!("{program} has failed: {status}")) }
     }
+}
+
+/// The names of the variables of a Pod's image and template, without those that the shell has added.
+fn container_variables() -> Vec<String> {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.filter(|name| !["PWD", "OLDPWD", "SHLVL", "_"].contains(&name.as_str())).collect()
 }
 
 fn await_notice(source: NoticeSource, notify: &watch::Sender<Option<Instant>>) {

@@ -81,6 +81,8 @@ names! {
     PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_ALL, TZ, TMPDIR, TERM, PWD;
     /// The files with the profiles of the AWS command line.
     AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
+    /// Where a Pod finds its API server, and what a credential plugin of a kubeconfig is asked.
+    KUBERNETES_SERVICE_HOST, KUBERNETES_SERVICE_PORT, KUBERNETES_EXEC_INFO;
     /// A base directory of XDG. Contexts and default data folders are there, and the files of podman.
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// `json` makes servers and agents write each line of their logs as an object.
@@ -122,6 +124,8 @@ names! {
     GOMAXPROCS, PYTHON_CPU_COUNT, TF_NUM_INTRAOP_THREADS, TF_NUM_INTEROP_THREADS;
     /// Set for a run: its GPUs.
     CUDA_VISIBLE_DEVICES, NVIDIA_VISIBLE_DEVICES, ROCR_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, CUDA_DEVICE_ORDER;
+    /// Set for a run: the device files of its accelerators, unless they are NVIDIA's.
+    TIDEGATE_DEVICES;
     /// Set for podman while it builds an image.
     BUILDAH_FORMAT;
     /// Internal: marks the `ssh` that is asked whether it knows a host, so that it takes none for a run.

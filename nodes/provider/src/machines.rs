@@ -21,6 +21,9 @@ pub struct MachineSettings {
     /// The same for container images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<bool>,
+    /// What `gpus` counts. Machines read it when they join.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accelerator: Option<serde_json::Value>,
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,

@@ -20,6 +20,9 @@ pub struct RentedSettings {
     pub conda: Option<bool>,
     /// The same for container images.
     pub containers: Option<bool>,
+    /// What `gpus` counts. Machines read it when they join.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accelerator: Option<serde_json::Value>,
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
@@ -35,6 +38,7 @@ impl Default for RentedSettings {
             power_off_after_s: 12 * 3600,
             conda: None,
             containers: None,
+            accelerator: None,
             mounts: serde_json::Map::new(),
         }
     }

@@ -48,11 +48,21 @@ impl ProviderSettings {
         }
     }
 
+    /// What `gpus` counts, if the pool names it.
+    pub fn accelerator(self) -> Option<serde_json::Value> {
+        match self {
+            ProviderSettings::Local(_) => None,
+            ProviderSettings::Rented(RentedSettings { accelerator, .. })
+            | ProviderSettings::Machines(MachineSettings { accelerator, .. }) => accelerator,
+        }
+    }
+
     /// The shell command that each node executes before its first run.
     pub fn setup(&self) -> Option<&str> {
         match self {
             // That of a VM is part of its user data.
-            ProviderSettings::Local(_) | ProviderSettings::Rented(_) => None,
+            ProviderSettings::Rented(_) => None,
+            ProviderSettings::Local(local) => local.setup.as_deref(),
             ProviderSettings::Machines(machines) => machines.setup.as_deref(),
         }
     }

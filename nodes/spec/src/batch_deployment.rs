@@ -46,9 +46,24 @@ impl BatchDeploymentFile {
     /// When it or a file that it names cannot be read or is wrong.
     pub fn read(path: &Path, model: Option<&str>) -> Result<BatchDeploymentFile, SpecError> {
         let (source, folder) = (read_source(path)?, path.parent().unwrap_or(Path::new("")));
-        let tree = parse_yaml(&source)?;
-        let root = Field::root(&tree, &source);
-        let (fields, mut labels) = (Fields::of(&root)?, root.object()?);
+        BatchDeploymentFile::read_root(&Field::root(&parse_yaml(&source)?, &source), model, Some(folder))
+    }
+
+    /// Reads the same keys from a request. No file is opened.
+    ///
+    /// # Errors
+    /// When a key is wrong.
+    pub fn from_json(keys: &Value) -> Result<BatchDeploymentFile, SpecError> {
+        let node = YamlNode::deserialize(keys).map_err(malformed)?;
+        BatchDeploymentFile::read_root(&Field::root(&node, &SourceText::new("", "")), None, None)
+    }
+
+    fn read_root(
+        root: &Field<'_>,
+        model: Option<&str>,
+        folder: Option<&Path>,
+    ) -> Result<BatchDeploymentFile, SpecError> {
+        let (fields, mut labels) = (Fields::of(root)?, root.object()?);
         labels.retain(|key, _| ["description", "tags", "properties"].contains(&key.as_str()));
         let mut file = BatchDeploymentFile {
             name: fields.text("name")?,
@@ -56,12 +71,12 @@ impl BatchDeploymentFile {
             labels,
             job: PipelineDocument::from_json(json!({})),
             moved: Vec::new(),
-            positions: SourceMap::of(&root),
+            positions: SourceMap::of(root),
         };
         let types = [("model", false), ("pipeline", true)];
         let is_pipeline = fields.read("type", |field| field.choice(&types, str::to_lowercase))?;
         if is_pipeline.unwrap_or(fields.get("component").is_some()) {
-            check_keys(&root, &[COMMON, &["component"]].concat())?;
+            check_keys(root, &[COMMON, &["component"]].concat())?;
             file.job.json = json!({"type": "pipeline"});
             file.take("component", Some(fields.required("component")?));
             file.take("settings", fields.get("settings"));
@@ -69,10 +84,12 @@ impl BatchDeploymentFile {
             file.read_scoring(&fields)?;
             file.read_model(&fields, model, folder)?;
         }
-        let (node, nowhere) =
-            (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
-        let loaded = PipelineDocument::load(&Field::root(&node, &nowhere), folder);
-        file.job = loaded.map_err(|error| file.locate(error))?;
+        if let Some(folder) = folder {
+            let (node, nowhere) =
+                (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
+            let loaded = PipelineDocument::load(&Field::root(&node, &nowhere), folder);
+            file.job = loaded.map_err(|error| file.locate(error))?;
+        }
         file.job.check_deployment().map_err(|error| file.locate(error))?;
         Ok(file)
     }
@@ -136,7 +153,7 @@ impl BatchDeploymentFile {
         &mut self,
         fields: &Fields<'_>,
         given: Option<&str>,
-        folder: &Path,
+        folder: Option<&Path>,
     ) -> Result<(), SpecError> {
         let written = fields.get("model").map(|field| {
             if field.entries().is_ok() { Fields::of(&field)?.required("path") } else { Ok(field) }
@@ -156,7 +173,7 @@ impl BatchDeploymentFile {
                 .unwrap_or(fields.map.clone())
                 .error(SpecProblem::Unsupported { what, advice }));
         }
-        let local = DataPath::parse(&path).resolve(folder);
+        let local = folder.and_then(|folder| DataPath::parse(&path).resolve(folder));
         let kind =
             if local.as_ref().is_some_and(|path| path.is_file()) { "uri_file" } else { "custom_model" };
         self.job.json["inputs"]["model"] = json!({"type": kind, "path": path});

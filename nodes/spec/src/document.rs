@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::fields::Field;
+use crate::foreign::Converted;
 use crate::job::CommandJob;
 use crate::kind;
 use crate::likely_cause::likely_cause;
@@ -36,9 +37,21 @@ impl Document {
             Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
             Document::Pipeline(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_JOB,
             Document::Component(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_COMPONENT,
+            Document::Component(it) if crate::is_spark(&it.json) => kind::SPARK_COMPONENT,
             Document::Pipeline(_) => kind::PIPELINE_JOB,
             Document::Component(it) if PipelineDocument::is_pipeline(&it.json) => kind::PIPELINE_COMPONENT,
             Document::Component(_) => kind::COMMAND_COMPONENT,
+        }
+    }
+
+    /// The keys that have no effect on any server.
+    pub fn warnings(&self) -> Vec<SpecError> {
+        match self {
+            Document::Command(job) => crate::ignored::of_access(job),
+            Document::Pool(pool) => crate::ignored_pool(pool),
+            // An error is among the findings.
+            Document::Pipeline(document) => document.check_alone().unwrap_or_default(),
+            Document::Component(document) => document.check_component().unwrap_or_default(),
         }
     }
 
@@ -68,13 +81,16 @@ pub enum FileKind {
 /// When the file cannot be read, is not YAML, or has an unknown `type`.
 pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
     let source = read_source(path)?;
-    let tree = parse_yaml(&source).map_err(|error| likely_cause(&source, &error).unwrap_or(error))?;
+    let tree = match Converted::from_source(&source)? {
+        Some(converted) => converted.tree(&source.name)?,
+        None => parse_yaml(&source).map_err(|error| likely_cause(&source, &error).unwrap_or(error))?,
+    };
     let root = Field::root(&tree, &source);
     match kind::detect(&root) {
         Ok((kind, _)) => Ok(Some(match kind.as_str() {
             kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB => FileKind::Job,
-            kind::POOL => FileKind::Pool,
-            kind::PARALLEL_JOB => FileKind::Job,
+            kind::PARALLEL_JOB | kind::SPARK_JOB => FileKind::Job,
+            kind::POOL | kind::INSTANCE => FileKind::Pool,
             "endpoint.batch" => FileKind::Other("batch-endpoint".to_owned()),
             other if other.starts_with("deployment.batch") => FileKind::Other("batch-deployment".to_owned()),
             other => FileKind::Other(other.split_once('.').map_or(other, |(main, _)| main).to_owned()),
@@ -93,7 +109,7 @@ pub fn read_keys(path: &Path) -> Result<serde_json::Map<String, serde_json::Valu
     Field::root(&parse_yaml(&source)?, &source).object()
 }
 
-/// Reads a YAML file of at most [`FILE_LIMIT`] bytes.
+/// Reads a YAML file of at most [`FILE_LIMIT`] bytes, or a file of another system. [`Converted`] has the warnings about that.
 ///
 /// Relative paths start at the file's folder, which also names the default experiment. Whether the paths exist is not
 /// checked here: see [`CommandJob::check_local_path`].
@@ -123,6 +139,12 @@ pub fn read_str(text: &str, name: &str, folder: impl AsRef<Path>) -> Result<Docu
 }
 
 pub(crate) fn read(source: &Arc<SourceText>, folder: &Path) -> Result<Document, SpecError> {
+    if let Some(converted) = Converted::from_source(source)? {
+        return match converted.notes.iter().find(|note| note.is_unsupported()) {
+            Some(refusal) => Err(refusal.clone()),
+            None => converted.document(&source.name, folder),
+        };
+    }
     read_document(source, folder).map_err(|error| likely_cause(source, &error).unwrap_or(error))
 }
 
@@ -134,13 +156,18 @@ pub(crate) fn read_root(root: &Field<'_>, folder: &Path) -> Result<Document, Spe
     let (kind, decided_by) = kind::detect(root)?;
     match kind.as_str() {
         kind::COMMAND_JOB => CommandJob::read(root, Some(folder)).map(|job| Document::Command(Box::new(job))),
+        kind::SPARK_JOB => CommandJob::read_spark(root, Some(folder)).map(Box::new).map(Document::Command),
+        kind::INSTANCE => PoolSpec::read_instance(root).map(|pool| Document::Pool(Box::new(pool))),
         kind::POOL => PoolSpec::read(root).map(|pool| Document::Pool(Box::new(pool))),
         kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::AUTOML_JOB | kind::PARALLEL_JOB => {
             PipelineDocument::load_job(root, folder, kind.trim_start_matches("job."))
                 .map(Box::new)
                 .map(Document::Pipeline)
         }
-        kind::COMMAND_COMPONENT | kind::PIPELINE_COMPONENT | kind::PARALLEL_COMPONENT => {
+        kind::COMMAND_COMPONENT
+        | kind::PIPELINE_COMPONENT
+        | kind::PARALLEL_COMPONENT
+        | kind::SPARK_COMPONENT => {
             PipelineDocument::load(root, folder).map(Box::new).map(Document::Component)
         }
         other => Err(decided_by.error(SpecProblem::UnsupportedKind { kind: other.to_owned() })),

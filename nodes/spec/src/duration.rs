@@ -1,4 +1,4 @@
-//! Parses durations such as `1h30m`, and writes ISO 8601 durations.
+//! Parses durations such as `1h30m`, and reads and writes ISO 8601 durations.
 
 /// The units and their seconds, the longest first.
 const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
@@ -42,6 +42,27 @@ pub fn iso8601(seconds: u64) -> String {
         text.push_str("0S");
     }
     text
+}
+
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds into seconds, rounded up.
+pub fn parse_iso8601(text: &str) -> Option<u64> {
+    iso8601_millis(text).map(|time| time.div_ceil(1000))
+}
+
+pub(crate) fn iso8601_millis(text: &str) -> Option<u64> {
+    let rest = text.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?.to_lowercase();
+    let (days, time) = rest.split_once('t').unwrap_or((&rest, ""));
+    let mut seconds = 0.0;
+    for (mut rest, units) in [(days, &UNITS[..1]), (time, &UNITS[1..])] {
+        for (unit, factor) in units {
+            if let Some((count, after)) = rest.split_once(*unit) {
+                seconds += count.parse::<f64>().ok().filter(|it| (0.0..1e12).contains(it))? * *factor as f64;
+                rest = after;
+            }
+        }
+        rest.is_empty().then_some(())?;
+    }
+    Some((seconds * 1000.0).round() as u64)
 }
 
 #[cfg(test)]
@@ -89,6 +110,9 @@ mod tests {
             (99_999_999_999, "P1157407DT9H46M39S"),
         ] {
             assert_eq!(iso8601(seconds), text);
+            assert_eq!(parse_iso8601(text), Some(seconds));
         }
+        assert_eq!(iso8601_millis("PT01M0.25S"), Some(60_250));
+        assert_eq!(["P", "PT", "P1M", "PT-1S", "PT1S1M", "5S"].map(parse_iso8601), [None; 6]);
     }
 }

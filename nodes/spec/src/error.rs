@@ -127,10 +127,13 @@ pub enum SpecProblem {
     /// A valid key that is read and has no effect: a warning, not a reason to refuse the document.
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
+    /// A setting of another system that is left out or changed, and on which no result depends: a warning.
+    #[error("{what}")]
+    NoCounterpart { what: String },
     /// A document of a known kind that cannot be read here.
     #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" || kind.contains(".batch") { "no job" } else { "not supported yet" }, alternative(kind))]
     UnsupportedKind {
-        /// The kind's name, such as `job.spark`.
+        /// The kind's name, such as `job.import`.
         kind: String,
     },
     #[error("{what}")]
@@ -250,7 +253,7 @@ impl Diagnostic for SpecError {
             SpecProblem::WrongType { .. } => "spec::wrong_type",
             SpecProblem::Invalid { .. } | SpecProblem::Contradiction { .. } => "spec::invalid",
             SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. } => "spec::unsupported",
-            SpecProblem::NoEffect { .. } => "spec::no_effect",
+            SpecProblem::NoEffect { .. } | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
             SpecProblem::UnknownKind { .. } => "spec::unknown_kind",
             SpecProblem::Expression { .. } => "spec::expression",
             SpecProblem::LocalPath { .. } => "spec::local_path",
@@ -314,7 +317,7 @@ fn alternative(kind: &str) -> &'static str {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }
         _ => {
-            "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `job.automl`, `compute.amlcompute`"
+            "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `job.automl`, `job.spark`, `compute.amlcompute`"
         }
     }
 }

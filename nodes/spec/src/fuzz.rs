@@ -23,6 +23,9 @@ pub fn fuzz_read(bytes: &[u8]) {
         // Each registered component is the document itself, so that it may name itself.
         let document = PipelineDocument::from_json(json.clone());
         drop(document.compile(&mut |_, version| Some((version.to_owned(), json.clone()))));
+        for (_, kind, _) in crate::rest::saved::KINDS {
+            drop((crate::read_rest(kind, &json, &mut |_| None), crate::write_rest(kind, &json, "")));
+        }
         drop((document.check_component(), document.parts()));
         drop((crate::EndpointSpec::from_json(&json), crate::DeploymentSpec::from_json(&json, None)));
     }

@@ -1,11 +1,41 @@
 //! Names valid keys that are read and have no effect, so that a client can warn about them.
 
 use crate::error::{SpecError, SpecProblem};
-use crate::job::{CommandJob, CondaFile, EnvironmentRef};
+use crate::job::{CommandJob, CondaFile, EnvironmentRef, JobIdentityKind};
+use crate::pool::{PoolIdentityKind, PoolSpec};
 
-/// The keys of a job that have no effect, each as an error at its key. Only an environment has such keys: nodes look it up
-/// by its names, and never build it.
+pub(crate) const NO_IDENTITY: &str = "data is read with the credentials of its datastore; a program gets others as \
+                                      `${{secrets.NAME}}`, or on a rented VM from the account's `vm_identity`";
+pub(crate) const NO_LOGIN: &str = "`tidegate run exec` and `tidegate ssh-config` enter a run without a key; a rented VM gets the account's `ssh_key`";
+
+/// The keys of a job that have no effect, each as an error at its key.
 pub fn ignored(job: &CommandJob) -> Vec<SpecError> {
+    [of_environment(job), of_access(job)].concat()
+}
+
+/// The same for a pool.
+pub fn ignored_pool(pool: &PoolSpec) -> Vec<SpecError> {
+    let keys = [
+        ("identity", pool.identity.as_ref().is_some_and(|it| it.kind != PoolIdentityKind::None), NO_IDENTITY),
+        ("ssh_settings", pool.ssh_settings.is_some(), NO_LOGIN),
+        ("ssh_public_access_enabled", pool.ssh_public_access_enabled == Some(true), NO_LOGIN),
+    ];
+    let given = keys.into_iter().filter_map(|(key, is_given, why)| is_given.then_some((key, why)));
+    let all = given.chain(pool.unused.iter().copied());
+    all.map(|(key, why)| pool.source_map.error(key, SpecProblem::NoEffect { why })).collect()
+}
+
+/// `aml_token` is not among them: every run has a token with which it logs to its workspace.
+pub(crate) fn of_access(job: &CommandJob) -> Vec<SpecError> {
+    let identity = job.identity.iter().filter(|it| it.kind != JobIdentityKind::AmlToken);
+    let services = job.services.iter().flatten().filter(|(_, service)| service.ssh_public_keys.is_some());
+    let keys = services.map(|(name, _)| (format!("services.{name}.ssh_public_keys"), NO_LOGIN));
+    let all = identity.map(|_| ("identity".to_owned(), NO_IDENTITY)).chain(keys);
+    all.map(|(key, why)| job.source_map.error(&key, SpecProblem::NoEffect { why })).collect()
+}
+
+/// Where nodes only look an environment up by its names, they never build it.
+fn of_environment(job: &CommandJob) -> Vec<SpecError> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
     let is_windows = environment.os_type.as_deref() == Some("windows");
     let keys = [
@@ -58,6 +88,31 @@ mod tests {
         let text = "command: x\nenvironment: {image: i, os_type: linux, conda_file: {name: n}}\n";
         assert_eq!(warnings(read_str(text, "f.yml", "/")), Vec::<String>::new());
         assert_eq!(warnings(read_str("command: x\n", "f.yml", "/")), Vec::<String>::new());
+    }
+
+    fn keys(warnings: &[SpecError]) -> Vec<String> {
+        warnings.iter().map(|it| it.to_string().split(": has no effect").next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn identities_of_pipelines_and_steps_get_a_warning() {
+        let text = "identity: {type: managed}\njobs:\n  a: {command: x, identity: {type: user_identity}}\n  \
+                    b: {command: x, identity: {type: aml_token}}\n";
+        let Ok(Document::Pipeline(pipeline)) = read_str(text, "f", "/") else { panic!("no pipeline") };
+        assert_eq!(keys(&pipeline.check_alone().unwrap()), ["f:1:1: identity", "f:3:19: jobs.a.identity"]);
+    }
+
+    #[test]
+    fn a_compute_instance_is_a_pool_of_one_node() {
+        let text = "type: computeinstance\nname: c\nidle_time_before_shutdown_minutes: 30\nenable_sso: no\n\
+                    ssh_settings: {ssh_key_value: k}\n";
+        let Ok(Document::Pool(pool)) = read_str(text, "f", "/") else { panic!("no pool") };
+        assert_eq!(
+            (pool.min_instances(), pool.max_instances(), pool.idle_time_before_scale_down()),
+            (0, 1, 1800)
+        );
+        assert_eq!(keys(&ignored_pool(&pool)), ["f:5:1: ssh_settings", "f:4:1: enable_sso"]);
+        assert!(read_str(&format!("{text}setup_scripts: {{}}"), "f", "/").unwrap_err().is_unsupported());
     }
 
     #[test]

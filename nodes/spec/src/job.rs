@@ -14,6 +14,7 @@ mod queue;
 mod remote_data;
 mod resources;
 mod service;
+pub(crate) mod spark;
 mod variable_expressions;
 
 use std::collections::BTreeSet;
@@ -45,7 +46,7 @@ pub use service::{Service, ServiceKind};
 use crate::data_path::DataPath;
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::expand;
-use crate::fields::{Field, MapSchema};
+use crate::fields::{Field, Fields, MapSchema};
 use crate::literal::Literal;
 use crate::load::FILE_LIMIT;
 use crate::pool::Tier;
@@ -199,6 +200,11 @@ impl CommandJob {
         Ok(job)
     }
 
+    /// The same for a Spark job.
+    pub(crate) fn read_spark(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
+        CommandJob::read(&Field::root(&spark::command_job(root)?, root.source()), folder)
+    }
+
     /// Reads a job from a JSON value by the same rules as a file.
     ///
     /// # Errors
@@ -223,7 +229,15 @@ impl CommandJob {
 
     fn from_node(node: &YamlNode) -> Result<CommandJob, SpecError> {
         let source: Arc<SourceText> = SourceText::new("", "");
-        CommandJob::read(&Field::root(node, &source), None)
+        let root = Field::root(node, &source);
+        let fields = Fields::of(&root)?;
+        match fields
+            .text("type")?
+            .map_or(fields.get("entry").is_some(), |kind| kind.eq_ignore_ascii_case("spark"))
+        {
+            true => CommandJob::read_spark(&root, None),
+            false => CommandJob::read(&root, None),
+        }
     }
 
     /// The pool's name: `compute` without `azureml:` or a path before the name. None for `serverless` or without `compute`.

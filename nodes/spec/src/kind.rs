@@ -8,11 +8,14 @@ pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
 pub(crate) const AUTOML_JOB: &str = "job.automl";
 pub(crate) const SWEEP_JOB: &str = "job.sweep";
+pub(crate) const SPARK_JOB: &str = "job.spark";
+pub(crate) const SPARK_COMPONENT: &str = "component.spark";
 pub(crate) const PARALLEL_JOB: &str = "job.parallel";
 pub(crate) const PARALLEL_COMPONENT: &str = "component.parallel";
 pub(crate) const COMMAND_COMPONENT: &str = "component.command";
 pub(crate) const PIPELINE_COMPONENT: &str = "component.pipeline";
 pub(crate) const POOL: &str = "compute.amlcompute";
+pub(crate) const INSTANCE: &str = "compute.instance";
 
 /// Kinds by the lower-case name of their schema file, without its extension.
 const SCHEMAS: [(&str, &str); 45] = [
@@ -20,19 +23,19 @@ const SCHEMAS: [(&str, &str); 45] = [
     ("pipelinejob", PIPELINE_JOB),
     ("sweepjob", SWEEP_JOB),
     ("automljob", AUTOML_JOB),
-    ("sparkjob", "job.spark"),
+    ("sparkjob", SPARK_JOB),
     ("paralleljob", PARALLEL_JOB),
     ("importjob", "job.import"),
     ("finetuningjob", "job.finetuning"),
     ("distillationjob", "job.distillation"),
     ("commandcomponent", COMMAND_COMPONENT),
     ("pipelinecomponent", PIPELINE_COMPONENT),
-    ("sparkcomponent", "component.spark"),
+    ("sparkcomponent", SPARK_COMPONENT),
     ("parallelcomponent", PARALLEL_COMPONENT),
     ("importcomponent", "component.import"),
     ("automlcomponent", "component.automl"),
     ("amlcompute", POOL),
-    ("computeinstance", "compute.instance"),
+    ("computeinstance", INSTANCE),
     ("kubernetescompute", "compute.kubernetes"),
     ("synapsesparkcompute", "compute.synapsespark"),
     ("vmcompute", "compute.vm"),
@@ -71,14 +74,14 @@ const TYPES: [(&str, &str); 47] = [
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
     ("automl", AUTOML_JOB),
-    ("spark", "job.spark"),
+    ("spark", SPARK_JOB),
     ("parallel", PARALLEL_JOB),
     ("import", "job.import"),
     ("finetuning", "job.finetuning"),
     ("fine_tuning", "job.finetuning"),
     ("distillation", "job.distillation"),
     ("amlcompute", POOL),
-    ("computeinstance", "compute.instance"),
+    ("computeinstance", INSTANCE),
     ("kubernetes", "compute.kubernetes"),
     ("synapsespark", "compute.synapsespark"),
     ("virtualmachine", "compute.vm"),
@@ -174,6 +177,9 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
         (None, Some((PIPELINE_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
             (PIPELINE_COMPONENT, field)
         }
+        (None, Some((SPARK_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
+            (SPARK_COMPONENT, field)
+        }
         (None, Some(decided)) => decided,
         (None, None) => match written {
             Some((word, field)) => return Err(unknown_type(word, &field)),
@@ -185,8 +191,17 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
 
 /// Files of components need not say that they are ones, and then look like jobs.
 pub(crate) fn can_be_component(kind: &str) -> bool {
-    [COMMAND_COMPONENT, PIPELINE_COMPONENT, COMMAND_JOB, PIPELINE_JOB, PARALLEL_COMPONENT, PARALLEL_JOB]
-        .contains(&kind)
+    [
+        COMMAND_COMPONENT,
+        PIPELINE_COMPONENT,
+        COMMAND_JOB,
+        PIPELINE_JOB,
+        PARALLEL_COMPONENT,
+        PARALLEL_JOB,
+        SPARK_COMPONENT,
+        SPARK_JOB,
+    ]
+    .contains(&kind)
 }
 
 /// Whether the document has a key that tells a kind, be its value right or wrong.

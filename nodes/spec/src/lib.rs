@@ -13,6 +13,7 @@
 //! These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where only text can be meant.
 
 mod azure_environments;
+mod batch_ai;
 mod batch_deployment;
 mod credentials;
 mod data_address;
@@ -23,6 +24,7 @@ mod duration;
 mod error;
 mod expand;
 mod fields;
+mod foreign;
 mod fuzz;
 mod ignored;
 mod image_name;
@@ -45,6 +47,7 @@ mod schedule;
 mod secret;
 mod serving;
 mod size;
+mod slurm;
 mod snake_case;
 mod source;
 mod source_map;
@@ -52,19 +55,22 @@ mod supported;
 mod tree;
 
 pub use azure_environments::{AzureEnvironment, azure_environment};
+pub use batch_ai::{BatchAiNeeds, BatchAiTranslation, batch_ai_mount};
 pub use batch_deployment::BatchDeploymentFile;
 pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
 pub use data_address::{DataAddress, OWN_DATASTORE};
 pub use data_path::DataPath;
 pub use datastore::DatastoreSpec;
 pub use document::{Document, FileKind, file_kind, read_file, read_keys, read_str};
-pub use duration::{iso8601, parse_duration};
+pub use duration::{iso8601, parse_duration, parse_iso8601};
 pub use error::{ErrorLocation, SpecError, SpecProblem};
 pub use expand::{CommandReference, Template};
+pub use foreign::Converted;
 pub use fuzz::fuzz_read;
-pub use ignored::ignored;
+pub use ignored::{ignored, ignored_pool};
 pub use image_name::ImageName;
 pub use job::mltable::{TABLE_FILE, TableError, table_files};
+pub use job::spark::is_spark;
 pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
     DependsOn, Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment,
@@ -92,11 +98,13 @@ pub use plan::{
     PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,
 };
 pub use pool::{
-    DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool, NetworkSettings,
-    POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, RentedPoolSpec, SshSettings, Tier,
-    UserAssignedIdentity, pool_setting_like,
+    Accelerator, DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool,
+    NetworkSettings, POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, RentedPoolSpec, SshSettings,
+    Tier, UserAssignedIdentity, pool_setting_like,
 };
-pub use rest::{RestBody, rest_body};
+pub use rest::{
+    ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
+};
 pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, Trigger};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use serving::{
@@ -104,6 +112,9 @@ pub use serving::{
     is_serving_name, read_conda_text,
 };
 pub use size::{MemorySize, NotAMemorySize};
+pub use slurm::{
+    SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script, slurm_options,
+};
 pub use supported::{
     InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,
 };

@@ -10,17 +10,20 @@ use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::PoolPolicy;
 
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::fields::{Field, MAX_SECONDS, MapSchema};
+use crate::fields::{Field, Fields, MAX_SECONDS, MapSchema};
 use crate::job::MountRequest;
 use crate::source::SourceText;
 use crate::source_map::SourceMap;
 use crate::tree::YamlNode;
 
+mod accelerator;
 mod identity;
+mod instance;
 pub(crate) mod machines;
 mod rented;
 pub(crate) mod sharing;
 
+pub use accelerator::Accelerator;
 pub use identity::{PoolIdentity, PoolIdentityKind, UserAssignedIdentity};
 #[cfg(test)]
 pub(crate) use identity::{SCHEMA as IDENTITY, USER_ASSIGNED};
@@ -89,6 +92,9 @@ pub struct PoolSpec {
     /// Only for a pool of rented VMs.
     #[serde(skip)]
     rented: Option<RentedPoolSpec>,
+    /// The keys of a compute instance that a pool lacks, each with the reason.
+    #[serde(skip)]
+    pub(crate) unused: Vec<(&'static str, &'static str)>,
     /// The positions of the keys, if the pool was read from YAML.
     #[serde(skip)]
     pub(crate) source_map: SourceMap,
@@ -175,6 +181,9 @@ const TIERS: [(&str, Tier); 2] = [("low_priority", Tier::LowPriority), ("dedicat
 
 impl PoolSpec {
     pub(crate) fn read(root: &Field<'_>) -> Result<PoolSpec, SpecError> {
+        if Fields::of(root)?.text("type")?.is_some_and(|kind| kind.eq_ignore_ascii_case("computeinstance")) {
+            return PoolSpec::read_instance(root);
+        }
         let fields = root.read_map(&SCHEMA)?;
         fields.read("type", |field| field.choice(&[("amlcompute", ())], str::to_lowercase))?;
         let name = fields.required("name")?;
@@ -214,6 +223,7 @@ impl PoolSpec {
             sharing,
             machines,
             rented,
+            unused: Vec::new(),
             source_map: SourceMap::of(root),
         };
         let (least, most) = (pool.min_instances(), pool.max_instances());

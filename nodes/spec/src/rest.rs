@@ -1,10 +1,14 @@
-//! Request bodies of Azure ML's REST API.
+//! The bodies of Azure ML's REST API.
 
 mod automl;
 mod job;
+mod mapping;
 mod pipeline;
 mod pool;
+pub(crate) mod saved;
 mod sweep;
+
+pub use mapping::{ResolveRest, RestKind, RestReading, RestReference, read_rest, write_rest};
 
 use serde_json::{Map, Value};
 

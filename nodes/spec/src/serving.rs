@@ -10,7 +10,7 @@ pub use settings::{CollectorSpec, ProbeSpec, RequestLimits};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use reading::{unsupported, with_file, with_json, without_effect};
+use reading::{with_file, with_json, without_effect};
 use serde_json::Value;
 
 use crate::error::SpecError;
@@ -36,9 +36,6 @@ const SCHEMA: MapSchema = MapSchema {
     read_only: &["id", "kind", "provisioning_state", "scoring_uri", "openapi_uri", "owner"],
 };
 
-const NO_IDENTITY: &str =
-    "give the deployment its passwords as `${{secrets.NAME}}` under `environment_variables`";
-
 /// Percent by the name of a deployment.
 pub type TrafficShares = BTreeMap<String, u32>;
 
@@ -60,7 +57,7 @@ pub struct EndpointSpec {
 
 impl EndpointSpec {
     /// # Errors
-    /// When the file cannot be read or is wrong, and for what needs Azure's identities.
+    /// When the file cannot be read or is wrong.
     pub fn from_file(path: &Path) -> Result<EndpointSpec, SpecError> {
         with_file(path, EndpointSpec::read)
     }
@@ -73,17 +70,11 @@ impl EndpointSpec {
 
     fn read(root: &Field<'_>) -> Result<EndpointSpec, SpecError> {
         let fields = root.read_map(&SCHEMA)?;
-        if let Some(identity) = fields.get("identity") {
-            return Err(unsupported(&identity, "Azure's managed identities", NO_IDENTITY));
-        }
-        let takes_keys = fields.read("auth_mode", |field| {
-            let modes = [("key", Some(true)), ("aml_token", Some(false)), ("aad_token", None)];
-            let advice = "use `key`, or `aml_token` for the tokens of Tidegate's users";
-            field
-                .choice(&modes, str::to_lowercase)?
-                .ok_or_else(|| unsupported(field, "Azure's identities", advice))
-        })?;
+        // Both kinds of token say who the caller is, as the token of a user does here.
+        let modes = [("key", true), ("aml_token", false), ("aad_token", false)];
+        let takes_keys = fields.read("auth_mode", |field| field.choice(&modes, str::to_lowercase))?;
         let unused = [
+            ("identity", crate::ignored::NO_IDENTITY),
             ("location", "every controller serves the endpoint"),
             ("public_network_access", "an endpoint is reached wherever the controllers are"),
         ];

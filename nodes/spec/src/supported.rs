@@ -39,11 +39,14 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
         check_resources(resources, job.pool().is_some(), &mut findings);
     }
     check_placement(job, &mut findings);
+    if job.tidegate.slurm.is_some() && job.distribution.is_some() {
+        findings.add(
+            "distribution",
+            "a distribution for a batch script",
+            Some("start its tasks with `srun`"),
+        );
+    }
     for (name, service) in job.services.iter().flatten() {
-        if service.ssh_public_keys.is_some() {
-            let advice = "remove `ssh_public_keys`: the run's owner enters it without a key";
-            findings.add(&format!("services.{name}.ssh_public_keys"), "keys that may log in", Some(advice));
-        }
         if service.properties.as_ref().is_some_and(|properties| !properties.is_empty()) {
             findings.add(
                 &format!("services.{name}.properties"),
@@ -51,9 +54,6 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
                 Some("remove `properties`"),
             );
         }
-    }
-    if job.identity.is_some() {
-        findings.add("identity", "an identity for a single run", Some("remove `identity`"));
     }
     let mut errors: Vec<SpecError> =
         findings.0.into_iter().map(|(key, problem)| job.source_map.error(&key, problem)).collect();
@@ -115,21 +115,12 @@ pub fn supported_pool(pool: &PoolSpec) -> Result<(), SpecError> {
 /// All settings of a pool that Tidegate does not support yet, each as an error at its key.
 pub fn unsupported_pool(pool: &PoolSpec) -> Vec<SpecError> {
     let mut findings = UnsupportedKeys::default();
-    if pool.identity.is_some() {
-        findings.add("identity", "identities for nodes", Some("remove `identity`"));
-    }
-    if pool.ssh_settings.is_some() {
-        findings.add("ssh_settings", "logging in to nodes", Some("remove `ssh_settings`"));
-    }
-    if pool.ssh_public_access_enabled == Some(true) {
-        findings.add(
-            "ssh_public_access_enabled",
-            "a public SSH port",
-            Some("remove `ssh_public_access_enabled`"),
-        );
-    }
     if pool.network_settings.is_some() {
-        findings.add("network_settings", "virtual networks", Some("remove `network_settings`"));
+        findings.add(
+            "network_settings",
+            "virtual networks",
+            Some("remove `network_settings`: the provider's account in the server's file names the subnet"),
+        );
     }
     if !pool.enable_node_public_ip && pool.rented().is_none() {
         findings.add(
@@ -269,6 +260,17 @@ fn check_placement(job: &CommandJob, findings: &mut UnsupportedKeys) {
         let advice = Some("remove `compute`, or name a pool of that tier");
         findings.add("queue_settings.job_tier", what, advice);
     }
+    let has_mpirun = |it: &Distribution| {
+        matches!(it.kind, DistributionKind::Mpi { .. })
+            && it.processes_per_instance().max(job.instance_count()) > 1
+    };
+    if job.tidegate.own_mpirun == Some(true) && !job.distribution.as_ref().is_some_and(has_mpirun) {
+        findings.add(
+            "tidegate.own_mpirun",
+            "this key without several ranks of `type: mpi`",
+            Some("remove it"),
+        );
+    }
     if let Some(distribution) = &job.distribution {
         check_distribution(distribution, job.instance_count(), findings);
     }
@@ -292,7 +294,14 @@ fn check_distribution(distribution: &Distribution, instances: u32, findings: &mu
             let advice = Some("remove `address`: the command finds it in `RAY_ADDRESS`");
             findings.add("distribution.address", "choosing the address of a Ray cluster", advice);
         }
+        DistributionKind::Spark { conf } => {
+            for (key, _) in conf.iter().filter(|(_, value)| value.contains("${{")) {
+                let advice = Some("put it into `environment_variables`, and write `${env:NAME}` here");
+                findings.add(&format!("distribution.conf.{key}"), "an expression in this place", advice);
+            }
+        }
         DistributionKind::PyTorch { .. }
+        | DistributionKind::Dask
         | DistributionKind::Mpi { .. }
         | DistributionKind::TensorFlow { .. }
         | DistributionKind::Ray { .. } => {}

@@ -61,9 +61,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("resources: {docker_args: --privileged}", "resources.docker_args"),
     ("resources: {locations: [westus]}", "resources.locations"),
     ("resources: {properties: {singularity: {a: 1}}}", "resources.properties"),
-    ("services: {a: {type: ssh, ssh_public_keys: k}}", "services.a.ssh_public_keys"),
     ("services: {a: {type: vs_code, properties: {p: q}}}", "services.a.properties"),
-    ("identity: {type: user_identity}", "identity"),
     ("compute: local", "compute"),
     ("compute: p\nqueue_settings: {job_tier: Spot}", "queue_settings.job_tier"),
     (
@@ -112,14 +110,7 @@ fn unsupported_pool_settings_are_refused_at_their_key() {
         findings("name: p\ntype: amlcompute\ntier: low_priority\nlocation: westus\n"),
         Vec::<String>::new()
     );
-    for part in [
-        "identity: {type: system_assigned}",
-        "ssh_settings: {admin_username: u}",
-        "ssh_public_access_enabled: true",
-        "network_settings: {subnet: s}",
-        "enable_node_public_ip: false",
-        "resource_id: r",
-    ] {
+    for part in ["network_settings: {subnet: s}", "enable_node_public_ip: false", "resource_id: r"] {
         let findings = findings(&format!("name: p\ntype: amlcompute\n{part}\n"));
         let key = part.split(':').next().unwrap_or_default();
         assert_eq!(findings.len(), 1, "{part}");

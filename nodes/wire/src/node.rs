@@ -20,8 +20,7 @@ pub enum ToNode {
         #[serde(with = "serde_bytes")]
         body: Vec<u8>,
     },
-    /// The setup command of the pool, which each of its nodes executes once. Sent on each connection before anything else, and
-    /// only to machines that joined.
+    /// The setup command of the pool, which each of its nodes executes once. Sent on each connection before anything else.
     SetUp {
         /// A line for the shell.
         command: String,

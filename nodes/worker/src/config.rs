@@ -51,6 +51,9 @@ pub struct WorkerConfig {
     /// The GPUs of the machine, which its nodes share. Default: those with a device file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_gpus: Option<MachineGpus>,
+    /// What counts as a GPU, as the pool names it. Default: NVIDIA's GPUs and their slices, or else those of AMD.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accelerator: Option<tidegate_spec::Accelerator>,
     /// The node leaves the cluster after this many seconds without a leader and without a live run.
     #[serde(default = "default_leave_after")]
     pub leave_after: u64,
@@ -190,6 +193,7 @@ impl WorkerConfig {
             keeper_program: None,
             capacity: Capacity { vcpu, memory_mib, gpu_milli },
             machine_gpus: None,
+            accelerator: None,
             leave_after: default_leave_after(),
             log_limit_mib: default_log_limit(),
             store_limit_mib: default_store_limit(),

@@ -19,9 +19,10 @@ use rustix::{
 };
 use tidegate_os::env_vars;
 use tidegate_scheduler::gpus::Devices;
+use tidegate_spec::Accelerator;
 
 use crate::{
-    config::MachineGpus,
+    config::{MachineGpus, WorkerConfig},
     machine::{GpuList, LIMITING, gpu_devices, nvidia_listing},
 };
 
@@ -45,21 +46,33 @@ pub(crate) struct NodeGpus {
     listed: Arc<OnceLock<GpuList>>,
 }
 
-/// The variables, such as `CUDA_VISIBLE_DEVICES`, that leave only some GPUs of the machine to its nodes.
+/// What leaves only some devices of the machine to its nodes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct GpuLimits(Vec<(&'static str, String)>);
+pub(crate) struct GpuLimits {
+    /// Such as `CUDA_VISIBLE_DEVICES`.
+    variables: Vec<(&'static str, String)>,
+    pub(crate) accelerator: Option<Accelerator>,
+}
 
 impl GpuLimits {
-    /// Those among the variables that the node passes on, or else those of this process.
-    pub(crate) fn of(passed: &[(String, String)]) -> Self {
+    /// The variables are those that the node passes on, or else those of this process.
+    pub(crate) fn of_node(config: &WorkerConfig) -> Self {
+        let passed = config.passed_variables();
         let passed =
             |name: &str| passed.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.clone());
         let value = |name: &'static str| Some((name, passed(name).or_else(|| std::env::var(name).ok())?));
-        Self(LIMITING.into_iter().filter_map(value).collect())
+        Self {
+            variables: LIMITING.into_iter().filter_map(value).collect(),
+            accelerator: config.accelerator.clone(),
+        }
     }
 
-    pub(crate) fn apply(&self, all: GpuList) -> GpuList {
-        all.limited(|name| self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
+    /// The devices within these limits. `listing` is what `nvidia-smi -L` prints, if that works.
+    pub(crate) fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
+        let all = GpuList::of_kind(self.accelerator.as_ref(), listing, root);
+        all.limited(|name| {
+            self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
+        })
     }
 }
 
@@ -76,9 +89,15 @@ pub(crate) enum VisibleGpus {
 
 impl NodeGpus {
     /// Claims GPUs for the node with this folder, or finds those that an earlier agent has claimed.
-    pub(crate) fn claim(folder: &Path, offered: usize, machine: Option<&MachineGpus>) -> NodeGpus {
+    pub(crate) fn claim(
+        folder: &Path,
+        offered: usize,
+        machine: Option<&MachineGpus>,
+        limits: GpuLimits,
+    ) -> NodeGpus {
         let present = machine.map_or_else(|| gpu_devices(Path::new("/")) as usize, |machine| machine.count);
-        let register = PathBuf::from(format!("/var/tmp/tidegate-{}-gpus", geteuid().as_raw()));
+        let kind = limits.accelerator.as_ref().map_or("gpus", |it| &it.kind);
+        let register = PathBuf::from(format!("/var/tmp/tidegate-{}-{kind}", geteuid().as_raw()));
         let numbers = match offered.min(present) {
             0 => Vec::new(),
             wanted => claim_in(&register, folder, wanted, present).unwrap_or_else(|error| {
@@ -88,15 +107,33 @@ impl NodeGpus {
         };
         let in_use = machine.map(|machine| machine.register.clone());
         let lends_free = machine.is_some_and(|machine| machine.lend_free);
-        let gpus = NodeGpus { offered, present, numbers, in_use, lends_free, ..NodeGpus::default() };
+        let gpus = NodeGpus { offered, present, numbers, in_use, lends_free, limits, ..NodeGpus::default() };
         if let Some(warning) = gpus.warning() {
             tracing::warn!("{warning}");
         }
         gpus
     }
 
-    pub(crate) fn within(self, limits: GpuLimits) -> Self {
-        Self { limits, ..self }
+    /// The devices that the machine's numbers stand for. May block.
+    fn list(&self) -> GpuList {
+        if let Some(known) = self.listed.get() {
+            return known.clone();
+        }
+        let found =
+            self.limits.list(nvidia_listing(self.limits.accelerator.as_ref()).as_deref(), Path::new("/"));
+        // A list that lacks a device is not kept: its numbers would be wrong once that is back.
+        if found.count() < self.present && !found.is_nvidia() {
+            found
+        } else {
+            self.listed.get_or_init(|| found).clone()
+        }
+    }
+
+    /// The devices, unless they are NVIDIA's. May block.
+    pub(crate) fn of_other_vendor(&self) -> Option<GpuList> {
+        (!self.limits.list(None, Path::new("/")).is_nvidia())
+            .then(|| self.list())
+            .filter(|list| !list.is_nvidia())
     }
 
     /// The variables that show these GPUs to a run. `of_job` gives the job's own values, whose numbers count within them. May block.
@@ -104,19 +141,20 @@ impl NodeGpus {
         &self,
         visible: VisibleGpus,
         of_job: impl Fn(&str) -> Option<String>,
-    ) -> Vec<(&'static str, String)> {
-        let list = || self.limits.apply(GpuList::of_machine(nvidia_listing().as_deref(), Path::new("/")));
+    ) -> Vec<(&str, String)> {
         let seen = match visible {
-            VisibleGpus::All if self.limits.0.is_empty() => None,
-            VisibleGpus::All => Some(self.listed.get_or_init(list).clone()),
-            VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => {
-                Some(self.listed.get_or_init(list).at(&numbers))
-            }
+            VisibleGpus::All if self.limits.variables.is_empty() && self.limits.accelerator.is_none() => None,
+            VisibleGpus::All => Some(self.list()),
+            VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => Some(self.list().at(&numbers)),
         };
         // By default CUDA counts from the fastest GPU, and `nvidia-smi` by the bus.
         let has_order = seen.is_some() || self.present > 0 && of_job(env_vars::CUDA_DEVICE_ORDER).is_none();
         let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
-        seen.into_iter().flat_map(|seen| seen.limited(&of_job).variables()).chain(order).collect()
+        let Some(seen) = seen.map(|seen| seen.limited(&of_job)) else { return order.into_iter().collect() };
+        let mut all: Vec<(&str, String)> = seen.variables().into_iter().chain(order).collect();
+        let of_pool = self.limits.accelerator.iter().flat_map(|it| &it.variables);
+        all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.spelled(text))));
+        all
     }
 
     /// The GPUs that a run sees. `names_gpus` tells whether its job has the key `gpus`, which may be 0; `attempt` is the
@@ -159,9 +197,7 @@ impl NodeGpus {
     pub(crate) fn warning(&self) -> Option<String> {
         let NodeGpus { offered, present, .. } = self;
         (offered > present).then(|| {
-            format!(
-                "the node offers {offered} GPUs according to its VM size, but its machine has {present} NVIDIA GPUs"
-            )
+            format!("the node offers {offered} GPUs according to its VM size, but its machine has {present}")
         })
     }
 }

@@ -8,6 +8,7 @@ mod loader;
 mod plan;
 mod ranks;
 mod shell;
+mod slurm;
 mod start_failure;
 mod variables;
 

@@ -62,3 +62,4 @@ pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;
 pub use run::{RentedAgent, run, run_joined, set_version};
+pub use tidegate_spec::Accelerator;

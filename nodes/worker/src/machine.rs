@@ -15,6 +15,7 @@ use std::{
 
 use tidegate_os::command::{CommandAnswer, ask};
 use tidegate_scheduler::gpus::Gpus;
+use tidegate_spec::Accelerator;
 
 pub(crate) use gpu_list::{GpuList, LIMITING};
 
@@ -42,10 +43,19 @@ impl Machine {
 
     /// As [`Machine::find`], with the model of the GPUs, if all are of one.
     pub fn find_with_gpu_model() -> (Machine, Option<String>) {
+        Machine::find_with(None)
+    }
+
+    /// As [`Machine::find_with_gpu_model`], where the devices of a pool's accelerator count as GPUs.
+    pub fn find_with(accelerator: Option<&Accelerator>) -> (Machine, Option<String>) {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-        let listed = nvidia_listing();
-        let model = listed.as_deref().and_then(gpu_model);
-        let all = GpuList::of_machine(listed.as_deref(), Path::new("/"));
+        let listed = nvidia_listing(accelerator);
+        let all = GpuList::of_kind(accelerator, listed.as_deref(), Path::new("/"));
+        let model = listed
+            .as_deref()
+            .and_then(gpu_model)
+            .or(accelerator.map(|it| it.kind.clone()))
+            .filter(|_| all.count() > 0);
         let (present, gpus) = (all.count(), all.limited(|name| std::env::var(name).ok()).count());
         if gpus < present {
             tracing::info!(
@@ -79,8 +89,11 @@ impl Machine {
     }
 }
 
-/// What `nvidia-smi -L` prints, if it works. Blocks.
-pub(crate) fn nvidia_listing() -> Option<String> {
+/// What `nvidia-smi -L` prints, if it works and the pool may want such GPUs. Blocks.
+pub(crate) fn nvidia_listing(accelerator: Option<&Accelerator>) -> Option<String> {
+    if !accelerator.is_none_or(Accelerator::is_nvidia) {
+        return None;
+    }
     answer(Command::new("nvidia-smi").arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!("no answer from `nvidia-smi -L`: {error}; counting GPUs by their device files");

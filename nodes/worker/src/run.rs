@@ -80,6 +80,8 @@ pub struct RentedAgent {
     pub busy_after: Duration,
     /// When the cloud evicts the VM, once it has said so.
     pub eviction: watch::Receiver<Option<Instant>>,
+    /// Names of the agent's variables that runs get too.
+    pub variables: Vec<String>,
 }
 
 /// As [`run`], for a node of a machine that has joined: `renew` is called when the cluster's CA was renewed.
@@ -88,10 +90,11 @@ pub struct RentedAgent {
 ///
 /// As [`run`].
 pub fn run_joined(
-    config: WorkerConfig,
+    mut config: WorkerConfig,
     renew: RenewCertificates,
     vm: Option<RentedAgent>,
 ) -> Result<ExitReason, WorkerError> {
+    config.pass_environment.extend(vm.iter().flat_map(|vm| vm.variables.clone()));
     let node = WorkerFolder::open(&config.folder)
         .map_err(WorkerError::doing(format!("open its folder {}", config.folder.display())))?;
     let _lock = FolderLock::take(node.root())?;
@@ -188,8 +191,8 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
     let leaves = CACHE_LEAVES_BYTES + (config.keep_free_mib << 20);
     // A part of a GPU counts as a whole one.
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
-    let gpus = NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref());
-    let gpus = gpus.within(GpuLimits::of(&config.passed_variables()));
+    let gpus =
+        NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::of_node(&config));
     Preparer {
         base: NodeVariables::read(config.node, config.passed_variables(), &node.programs(), gpus),
         environments: NodeEnvironments::new(&config, environments),
@@ -210,8 +213,8 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     let config = &preparer.config;
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     // A machine can be several nodes, which share its GPUs.
-    let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count);
-    let gpus = (if offered > 0 { all } else { 0 }, GpuLimits::of(&config.passed_variables()));
+    let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
+    let gpus = (if offered > 0 { all } else { 0 }, GpuLimits::of_node(config));
     let folder = preparer.node.root().to_owned();
     let operator = config
         .health_check

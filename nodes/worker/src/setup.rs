@@ -1,4 +1,4 @@
-//! The setup command of a pool: it runs once on each node of a machine that joined, before its first run. `setup.log` in the
+//! The setup command of a pool: it runs once on each node, before its first run. `setup.log` in the
 //! node's folder has what it printed, and `setup.done` says that it has succeeded. It ends at its first command that fails.
 
 use std::{

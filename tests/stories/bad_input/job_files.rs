@@ -30,7 +30,7 @@ fn errors_in_job_files_name_line_and_column() -> Result<()> {
         ("comand: echo\nenvironment: azureml:any\n", &["job.yml:1:1", "comand", "did you mean `command`"]),
         ("command: echo\ncommand: echo\nenvironment: azureml:any\n", &["job.yml:2:1", "twice", "line 1"]),
         ("command: echo ${{inputs.x}}\nenvironment: azureml:any\n", &["job.yml:1:", "inputs.x"]),
-        ("type: spark\ncode: .\n", &["job.yml", "spark"]),
+        ("type: import\ncode: .\n", &["job.yml", "import"]),
     ];
     for (text, words) in cases {
         let refused = cluster.tidegate(["submit", &cluster.job(text)?])?.ended_with(2)?;

@@ -7,8 +7,7 @@ use tidegate_spec::read_keys;
 use tidegate_tests::{TestCluster, shared_folder};
 
 /// What a refusal may name, with the files that it may be said of.
-const NEEDS: [(&str, &[&str]); 3] = [
-    ("Azure's managed identities", &["uai-create-endpoint", "endpoint-user-identity"]),
+const NEEDS: [(&str, &[&str]); 2] = [
     ("Azure's model catalogue", &["foundation-models", "nyc_taxi"]),
     ("Azure's image for Triton", &["triton/single-model/create-managed-deployment"]),
 ];
@@ -68,6 +67,6 @@ fn public_files_of_endpoints_are_accepted_or_refused_by_name() -> Result<()> {
             }
         }
     }
-    assert_eq!((accepted, refused), (28, 25));
+    assert_eq!((accepted, refused), (30, 23));
     Ok(())
 }

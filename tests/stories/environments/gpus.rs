@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use tidegate_tests::{ServerOptions, TestCluster, TestHome, has_programs};
 
 /// The third GPU has two slices.
-const LISTING: &str = "\
+pub(super) const LISTING: &str = "\
 GPU 0: A100 (UUID: GPU-aa)
 GPU 1: A100 (UUID: GPU-bb)
 GPU 2: A100 (UUID: GPU-cc)

@@ -1,9 +1,9 @@
-//! Keys that can be read but are not supported yet, so the examples cannot use them. The test fails as soon as one of
+//! Keys that can be read but are refused or have no effect, so the examples cannot use them. The test fails as soon as one of
 //! them is supported, and then an example must be added.
 
-use tidegate_spec::{Document, read_str, unsupported, unsupported_pool};
+use tidegate_spec::{Document, ignored, ignored_pool, read_str, unsupported, unsupported_pool};
 
-/// Place, key, and a part of a job that is refused only because of this key.
+/// Place, key, and a part of a job that is refused or warned of only because of this key.
 pub(crate) const JOB: [(&str, &str, &str); 7] = [
     ("services", "ssh_public_keys", "services: {a: {type: ssh, ssh_public_keys: k}}"),
     ("", "identity", "identity: {type: user_identity}"),
@@ -14,7 +14,7 @@ pub(crate) const JOB: [(&str, &str, &str); 7] = [
     ("distribution", "address", "distribution: {type: ray, address: a}"),
 ];
 
-/// Key, and a part of a pool that is refused only because of it.
+/// Key, and a part of a pool that is refused or warned of only because of it.
 pub(crate) const POOL: [(&str, &str); 6] = [
     ("identity", "identity: {type: system_assigned}"),
     ("ssh_settings", "ssh_settings: {admin_username: u}"),
@@ -36,8 +36,12 @@ pub(crate) fn is_refused(place: &str, key: &str) -> bool {
 
 fn findings(text: &str) -> Vec<String> {
     match read_str(text, "f.yml", "/").unwrap_or_else(|error| panic!("{text}: {error}")) {
-        Document::Command(job) => unsupported(&job).iter().map(ToString::to_string).collect(),
-        Document::Pool(pool) => unsupported_pool(&pool).iter().map(ToString::to_string).collect(),
+        Document::Command(job) => {
+            [unsupported(&job), ignored(&job)].concat().iter().map(ToString::to_string).collect()
+        }
+        Document::Pool(pool) => {
+            [unsupported_pool(&pool), ignored_pool(&pool)].concat().iter().map(ToString::to_string).collect()
+        }
         other => other.findings().iter().map(ToString::to_string).collect(),
     }
 }

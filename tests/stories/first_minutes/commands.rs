@@ -41,7 +41,7 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
 #[test]
 fn submit_warns_about_what_will_not_be_as_it_is_meant() -> Result<()> {
     let cluster = TestCluster::up()?;
-    printed(&cluster, r"printf '#!/bin/bash\n#SBATCH --time=1\necho\n' > job.sh")?;
+    printed(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
     for (typed, warning) in [
         ("--count 2 -- echo '$TIDEGATE_ARRAY_IDX'", "did you mean TIDEGATE_ARRAY_INDEX?"),
         ("-- echo '$TIDEGATE_ARRAY_INDEX'", "make the run an array"),
@@ -49,7 +49,7 @@ fn submit_warns_about_what_will_not_be_as_it_is_meant() -> Result<()> {
         ("-- make '&&' make", "gets `&&` as text"),
         ("--env 'DATA=$HOME/data' -- true", "`$HOME` in the variable DATA stays text"),
         ("-- bash job.sh", "the `#SBATCH` lines of job.sh have no effect"),
-        ("job.sh", "the `#SBATCH` lines of job.sh have no effect"),
+        ("job.sh", "job.sh:2:1: --qos has no effect"),
         ("--time 30 -- true", "30 seconds"),
         ("--env NOT_EXPORTED -- true", "export it"),
         ("--array 5-1 -- true", "--array: tidegate.array: expected indices"),

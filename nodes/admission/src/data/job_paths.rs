@@ -86,8 +86,9 @@ pub(crate) async fn pin(
         pinner.output(json, name, output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
     }
     for (name, wanted) in &job.tidegate.mounts {
-        let mount =
-            mount(admission, &pinner.places, wanted).map_err(at(format!("tidegate.mounts.{name}")))?;
+        let mount = named_command(admission, &pinner.places, wanted)
+            .and_then(|wanted| mount(admission, &pinner.places, &wanted))
+            .map_err(at(format!("tidegate.mounts.{name}")))?;
         pinner.remote.mounts.insert(name.clone(), mount);
     }
     if pinner.remote.paths().next().is_some() {
@@ -290,6 +291,24 @@ impl DataPinner<'_> {
     }
 }
 
+/// The agent executes a mount command, so a job can only repeat one of the controller's file.
+fn named_command(
+    admission: &Admission,
+    places: &DataPlaces,
+    wanted: &MountRequest,
+) -> Result<MountRequest, AdmissionError> {
+    let Some(line) = &wanted.shell else { return Ok(wanted.clone()) };
+    let is_same = |store: &RemoteStore| matches!(store, RemoteStore::Command { mount, .. } if line.split_whitespace().eq(mount));
+    let found = admission.config.data.commands(&places.workspace).into_iter().find(|(_, it)| is_same(it));
+    let (name, _) = found.ok_or_else(|| {
+        wrong(
+            "a job cannot bring a mount command of its own, since the agent executes it; an operator of the cluster gives it \
+             to the pool, or writes the same words below `[datastores.mount_commands]` in the server's configuration",
+        )
+    })?;
+    Ok(MountRequest { command: Some(name.to_owned()), shell: None, ..wanted.clone() })
+}
+
 fn mount(
     admission: &Admission,
     places: &DataPlaces,
@@ -307,6 +326,15 @@ fn mount(
             ))
         })?;
         RemotePath { address: format!("the mount command {name}"), store, path: String::new(), listing: None }
+    } else if let Some(line) = &wanted.shell {
+        let mount = ["sh", "-c", &format!("{} \"$1\"", line.trim_end()), "mount"].map(str::to_owned).into();
+        let store = RemoteStore::Command { mount, unmount: None };
+        RemotePath {
+            address: "the pool's mount command".to_owned(),
+            store,
+            path: String::new(),
+            listing: None,
+        }
     } else {
         let mut address = wanted.path.clone().unwrap_or_default();
         if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {

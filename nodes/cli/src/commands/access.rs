@@ -1,6 +1,7 @@
 //! Commands about users, their tokens and secrets, and the clusters that they log in to.
 
 pub(crate) mod audit;
+pub(crate) mod azureml;
 pub(crate) mod context;
 pub(crate) mod login;
 pub(crate) mod secret;

@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Document, FileKind, PipelineDocument, ScheduleFile, read_file, rest_body};
+use tidegate_spec::{Converted, Document, FileKind, PipelineDocument, ScheduleFile, read_file, rest_body};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,6 +29,7 @@ impl SpecArgs {
         {
             return format.print(&ScheduleFile::read(&self.file)?.rest_body(), |_| String::new());
         }
+        super::convert::report_notes(Converted::from_file(&self.file)?)?;
         let document = read_file(&self.file)?;
         // The settings of AutoML for images and text are not known here.
         let is_automl = matches!(&document, Document::Pipeline(it) if PipelineDocument::is_automl(&it.json));

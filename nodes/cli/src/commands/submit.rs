@@ -16,6 +16,7 @@ mod options;
 mod outside_inputs;
 mod pipeline;
 mod run_warnings;
+mod sbatch;
 mod source;
 mod sweep;
 mod taken_name;
@@ -29,6 +30,7 @@ pub(super) use environment::named as named_environment;
 pub(super) use git_commit::commit_of;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
+pub(crate) use sbatch::SbatchArgs;
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
@@ -45,7 +47,10 @@ use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::{ChildView, SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_spec::{CommandJob, PipelineDocument, SpecError, ignored, inputs_from_addresses, unsupported};
+use tidegate_spec::{
+    CommandJob, PipelineDocument, SbatchCall, SpecError, ignored, inputs_from_addresses, is_batch_script,
+    unsupported,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -59,6 +64,7 @@ Examples:
   tidegate submit tell.yml --after train:failed  start when it has failed or was cancelled
   tidegate submit job.yml --count 100 --max-concurrent 10 --team nlp
   tidegate submit --like train --set inputs.rate=0.2   repeat the run `train` with one change
+  tidegate submit job.sbatch                     submit a script with `#SBATCH` lines
   tidegate submit - < job.yml                    read the job from standard input
 
 Without a job file, the words after `--` are the command, and the current folder is its code:
@@ -146,19 +152,38 @@ pub(crate) struct SubmitArgs {
     /// Submit nothing; show where and when the run would start, and its price
     #[arg(long, conflicts_with_all = ["wait", "stream"])]
     dry_run: bool,
-    /// Command to run in a copy of the current folder, in place of a job file
-    #[arg(last = true, value_name = "COMMAND", conflicts_with_all = ["file", "file_option", "like"])]
+    /// Command to run in a copy of the current folder, in place of a job file; or the arguments of a script for Slurm
+    #[arg(last = true, value_name = "COMMAND", conflicts_with = "like")]
     words: Vec<String>,
+    /// What is printed before the name of the run.
+    #[arg(skip)]
+    before_name: &'static str,
 }
 
 impl SubmitArgs {
-    pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+    pub(crate) fn run(mut self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         if self.stream {
             format.require_text("--stream prints the output of the run as it is; use --wait for JSON")?;
         }
         let file = self.file.as_deref().or(self.file_option.as_deref());
-        self.submit(JobSource::of(file, &self.words), format, global)
-            .map_err(|error| environment::with_image_advice(error, self.environment.as_deref()))
+        let script = match file {
+            Some(file) if is_batch_script(file) => Some(
+                SbatchCall { options: self.keys.take_for_script(), arguments: self.words.clone() }
+                    .convert_file(file)?,
+            ),
+            Some(_) if !self.words.is_empty() => {
+                return Err(CliError::Usage(
+                    "a job file cannot be used with a command after `--`".to_owned(),
+                ));
+            }
+            _ => None,
+        };
+        self.submit(
+            script.as_ref().map(JobSource::Script).or_else(|| JobSource::of(file, &self.words)),
+            format,
+            global,
+        )
+        .map_err(|error| environment::with_image_advice(error, self.environment.as_deref()))
     }
 
     fn submit(
@@ -190,9 +215,13 @@ impl SubmitArgs {
         if let Some(run) = &self.from_checkpoint {
             job.tidegate.checkpoints = crate::checkpoint::addresses(&client, run, &job, count)?;
         }
+        if let Some(JobSource::File(file)) = source {
+            super::batch_ai::store_needs(file, &[], &client, self.dry_run)?;
+        }
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let words = source.map_or(&[][..], JobSource::words);
+        let is_typed = matches!(source, Some(JobSource::Words(_) | JobSource::Script(_)));
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
@@ -200,13 +229,13 @@ impl SubmitArgs {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
         let earlier_job = if self.dry_run {
-            note_code(&job, folder, !words.is_empty())?;
+            note_code(&job, folder, is_typed)?;
             run_warnings::check_build_folder(&client, &job, folder)?;
             preview_files(&mut job, folder)?;
             None
         } else {
             git_commit::record_commit(&mut job, folder);
-            let (upload, earlier_job) = gather_files_as(&mut job, folder, !words.is_empty())?;
+            let (upload, earlier_job) = gather_files_as(&mut job, folder, is_typed)?;
             send_files(&upload, &client)?;
             earlier_job
         };
@@ -280,12 +309,12 @@ impl SubmitArgs {
         }
         note_page(format, client, name, job);
         if !self.wait && !self.stream {
-            format.print(answer, |answer| answer.name.clone())?;
+            format.print(answer, |_| format!("{}{name}", self.before_name))?;
             self.warn(client, answer, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {
-            output::line(name)?;
+            output::line(&format!("{}{name}", self.before_name))?;
         }
         self.warn(client, answer, job);
         interrupt::detach_with(format!(

@@ -25,9 +25,9 @@ fn wrong_files_are_refused_with_their_line_without_a_server() {
     refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
     home.write(
         "two.yml",
-        "command: echo\nenvironment: azureml:e\nidentity: {type: managed}\nservices: {a: {ssh_public_keys: k}}\n",
+        "command: echo\nenvironment: azureml:e\ncompute: local\nservices: {a: {properties: {k: v}}}\n",
     );
-    refused(&home, "submit two.yml", &["identity", "services", "not supported yet"]);
+    refused(&home, "submit two.yml", &["compute", "services", "not supported yet"]);
     File::create(home.path().join("big.yml")).unwrap().set_len(50_000_000).unwrap();
     refused(&home, "submit big.yml", &["too large", "50000000"]);
     refused(&home, "submit none.yml", &["none.yml", "cannot be read"]);
@@ -60,11 +60,11 @@ fn local_code_is_checked_before_it_is_uploaded() {
 #[test]
 fn spec_prints_the_rest_body() {
     let home = StoryHome::new();
-    home.job("job.yml", "echo ${{inputs.x}}", "inputs: {x: 1}\nidentity: {type: managed}");
+    home.job("job.yml", "echo ${{inputs.x}}", "inputs: {x: 1}\nresources: {locations: [westus]}");
     let done = home.run("spec job.yml");
     assert_eq!(done.code, 0, "{done:?}");
     assert_eq!(done.json()["properties"]["command"], "echo ${{inputs.x}}");
-    assert!(done.err.contains("warning") && done.err.contains("identity"), "{done:?}");
+    assert!(done.err.contains("warning") && done.err.contains("locations"), "{done:?}");
     assert!(home.run("spec job.yml -o yaml").ok().starts_with("properties:"));
     assert_eq!(home.run("completions bash").code, 0);
 }

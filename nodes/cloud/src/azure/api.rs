@@ -103,7 +103,8 @@ impl ArmApi {
                     )?
                     .json()?
             }
-            Some(Credentials::Profile(_)) | None => Value::Null,
+            Some(Credentials::Profile(_) | Credentials::Kubeconfig(_) | Credentials::ServiceAccount)
+            | None => Value::Null,
         };
         // What `az ad sp create-for-rbac` prints.
         if let Some(secret) = found["password"].as_str() {

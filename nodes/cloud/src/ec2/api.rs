@@ -117,7 +117,7 @@ impl AwsApi {
                 };
                 serde_json::from_str(&ask(ask("")?.trim())?).unwrap_or_default()
             }
-            None => Value::Null,
+            Some(Credentials::Kubeconfig(_) | Credentials::ServiceAccount) | None => Value::Null,
         };
         // `aws iam create-access-key` and `aws sts` wrap the keys.
         let keys = ["AccessKey", "Credentials"].iter().find_map(|name| found.get(name)).unwrap_or(&found);

@@ -65,7 +65,7 @@ fn place(hello: &MachineHello, link: &NodeLink) -> String {
 
 /// Names the setup command of the node's pool, if there is one, before the leader asks for the node's attempts.
 pub(crate) fn send_setup(state: &State, node: NodeId, link: &NodeLink) {
-    let Some(pool) = state.node(node).filter(|_| link.machine.is_some()).map(|node| node.pool) else {
+    let Some(pool) = state.node(node).map(|node| node.pool) else {
         return;
     };
     // Settings that cannot be read fail the pool's nodes, with that reason.

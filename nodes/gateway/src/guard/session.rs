@@ -4,6 +4,7 @@
 //! stored. They name the digest of their user's token, so a new token ends them.
 
 use crate::problem::{ApiError, internal, unauthorized};
+use actix_web::http::header::HeaderValue;
 use dashmap::DashMap;
 use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ const CODE_LIFETIME: Duration = Duration::from_mins(5);
 /// A user's oldest code makes way for a new one.
 const CODES_OF_USER: usize = 20;
 const KEY_PREFIX: &str = "tgs.";
+/// With this in place of its prefix, a key reads as a JWT for the audience that Azure ML's SDK looks for.
+const JWT_PREFIX: &str = "eyJhbGciOiJIUzI1NiJ9.eyJhdWQiOiJodHRwczovL21sLmF6dXJlLmNvbSJ9.";
 const AS_KEY: &[u8] = b"key";
 const AS_TICKET: &[u8] = b"ticket";
 
@@ -57,11 +60,18 @@ impl Sessions {
         Ok(format!("{KEY_PREFIX}{}", self.seal(AS_KEY, grant)?))
     }
 
+    /// A key as the value of the header `Authorization`.
+    pub(crate) fn bearer(&self, grant: &SessionGrant) -> Result<HeaderValue, ApiError> {
+        HeaderValue::try_from(format!("Bearer {}", self.key(grant)?)).map_err(internal)
+    }
+
     /// The session whose key is in the header `Authorization`; `None` if that has no such key.
     pub(crate) fn of(&self, authorization: Option<&str>) -> Result<Option<SessionGrant>, ApiError> {
         let bearer = authorization.and_then(|header| header.split_once(' '));
         let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let Some(key) = bearer.and_then(|(_, key)| key.trim().strip_prefix(KEY_PREFIX)) else {
+        let Some(key) = bearer.and_then(|(_, key)| {
+            [KEY_PREFIX, JWT_PREFIX].iter().find_map(|prefix| key.trim().strip_prefix(prefix))
+        }) else {
             return Ok(None);
         };
         let grant = self.open::<SessionGrant>(AS_KEY, key).filter(|grant| grant.expires > wall());

@@ -8,16 +8,16 @@ use crate::guard::{RouteNeed, check_right};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal};
 use crate::request_memory;
-use crate::routes::mlflow;
 use crate::routes::table::{self, Route};
 use crate::routes::unmatched::{no_path, unmatched};
+use crate::routes::{self, mlflow};
 use crate::trees::run_token;
 use actix_http::Request;
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, BodyStream, BoxBody, MessageBody};
 use actix_web::dev::{AppConfig, Payload, ServiceResponse};
 use actix_web::http::Method;
-use actix_web::{Error, HttpRequest, HttpResponse, ResponseError, web};
+use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
 use std::cell::RefCell;
@@ -99,7 +99,7 @@ impl LocalRoutes {
             {
                 ControllerReply::AskOthers(problem.clone())
             }
-            Some(_) | None => ControllerReply::Answer(mlflow::answer_to(request.path(), response)),
+            Some(_) | None => ControllerReply::Answer(routes::answer_to(request.path(), response)),
         }
     }
 
@@ -164,6 +164,9 @@ impl LocalRoutes {
         };
         let mut local = request.to_local(body, limited_to.as_deref())?;
         local.head_mut().method = route.method.clone();
+        if route.dialect == table::Dialect::Azure {
+            local.extensions_mut().insert(self.clone());
+        }
         let response = match service(local).await {
             Ok(response) => response.into_parts().1,
             Err(error) => HttpResponse::from_error(error),

@@ -3,8 +3,8 @@
 use crate::caller::Caller;
 use crate::guard::{RouteNeed, own_workspace};
 use crate::problem::{ApiError, bad_request};
-use crate::routes::mlflow;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::routes::{arm, mlflow};
 use actix_http::Request;
 use actix_web::dev::{Payload, Url};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -64,6 +64,17 @@ impl RequestHead {
         }
     }
 
+    /// The head of a request that a route makes for its caller.
+    pub(crate) fn inner(
+        method: Method,
+        target: &str,
+        headers: HeaderMap,
+        caller: Caller,
+    ) -> Result<RequestHead, ApiError> {
+        let uri = Uri::from_str(target).map_err(|error| bad_request(format!("invalid path: {error}")))?;
+        Ok(RequestHead { method, url: Url::new(uri), headers, caller: Some(caller) })
+    }
+
     /// Reads a head that another controller has forwarded, and whether to answer without being the leader. `local_address`
     /// becomes the `Host` header.
     pub(crate) fn from_peer(
@@ -120,12 +131,15 @@ impl RequestHead {
         self.url.path()
     }
 
-    /// The workspace that the query names. If it names none, the one to which a list is limited for this user, and `true`.
+    /// The workspace that the request names. If it names none, the one to which a list is limited for this user, and `true`.
     pub(crate) fn workspace(
         &self,
         need: RouteNeed,
         users: &Users,
     ) -> Result<(Option<String>, bool), ApiError> {
+        if let Some(named) = arm::workspace(self.path()) {
+            return Ok((Some(named.to_owned()), false));
+        }
         let query = web::Query::<WorkspaceQuery>::from_query(self.query());
         let named =
             query.map_err(|error| bad_request(format!("invalid query: {error}")))?.into_inner().workspace;

@@ -67,7 +67,7 @@ async fn show(
 }
 
 /// A user who has seen a run complete finds the versions that its outputs become.
-async fn await_outputs(app: &App, kind: AssetKind, workspace: &str) -> ApiResult<()> {
+pub(super) async fn await_outputs(app: &App, kind: AssetKind, workspace: &str) -> ApiResult<()> {
     if [AssetKind::DATA, AssetKind::DATASTORE, AssetKind::MODEL].contains(&kind)
         && app.controller.check_history().is_ok()
     {
@@ -193,7 +193,11 @@ pub(crate) fn added(outcome: Outcome) -> ApiResult<(String, bool)> {
 }
 
 /// A version by its name, by an alias, or as `latest`.
-fn locate<'a>(assets: &'a Assets, key: &AssetKey, version: &str) -> ApiResult<(&'a Asset, &'a AssetVersion)> {
+pub(super) fn locate<'a>(
+    assets: &'a Assets,
+    key: &AssetKey,
+    version: &str,
+) -> ApiResult<(&'a Asset, &'a AssetVersion)> {
     let found = assets.find(key).and_then(|asset| {
         let by_alias = || model::choose(asset, &ModelChoice::Alias(version.to_owned()));
         Some((asset, asset.version(version).or_else(by_alias)?))

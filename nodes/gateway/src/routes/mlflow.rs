@@ -16,10 +16,10 @@ mod logging;
 mod registry;
 pub(crate) mod runs;
 
-use super::table::Route;
+use super::table::{Dialect, Route};
 use crate::guard::RouteNeed;
 use actix_web::http::{Method, Uri};
-use actix_web::{FromRequest, Handler, HttpResponse, Responder, web};
+use actix_web::{FromRequest, Handler, Responder, web};
 use tidegate_scheduler::access::AccessRole;
 
 /// The most bytes of JSON in a request: a full batch of parameters, with every character escaped.
@@ -30,9 +30,15 @@ const VERSION: &str = "3.19.0";
 
 pub(super) fn routes() -> impl Iterator<Item = Route> {
     let open = |path: &'static str, text: &'static str| {
-        Route::of_mlflow((Method::GET, path.to_owned()), RouteNeed::Open, false, move |config| {
-            config.route(path, web::to(move || async move { text }));
-        })
+        Route::foreign(
+            Dialect::Mlflow,
+            (Method::GET, path.to_owned()),
+            RouteNeed::Open,
+            false,
+            move |config| {
+                config.route(path, web::to(move || async move { text }));
+            },
+        )
     };
     [
         logging::routes(),
@@ -58,9 +64,15 @@ where
 {
     let template = if path.starts_with('/') { path.to_owned() } else { format!("/api/2.0/mlflow/{path}") };
     let (pattern, takes_json) = (template.replace("{path}", "{path:.*}"), has_json(&method, &template));
-    Route::of_mlflow((method, template), RouteNeed::InWorkspace(role), takes_json, move |config| {
-        config.route(&pattern, web::to(handler.clone()));
-    })
+    Route::foreign(
+        Dialect::Mlflow,
+        (method, template),
+        RouteNeed::InWorkspace(role),
+        takes_json,
+        move |config| {
+            config.route(&pattern, web::to(handler.clone()));
+        },
+    )
 }
 
 /// Whether the fields of a request are in its body. Otherwise they are in its query, and the body is a file.
@@ -73,11 +85,6 @@ pub(crate) fn is_path(path: &str) -> bool {
     let folders = ["/api/2.0/", "/api/3.0/", "/ajax-api/", "/mlflow/", "/model-versions/"];
     folders.iter().any(|folder| path.starts_with(folder))
         || ["/get-artifact", "/graphql", "/health", "/version"].contains(&path)
-}
-
-/// The response to a request for this path: on MLflow's paths, an error gets MLflow's form.
-pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
-    if is_path(path) { error::in_mlflow_form(response) } else { response }
 }
 
 /// The one spelling of a request by which its route and role are chosen. MLflow's clients cannot add a query parameter, so they

@@ -1,5 +1,6 @@
 //! Lists, shows, creates, changes and deletes pools.
 
+pub(crate) mod accelerators;
 mod agent_rights;
 pub(crate) mod costs;
 pub(crate) mod machine_pools;
@@ -123,6 +124,10 @@ pub(crate) async fn dry_run(
 
 /// The command that gives a pool these settings, if the user may send it.
 async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec) -> ApiResult<ClientCommand> {
+    // The core refuses other users, with an answer that tells nothing about the pool.
+    if app.require(caller, AccessRole::Operator, &workspace).is_ok() {
+        accelerators::refuse_change(app, workspace.clone(), spec).await?;
+    }
     if let Some(rented) = spec.rented() {
         return rented_pools::command(app, caller, workspace, spec, rented).await;
     }

@@ -25,6 +25,14 @@ macro_rules! routes {
 }
 pub(super) use routes;
 
+/// Whose API a route belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    Own,
+    Mlflow,
+    Azure,
+}
+
 /// One method of one path.
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -32,7 +40,8 @@ pub(crate) struct Route {
     pub(crate) template: String,
     pub(crate) need: RouteNeed,
     pub(crate) takes_json: bool,
-    /// `None` for a route of MLflow's API, which ignores unknown ones.
+    pub(crate) dialect: Dialect,
+    /// `None` for a route of another's API, which ignores unknown ones.
     query_parameters: Option<Vec<String>>,
     register: Box<Register>,
 }
@@ -52,21 +61,38 @@ impl Route {
         let query_parameters = Some(in_query.map(|parameter| parameter.name.clone()).collect());
         let takes_json =
             operation.request_body.iter().any(|body| body.content.contains_key("application/json"));
-        Route { method, template, need, takes_json, query_parameters, register: Box::new(register) }
+        Route {
+            method,
+            template,
+            need,
+            takes_json,
+            dialect: Dialect::Own,
+            query_parameters,
+            register: Box::new(register),
+        }
     }
 
-    /// A route of MLflow's API. MLflow describes it, so the OpenAPI document does not.
-    pub(super) fn of_mlflow(
+    /// A route of another's API. Its maker describes it, so the OpenAPI document does not.
+    pub(super) fn foreign(
+        dialect: Dialect,
         (method, template): (Method, String),
         need: RouteNeed,
         takes_json: bool,
         register: impl Fn(&mut ServiceConfig<'_>) + Send + Sync + 'static,
     ) -> Route {
-        Route { method, template, need, takes_json, query_parameters: None, register: Box::new(register) }
+        Route {
+            method,
+            template,
+            need,
+            takes_json,
+            dialect,
+            query_parameters: None,
+            register: Box::new(register),
+        }
     }
 
     pub(crate) fn is_of_mlflow(&self) -> bool {
-        self.query_parameters.is_none()
+        self.dialect == Dialect::Mlflow
     }
 
     /// Adds the handler, and no other, to a service.

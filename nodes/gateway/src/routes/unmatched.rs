@@ -1,12 +1,15 @@
 //! Answers requests that match no route.
 
-use super::table;
+use super::{arm, table};
 use crate::problem::{ApiError, not_found};
 use actix_web::http::Method;
 use actix_web::{HttpResponse, ResponseError};
 
 /// Responds with 405 if the path supports other methods, otherwise with 404.
 pub(crate) fn unmatched(method: &Method, path: &str) -> HttpResponse {
+    if arm::is_path(path) {
+        return arm::no_route(method, path).error_response();
+    }
     let all = [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE, Method::PATCH];
     let methods: Vec<&str> =
         all.iter().filter(|method| table::find(method, path).is_some()).map(Method::as_str).collect();

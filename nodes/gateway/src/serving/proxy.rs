@@ -124,6 +124,11 @@ fn route(
     Ok((chosen, mirrors))
 }
 
+/// What a ticket names that stands for its user at one endpoint.
+pub(crate) fn ticket_target(workspace: &str, endpoint: &str) -> String {
+    format!("{SERVED_PATH}{workspace}/{endpoint}")
+}
+
 /// Only digests are compared, so the time of the answer tells nothing about a key.
 fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> ApiResult<()> {
     let header = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -136,7 +141,13 @@ fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> 
             return Ok(());
         }
     } else if !given.is_empty() {
-        match app.guard.admit(request.headers(), None, &app.controller.users()) {
+        let (sessions, mut headers) = (&app.guard.sessions, request.headers().clone());
+        if let Ok((grant, target)) = sessions.open_ticket(given)
+            && target == ticket_target(&endpoint.key.workspace, name)
+        {
+            headers.insert(header::AUTHORIZATION, sessions.bearer(&grant)?);
+        }
+        match app.guard.admit(&headers, None, &app.controller.users()) {
             Ok(caller) => return app.require(&caller, AccessRole::Contributor, &endpoint.key.workspace),
             Err(problem) if problem.status != 401 => return Err(problem),
             Err(_) => {}

@@ -128,7 +128,7 @@ fn pools_are_created_changed_and_deleted() {
     assert_eq!(with("size", json!("Standard_DS3v2")).problem(), "unknown-size");
     assert_eq!(with("min_instances", json!(1)).problem(), "bad-specification");
     assert_eq!(with("max_instnaces", json!(1)).problem(), "bad-specification");
-    assert_eq!(with("identity", json!({"type": "system_assigned"})).problem(), "unsupported");
+    assert_eq!(with("network_settings", json!({"subnet": "s"})).problem(), "unsupported");
     assert_eq!(with("tidegate", json!({"boot_dely": 1})).problem(), "bad-pool");
     assert_eq!(with("name", json!("other")).problem(), "bad-request");
     assert_eq!(with("idle_time_before_scale_down", json!(5)).json()["idle_time_before_scale_down"], 5.0);

@@ -36,7 +36,7 @@ fn impossible_runs_are_refused_with_a_reason() {
     };
     assert_eq!(with("compute", json!("azureml:nowhere")).problem(), "unknown-pool");
     assert_eq!(with("resources", json!({"cpus": 10_000})).problem(), "never-fits");
-    assert_eq!(with("identity", json!({"type": "managed"})).problem(), "unsupported");
+    assert_eq!(with("compute", json!("local")).problem(), "unsupported");
     assert_eq!(with("code", json!("./src")).problem(), "local-path");
     assert_eq!(with("code", json!(format!("tree:sha256-{}", "1".repeat(64)))).problem(), "missing-blob");
     assert_eq!(submit(&server, "no/slash", json!({})).problem(), "bad-name");

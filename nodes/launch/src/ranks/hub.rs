@@ -146,6 +146,9 @@ impl Hub {
             ToHub::StartDaemon { instance, .. } => {
                 self.outbox.push((from, FromHub::DaemonStarted { instance, code: 255 }));
             }
+            ToHub::StartTask { instance, srun, rank } => {
+                self.outbox.push((instance, FromHub::StartTask { srun, rank }))
+            }
             ToHub::DaemonStarted { code } => {
                 self.outbox.push((0, FromHub::DaemonStarted { instance: from, code }));
             }

@@ -3,7 +3,10 @@
 //! Some libraries look for it by the name of their host. Where that name leads nowhere, or to this host alone, ranks on several
 //! hosts would never meet.
 
-use std::{env, net::IpAddr};
+use std::{
+    env,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
 use tidegate_os::env_vars;
@@ -28,6 +31,17 @@ pub(super) fn name(address: &str) -> Option<String> {
     };
     let mut all = getifaddrs().ok()?;
     Some(all.find(|interface| interface.address.as_ref().is_some_and(has_address))?.interface_name)
+}
+
+/// The network of an interface in which all these addresses are, such as `10.0.0.0/24`.
+pub(super) fn network(addresses: &[String]) -> Option<String> {
+    getifaddrs().ok()?.find_map(|interface| {
+        let mask = interface.netmask?.as_sockaddr_in()?.ip();
+        let network = interface.address?.as_sockaddr_in()?.ip() & mask;
+        let has_all =
+            addresses.iter().all(|address| address.parse::<Ipv4Addr>().is_ok_and(|it| it & mask == network));
+        has_all.then(|| format!("{network}/{}", mask.to_bits().count_ones()))
+    })
 }
 
 #[cfg(test)]

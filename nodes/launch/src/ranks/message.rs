@@ -25,6 +25,8 @@ pub(super) enum ToHub {
     StartDaemon { instance: u32, command: String },
     /// The command that starts a daemon has ended with this code.
     DaemonStarted { code: i32 },
+    /// Start the supervisor of a task, which connects to `srun` at this address.
+    StartTask { instance: u32, srun: String, rank: u32 },
 }
 
 /// From the hub to an instance.
@@ -50,5 +52,9 @@ pub(super) enum FromHub {
     DaemonStarted {
         instance: u32,
         code: i32,
+    },
+    StartTask {
+        srun: String,
+        rank: u32,
     },
 }

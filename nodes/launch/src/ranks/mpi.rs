@@ -19,6 +19,11 @@ use super::{host_name, interface, plan::RanksPlan};
 
 /// Open MPI's parameter that selects the components for collective operations.
 const COLLECTIVES: &str = "OMPI_MCA_coll";
+/// Those that select network interfaces.
+const INCLUDE: &str = "OMPI_MCA_btl_tcp_if_include";
+const EXCLUDE: &str = "OMPI_MCA_btl_tcp_if_exclude";
+/// Where Open MPI 4 and 5 find hosts if `mpirun` is told none.
+const DEFAULT_HOSTS: [&str; 2] = ["OMPI_MCA_orte_default_hostfile", "PRTE_MCA_prte_default_hostfile"];
 /// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
 const AGENT: &str = "mpi-agent";
 
@@ -72,12 +77,17 @@ impl MpiInstance {
         let hosts = self.folder.join("hosts");
         fs::write(&hosts, host_file(plan))?;
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", MPIRUN, "mpirun"]);
-        command.arg("--hostfile").arg(hosts).args(["-n", &plan.world().to_string(), "--bind-to", "none"]);
-        command.args(["sh", "-c", &format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks rank")]);
-        // If a daemon cannot get a host name of its own, these collectives of Open MPI 5 hang.
-        let shares_hosts = plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len();
-        if shares_hosts && env::var_os(COLLECTIVES).is_none() {
+        if plan.own_mpirun {
+            command
+                .args(["-c", "exec \"$@\"", "sh"])
+                .args(&plan.command)
+                .envs(interface::variables(plan.own_address()));
+        } else {
+            command.args(["-c", MPIRUN, "mpirun"]);
+            command.arg("--hostfile").arg(hosts).args(["-n", &plan.world().to_string(), "--bind-to", "none"]);
+            command.args(["sh", "-c", &format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks rank")]);
+        }
+        if shares_hosts(plan) && env::var_os(COLLECTIVES).is_none() {
             command.env(COLLECTIVES, "^han");
         }
         self.complete(&mut command);
@@ -87,9 +97,50 @@ impl MpiInstance {
     /// The command by which `mpirun` starts its daemon on another host.
     pub(super) fn daemon(&self, line: &str, plan: &RanksPlan) -> Command {
         let mut command = daemon_shell(plan);
-        command.args(["-c", line]);
+        command.args(["-c", line]).envs(interface::variables(plan.own_address()));
         self.complete(&mut command);
         command
+    }
+
+    /// One of the processes of a batch script.
+    pub(super) fn slurm_part(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(&self.launcher);
+        command.args(["ranks", "slurm"]).args(words).env(env_vars::TIDEGATE_RANKS_FOLDER, &self.folder);
+        command
+    }
+
+    /// The variables with which the `mpirun` of a batch script finds these hosts, and starts its daemons as tasks of `srun`.
+    pub(super) fn for_scripts(&self, hosts: &Path, plan: &RanksPlan) -> io::Result<Vec<(String, String)>> {
+        fs::write(
+            self.folder.join(AGENT),
+            format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm -- ssh \"$@\"\n"),
+        )?;
+        let mut all = settings(&self.folder).to_vec();
+        all.push((env_vars::TIDEGATE_RANKS_FOLDER, self.folder.display().to_string()));
+        all.push((TIDEGATE_RANKS_LAUNCHER, self.launcher.display().to_string()));
+        all.extend(DEFAULT_HOSTS.map(|name| (name, hosts.display().to_string())));
+        // Its own support for Slurm takes instances on one host for one node.
+        all.extend(
+            ["OMPI_MCA_ras", "OMPI_MCA_plm", "PRTE_MCA_ras", "PRTE_MCA_plm"]
+                .map(|name| (name, "^slurm".to_owned())),
+        );
+        all.extend(
+            ["OMPI_MCA_hwloc_base_binding_policy", "PRTE_MCA_hwloc_default_binding_policy"]
+                .map(|name| (name, "none".to_owned())),
+        );
+        all.extend(shares_hosts(plan).then(|| (COLLECTIVES, "^han".to_owned())));
+        // `mpirun` passes it on to all hosts, whose interfaces may have other names.
+        let network = interface::network(&plan.addresses).or_else(|| interface::name(plan.own_address()));
+        all.extend(
+            network
+                .filter(|_| plan.instances() > 1 && env::var_os(EXCLUDE).is_none())
+                .map(|network| (INCLUDE, network)),
+        );
+        Ok(all
+            .into_iter()
+            .filter(|(name, _)| env::var_os(name).is_none())
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect())
     }
 
     fn complete(&self, command: &mut Command) {
@@ -100,9 +151,24 @@ impl MpiInstance {
     }
 }
 
+/// `mpirun` within a batch script, which starts a shell's line in each slot of these hosts.
+pub(super) fn for_step(hosts: &Path, ranks: u32, line: &str) -> Command {
+    let mut command = Command::new("/bin/sh");
+    command
+        .args(["-c", &MPIRUN.replace("`type: mpi`", "MPI by `srun`"), "mpirun"])
+        .envs(DEFAULT_HOSTS.map(|name| (name, hosts)));
+    command.args(["-n", &ranks.to_string(), "--map-by", "slot", "sh", "-c", line]);
+    command
+}
+
+/// If so, and a daemon cannot get a host name of its own, the collectives `han` of Open MPI 5 hang.
+fn shares_hosts(plan: &RanksPlan) -> bool {
+    plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len()
+}
+
 /// Open MPI lists ranks by the host name that their daemon reports. With two daemons of one name, ranks disagree on which of them
 /// share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of the daemon's namespace.
-fn daemon_shell(plan: &RanksPlan) -> Command {
+pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
     if plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
         match host_name::shell_on(&format!("instance-{}", plan.instance)) {
             Ok(shell) => return shell.into(),
@@ -118,12 +184,16 @@ fn daemon_shell(plan: &RanksPlan) -> Command {
 /// Several instances can be on one host, and each needs a daemon of its own. So the file has a made-up address for each, which
 /// is looked up nowhere and only comes back to [`instance_of`].
 fn host_file(plan: &RanksPlan) -> String {
-    let slots = plan.per_instance;
-    let others = (1..plan.instances()).map(|instance| {
-        let [.., high, low] = instance.to_be_bytes();
-        format!("127.1.{high}.{low} slots={slots}\n")
-    });
-    [format!("localhost slots={slots}\n")].into_iter().chain(others).collect()
+    hosts_with_slots(&vec![plan.per_instance; plan.addresses.len()])
+}
+
+/// The same with a number of slots for each instance.
+pub(super) fn hosts_with_slots(slots: &[u32]) -> String {
+    let line = |(instance, slots): (u32, &u32)| match instance.to_be_bytes() {
+        [.., 0, 0] => format!("localhost slots={slots}\n"),
+        [.., high, low] => format!("127.1.{high}.{low} slots={slots}\n"),
+    };
+    (0..).zip(slots).filter(|(_, slots)| **slots > 0).map(line).collect()
 }
 
 /// The variables of a rank: those with which `mpirun` has started its stand-in, and what it must know about this host.
@@ -137,11 +207,10 @@ pub(super) fn rank_variables(
     variables.retain(|name, _| from_mpi.iter().any(|start| name.starts_with(start)));
     // Otherwise ranks also try addresses of bridges and the like, which are the same on several hosts.
     // It must be the name: Open MPI matches `ADDRESS/32` with every interface. It refuses a list to include beside one to exclude.
-    let [include, exclude] = ["OMPI_MCA_btl_tcp_if_include", "OMPI_MCA_btl_tcp_if_exclude"];
     let is_chosen =
-        [include, exclude].iter().any(|name| variables.contains_key(*name) || env::var_os(name).is_some());
+        [INCLUDE, EXCLUDE].iter().any(|name| variables.contains_key(*name) || env::var_os(name).is_some());
     if let Some(name) = interface::name(address).filter(|_| !is_chosen) {
-        variables.insert(include.to_owned(), name);
+        variables.insert(INCLUDE.to_owned(), name);
     }
     // Ranks of one instance share memory by files, whose names would be the same for another instance on this host.
     if plan.addresses.iter().filter(|other| *other == address).count() > 1 {

@@ -1,6 +1,7 @@
 //! The files by which the agent and the launcher of an instance tell each other what to do and what happened.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
@@ -29,6 +30,9 @@ pub struct RanksPlan {
     pub may_start_alone: bool,
     /// Milliseconds between SIGTERM and SIGKILL for ranks that the launcher stops.
     pub grace_ms: u64,
+    /// With MPI: the command takes the place of `mpirun`, which it may start itself.
+    #[serde(default)]
+    pub own_mpirun: bool,
 }
 
 /// Who starts the ranks.
@@ -38,6 +42,10 @@ pub enum RankStarter {
     Variables,
     /// `mpirun` on the first instance.
     Mpi,
+    /// The command is a batch script on the first instance, whose `srun` starts them.
+    Slurm(Box<super::SlurmPlan>),
+    /// The command runs once, on the first instance, as a client of a Spark or Dask cluster.
+    Cluster(ClusterOptions),
     /// The command runs once, on the first instance, as a client of a Ray cluster.
     Ray(RayOptions),
 }
@@ -58,6 +66,22 @@ pub struct RayOptions {
     pub vcpu: u32,
     #[serde(default)]
     pub memory_mib: u64,
+}
+
+/// What the job says about its Spark or Dask cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterOptions {
+    pub kind: ClusterKind,
+    pub conf: BTreeMap<String, String>,
+    /// The run's share of each instance; 0 if it has asked for none.
+    pub vcpu: u32,
+    pub memory_mib: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterKind {
+    Spark,
+    Dask,
 }
 
 /// What the launcher reports beside its exit code.
@@ -136,7 +160,7 @@ impl RanksFiles {
     }
 }
 
-fn write(place: &Path, value: &impl Serialize) -> io::Result<()> {
+pub(super) fn write(place: &Path, value: &impl Serialize) -> io::Result<()> {
     atomic_file::write(
         place,
         rmp_serde::to_vec_named(value).map_err(io::Error::other)?,
@@ -145,6 +169,6 @@ fn write(place: &Path, value: &impl Serialize) -> io::Result<()> {
     )
 }
 
-fn read<T: DeserializeOwned>(place: &Path) -> io::Result<T> {
+pub(super) fn read<T: DeserializeOwned>(place: &Path) -> io::Result<T> {
     rmp_serde::from_slice(&fs::read(place)?).map_err(io::Error::other)
 }

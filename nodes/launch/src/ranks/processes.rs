@@ -29,6 +29,8 @@ pub(super) enum ProcessPurpose {
     Program(&'static str),
     /// The command that starts a daemon of `mpirun`.
     Daemon,
+    /// The supervisor of a task. Its end is a matter for `srun`.
+    Task,
 }
 
 impl fmt::Display for ProcessPurpose {
@@ -36,6 +38,7 @@ impl fmt::Display for ProcessPurpose {
         match self {
             ProcessPurpose::Rank(rank) => write!(f, "rank {rank}"),
             ProcessPurpose::Program(name) => f.write_str(name),
+            ProcessPurpose::Task => f.write_str("a task of srun"),
             ProcessPurpose::Daemon => f.write_str("a daemon of mpirun"),
         }
     }

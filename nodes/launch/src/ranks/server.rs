@@ -22,7 +22,7 @@ use super::{
 /// How long a new connection may take to prove that it has the key.
 const PROOF: Duration = Duration::from_secs(10);
 /// How many connections may be doing so at once.
-const UNPROVEN_MAX: usize = 256;
+pub(super) const UNPROVEN_MAX: usize = 256;
 /// When to tell the user which instances have not come.
 const REPORT_ABSENT: Duration = Duration::from_secs(20);
 
@@ -60,7 +60,7 @@ impl HubSockets {
 }
 
 /// Listens at an address of this host. If the address belongs to a router in front of it, at all addresses.
-async fn bind(address: &str, port: u16) -> io::Result<TcpListener> {
+pub(super) async fn bind(address: &str, port: u16) -> io::Result<TcpListener> {
     match TcpListener::bind((address, port)).await {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => TcpListener::bind(("0.0.0.0", port)).await,
         bound => bound,

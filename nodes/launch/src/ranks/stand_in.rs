@@ -32,6 +32,8 @@ pub(super) enum StandInRequest {
     Rank { variables: BTreeMap<String, String> },
     /// Start a daemon of `mpirun` on another instance.
     Daemon { host: String, command: String },
+    /// Start the tasks of the `srun` at this address: for each rank, on this instance.
+    Tasks { srun: String, instances: Vec<u32> },
 }
 
 /// A request that the launcher has received.

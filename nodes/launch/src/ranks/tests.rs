@@ -18,6 +18,7 @@ pub(super) fn plan(command: &str, per_instance: u32) -> RanksPlan {
         port: 20_000 + (std::process::id() % 9_000) as u16,
         key: None,
         may_start_alone: false,
+        own_mpirun: false,
         grace_ms: 1000,
     }
 }

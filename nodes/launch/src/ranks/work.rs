@@ -17,6 +17,7 @@ use tokio::{
 
 use super::{
     cause::{Failure, FirstFailure, RankEnd},
+    cluster,
     gang::InstanceLink,
     interface,
     message::{FromHub, ToHub},
@@ -25,8 +26,11 @@ use super::{
     processes::{ProcessPurpose, Processes},
     ray::RayInstance,
     server,
+    slurm::SlurmAllocation,
     stand_in::{PendingRequest, StandInRequest, StandIns},
 };
+
+const CLUSTER_WORKER: &str = "a worker of the cluster";
 
 /// An instance whose ranks run.
 pub(super) struct InstanceWork {
@@ -68,15 +72,20 @@ impl InstanceWork {
         files: &RanksFiles,
     ) -> io::Result<Self> {
         let mpi = match plan.framework {
-            RankStarter::Mpi => {
+            RankStarter::Mpi | RankStarter::Slurm(_) => {
                 Some((MpiInstance::prepare(files.folder())?, StandIns::listen(files.folder())?))
             }
-            RankStarter::Variables | RankStarter::Ray(_) => None,
+            RankStarter::Variables | RankStarter::Ray(_) | RankStarter::Cluster(_) => None,
         };
         let ray = match &plan.framework {
             RankStarter::Ray(options) => Some(RayInstance::prepare(&plan, options)?),
-            RankStarter::Variables | RankStarter::Mpi => None,
+            RankStarter::Variables | RankStarter::Mpi | RankStarter::Slurm(_) | RankStarter::Cluster(_) => {
+                None
+            }
         };
+        if let (RankStarter::Slurm(slurm), Some((mpi, _))) = (&plan.framework, &mpi) {
+            SlurmAllocation::prepare(&plan, slurm, files.folder(), mpi)?;
+        }
         let mut work = Self {
             processes: Processes::new(plan.per_instance > 1)?,
             plan,
@@ -103,9 +112,19 @@ impl InstanceWork {
         match (&self.plan.framework, &self.mpi) {
             (RankStarter::Mpi, Some((mpi, _))) if is_first => {
                 let command = mpi.mpirun(&self.plan);
-                self.start(ProcessPurpose::Program("mpirun"), command);
+                let name = if self.plan.own_mpirun { "the command" } else { "mpirun" };
+                self.start(ProcessPurpose::Program(name), command);
             }
-            (RankStarter::Mpi, _) => {}
+            (RankStarter::Slurm(_), Some((mpi, _))) if is_first => {
+                let command = mpi.slurm_part(&["script"]);
+                self.start(ProcessPurpose::Program("the script"), Ok(command));
+            }
+            (RankStarter::Mpi | RankStarter::Slurm(_), _) => {}
+            (RankStarter::Cluster(options), _) => {
+                let role = ProcessPurpose::Program(if is_first { "the driver" } else { CLUSTER_WORKER });
+                let command = cluster::command(&self.plan, options);
+                self.start(role, command);
+            }
             (RankStarter::Ray(_), _) if is_first => self.start_ray(),
             (RankStarter::Ray(_), _) => {}
             (RankStarter::Variables, _) => {
@@ -192,6 +211,9 @@ impl InstanceWork {
                 let code = if let RankEnd::Code(code) = end { code } else { 1 };
                 return self.gang.tell(ToHub::DaemonStarted { code });
             }
+            ProcessPurpose::Task => {}
+            // It serves until it is stopped.
+            ProcessPurpose::Program(CLUSTER_WORKER) if self.ending => {}
             _ if end != RankEnd::SUCCESS => self.fail(role, end),
             ProcessPurpose::Program("ray start") => self.gang.tell(ToHub::Serving),
             ProcessPurpose::Program(_) => self.complete(),
@@ -199,9 +221,9 @@ impl InstanceWork {
                 self.succeeded += 1;
                 let expected = match self.plan.framework {
                     RankStarter::Variables => self.plan.per_instance,
-                    RankStarter::Ray(_) => 1,
+                    RankStarter::Ray(_) | RankStarter::Cluster(_) => 1,
                     // `mpirun` says when all have ended.
-                    RankStarter::Mpi => u32::MAX,
+                    RankStarter::Mpi | RankStarter::Slurm(_) => u32::MAX,
                 };
                 if self.succeeded == expected {
                     self.complete();
@@ -237,6 +259,12 @@ impl InstanceWork {
                     self.start(ProcessPurpose::Daemon, Ok(command));
                 }
             }
+            FromHub::StartTask { srun, rank } => {
+                if let Some((mpi, _)) = &self.mpi {
+                    let command = mpi.slurm_part(&["task", &srun, &rank.to_string()]);
+                    self.start(ProcessPurpose::Task, Ok(command));
+                }
+            }
             FromHub::DaemonStarted { instance, code } => {
                 if let Some(reply) = self.daemons.remove(&instance) {
                     let _gone = reply.send(RankEnd::Code(code));
@@ -259,6 +287,12 @@ impl InstanceWork {
                     "tidegate: mpirun can start ranks only on the instances of this run, not on {host}"
                 ),
             },
+            StandInRequest::Tasks { srun, instances } => {
+                for (rank, instance) in (0..).zip(instances) {
+                    self.gang.tell(ToHub::StartTask { instance, srun: srun.clone(), rank });
+                }
+                let _gone = reply.send(RankEnd::SUCCESS);
+            }
             StandInRequest::Rank { variables } => {
                 let number = |name: &str| variables.get(name)?.parse().ok();
                 let rank = number(env_vars::OMPI_COMM_WORLD_RANK).unwrap_or(0);
@@ -295,7 +329,9 @@ impl InstanceWork {
         if !self.ending {
             self.gang.tell(match self.plan.framework {
                 RankStarter::Variables => ToHub::Done,
-                RankStarter::Mpi | RankStarter::Ray(_) => ToHub::Over,
+                RankStarter::Mpi | RankStarter::Slurm(_) | RankStarter::Ray(_) | RankStarter::Cluster(_) => {
+                    ToHub::Over
+                }
             });
             self.stop_all();
         }

@@ -52,6 +52,9 @@ pub struct LocalSettings {
     /// The same for container images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<bool>,
+    /// A shell script that each node executes once, before its first run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup: Option<String>,
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
@@ -85,6 +88,7 @@ impl Default for LocalSettings {
             seed: 0,
             conda: None,
             containers: None,
+            setup: None,
             mounts: serde_json::Map::new(),
         }
     }
@@ -92,7 +96,7 @@ impl Default for LocalSettings {
 
 impl LocalSettings {
     /// The keys of the JSON.
-    pub const KEYS: [&str; 12] = [
+    pub const KEYS: [&str; 13] = [
         "kind",
         "boot_delay_s",
         "boot_failure_rate",
@@ -105,6 +109,7 @@ impl LocalSettings {
         "seed",
         "conda",
         "containers",
+        "setup",
     ];
 
     /// Parses a pool's settings; empty input gives the defaults.

@@ -1,5 +1,7 @@
 //! Distributed runs: how their processes are started and find each other.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::error::SpecError;
@@ -52,6 +54,13 @@ pub enum DistributionKind {
         #[serde(skip_serializing_if = "Option::is_none")]
         worker_node_additional_args: Option<String>,
     },
+    /// Tidegate: a standalone cluster of Spark.
+    Spark {
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        conf: BTreeMap<String, String>,
+    },
+    /// Tidegate: a cluster of Dask.
+    Dask,
 }
 
 #[derive(Clone, Copy)]
@@ -60,13 +69,17 @@ enum Framework {
     Mpi,
     TensorFlow,
     Ray,
+    Spark,
+    Dask,
 }
 
-const FRAMEWORKS: [(&str, Framework); 4] = [
+const FRAMEWORKS: [(&str, Framework); 6] = [
     ("pytorch", Framework::PyTorch),
     ("mpi", Framework::Mpi),
     ("tensorflow", Framework::TensorFlow),
     ("ray", Framework::Ray),
+    ("spark", Framework::Spark),
+    ("dask", Framework::Dask),
 ];
 
 pub(crate) const PROCESSES: MapSchema =
@@ -85,6 +98,8 @@ pub(crate) const RAY: MapSchema = MapSchema {
     ],
     read_only: &[],
 };
+const SPARK: MapSchema = MapSchema { known: &["type", "conf"], read_only: &[] };
+const DASK: MapSchema = MapSchema { known: &["type"], read_only: &[] };
 /// The keys of all frameworks together, for reading `type` before the framework is known.
 const ANY: MapSchema = MapSchema {
     known: &[
@@ -92,6 +107,7 @@ const ANY: MapSchema = MapSchema {
         "process_count_per_instance",
         "parameter_server_count",
         "worker_count",
+        "conf",
         "port",
         "address",
         "include_dashboard",
@@ -125,6 +141,10 @@ impl Distribution {
                     worker_count: fields.read("worker_count", |field| field.count(1))?,
                 }
             }
+            Framework::Spark => DistributionKind::Spark {
+                conf: field.read_map(&SPARK)?.read("conf", super::spark::read_conf)?.unwrap_or_default(),
+            },
+            Framework::Dask => field.read_map(&DASK).map(|_| DistributionKind::Dask)?,
             Framework::Ray => {
                 let fields = field.read_map(&RAY)?;
                 DistributionKind::Ray {
@@ -140,12 +160,23 @@ impl Distribution {
         Ok(Distribution { kind })
     }
 
+    /// Whether the command runs once, as the client of a cluster.
+    pub fn is_cluster(&self) -> bool {
+        matches!(
+            self.kind,
+            DistributionKind::Ray { .. } | DistributionKind::Spark { .. } | DistributionKind::Dask
+        )
+    }
+
     /// How many processes of the command each instance starts.
     pub fn processes_per_instance(&self) -> u32 {
         match self.kind {
             DistributionKind::PyTorch { process_count_per_instance: processes }
             | DistributionKind::Mpi { process_count_per_instance: processes } => processes.unwrap_or(1),
-            DistributionKind::TensorFlow { .. } | DistributionKind::Ray { .. } => 1,
+            DistributionKind::TensorFlow { .. }
+            | DistributionKind::Ray { .. }
+            | DistributionKind::Spark { .. }
+            | DistributionKind::Dask => 1,
         }
     }
 
@@ -171,7 +202,10 @@ impl Distribution {
                     r#"{{"cluster": {{"worker": ["127.0.0.1:{port}"]}}, "task": {{"type": "worker", "index": 0}}}}"#
                 ),
             )],
-            DistributionKind::Mpi { .. } | DistributionKind::Ray { .. } => Vec::new(),
+            DistributionKind::Mpi { .. }
+            | DistributionKind::Ray { .. }
+            | DistributionKind::Spark { .. }
+            | DistributionKind::Dask => Vec::new(),
         }
     }
 }

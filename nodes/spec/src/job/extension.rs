@@ -19,6 +19,7 @@ use crate::error::SpecError;
 use crate::fields::{Field, MapSchema};
 use crate::moment;
 use crate::size::MemorySize;
+use crate::slurm::SlurmSettings;
 
 /// Tidegate's own settings of a run. The Azure ML REST body does not include them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -44,9 +45,15 @@ pub struct TidegateSettings {
     /// Whether the run is held from its submission on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<bool>,
+    /// With MPI: the command executes once, on the first instance, and starts `mpirun` itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_mpirun: Option<bool>,
     /// Makes the run an array with these elements.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub array: Option<ArrayElements>,
+    /// Makes the command a batch script of Slurm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<SlurmSettings>>,
     /// The most elements of an array run that run at the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_concurrent: Option<u32>,
@@ -119,7 +126,9 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "team",
         "after",
         "hold",
+        "own_mpirun",
         "array",
+        "slurm",
         "max_concurrent",
         "expected_time",
         "topology",
@@ -155,7 +164,9 @@ impl TidegateSettings {
             team: fields.read("team", |field| field.name("the name of a team"))?,
             after: fields.read("after", after::read_all)?.unwrap_or_default(),
             hold: fields.read("hold", Field::boolean)?,
+            own_mpirun: fields.read("own_mpirun", Field::boolean)?,
             array: fields.read("array", ArrayElements::read)?,
+            slurm: fields.read("slurm", SlurmSettings::read)?.map(Box::new),
             max_concurrent: fields.read("max_concurrent", |field| field.count(1))?,
             expected_time: fields.read("expected_time", |field| field.duration(1))?,
             topology: fields.read("topology", |field| field.choice(&TOPOLOGIES, str::to_lowercase))?,

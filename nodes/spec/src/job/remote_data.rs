@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
-use super::input::check_name;
 use crate::error::SpecError;
 use crate::fields::{Field, MapSchema};
 
@@ -190,7 +189,7 @@ impl RemotePath {
     }
 }
 
-/// An entry of `tidegate.mounts` in a job or a pool. It has either `path` or `command`.
+/// An entry of `tidegate.mounts` in a job or a pool. It has one of `path`, `command` and `shell`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountRequest {
     /// A folder in a datastore, written as for an input.
@@ -199,6 +198,9 @@ pub struct MountRequest {
     /// The name of a mount command of the controller's file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// A mount command as a line for the shell. That of a job must be one of the controller's file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell: Option<String>,
     pub mode: MountMode,
 }
 
@@ -211,19 +213,29 @@ pub enum MountMode {
     RwMount,
 }
 
-const MOUNT: MapSchema = MapSchema { known: &["path", "command", "mode"], read_only: &[] };
+const MOUNT: MapSchema = MapSchema { known: &["path", "command", "shell", "mode"], read_only: &[] };
 const MODES: [(&str, MountMode); 2] = [("ro_mount", MountMode::RoMount), ("rw_mount", MountMode::RwMount)];
 
 pub(crate) fn read_mounts(field: &Field<'_>) -> Result<IndexMap<String, MountRequest>, SpecError> {
     let mount = |(name, value): (&str, Field<'_>)| {
-        check_name(name, &value)?;
+        let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
+        if !is_plain || name.is_empty() || name.starts_with(['-', '.']) {
+            return Err(value.contradiction(
+                "the name of a mount has letters, digits and `_`, and after the first also `-` and `.`",
+            ));
+        }
         let fields = value.read_map(&MOUNT)?;
         let (path, command) = (fields.text("path")?, fields.text("command")?);
-        if path.is_some() == command.is_some() {
-            return Err(value.contradiction("a mount needs either `path` or `command`"));
+        let shell = fields.read("shell", Field::secret)?;
+        if [&path, &command, &shell].into_iter().flatten().count() != 1 {
+            return Err(value.contradiction("a mount needs either `path` or `command` or `shell`"));
+        }
+        if shell.as_ref().is_some_and(|line| line.contains("password=") || line.contains("pass=")) {
+            let what = "readers of the workspace would see the password; let the command read it from a file of the node";
+            return Err(value.contradiction(what).without_source());
         }
         let mode = fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?.unwrap_or_default();
-        Ok((name.to_owned(), MountRequest { path, command, mode }))
+        Ok((name.to_owned(), MountRequest { path, command, shell, mode }))
     };
     field.entries()?.into_iter().map(mount).collect()
 }

@@ -196,6 +196,7 @@ impl PipelineDocument {
         let head = self.head()?;
         supported(&head).map_err(|error| self.locate("", error))?;
         let (plan, compiler) = self.with_compiler(find, |compiler, root| {
+            crate::ignored::of_access(&head).into_iter().for_each(|unused| compiler.warn(unused));
             if PipelineDocument::is_parallel(&self.json) {
                 return compiler.parallel_job(root);
             }
@@ -258,7 +259,8 @@ fn without_registry(
 impl PlanCompiler<'_> {
     pub(super) fn warn(&mut self, warning: SpecError) {
         // A component that many steps use would say the same for each.
-        if self.warnings.len() < 100 {
+        let is_same = |it: &SpecError| it.place() == warning.place() && it.problem() == warning.problem();
+        if self.warnings.len() < 100 && !self.warnings.iter().any(is_same) {
             self.warnings.push(warning);
         }
     }

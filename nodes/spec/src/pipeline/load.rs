@@ -87,7 +87,7 @@ impl FileLoader<'_> {
         let (fields, mut json) = (Fields::of(field)?, field.node.to_json());
         // The compiler refuses other types by name, which helps more than an error in their files.
         if json["type"].as_str().is_some_and(|it| {
-            ![TASK_TYPES, &["command", "pipeline", "sweep", "automl", "parallel"]]
+            ![TASK_TYPES, &["command", "pipeline", "sweep", "automl", "parallel", "spark"]]
                 .concat()
                 .contains(&&*it.to_lowercase())
         }) {

@@ -68,11 +68,12 @@ impl PlanCompiler<'_> {
         field: &Field<'_>,
         data: &GivenData,
     ) -> Result<Option<DataKind>, SpecError> {
-        let (output, kind) = (read(field)?, data.kind);
+        let (mut output, kind) = (read(field)?, data.kind);
         let kind = agreed_kind(field, kind, output.kind)?;
         let below =
             |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
         let GivenSource::Step(from) = &data.source else { return Ok(kind) };
+        output.mode.take_if(|mode| *mode == OutputMode::Direct && self.origins[from.step].is_spark);
         if let Some(path) = &output.path {
             if matches!(DataAddress::parse(path), None | Some(DataAddress::Asset { .. })) {
                 let advice = "write `azureml://datastores/NAME/paths/PATH`, or remove `path`";

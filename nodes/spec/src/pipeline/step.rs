@@ -1,6 +1,7 @@
 //! Compiles one step of a pipeline to a command job.
 
 mod parallel;
+mod spark;
 mod sweep;
 
 use indexmap::IndexMap;
@@ -16,6 +17,7 @@ use super::{
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
 use crate::fields::{Field, Fields};
+use crate::job::spark::is_spark;
 use crate::job::{CommandJob, DataKind};
 use crate::nearest::nearest;
 use crate::supported::{inputs_from_addresses, unsupported};
@@ -58,6 +60,8 @@ pub(super) struct StepOrigin {
     pub(super) moved: Vec<(String, String)>,
     /// The key of each of the step's models.
     pub(super) models: Vec<String>,
+    /// The step was written as one for Spark.
+    pub(super) is_spark: bool,
 }
 
 impl StepOrigin {
@@ -86,15 +90,15 @@ pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecErr
     let fields = Fields::of(field)?;
     let Some(kind) = present(&fields, "type") else { return Ok(fields.get("jobs").is_some()) };
     let written = kind.text()?;
-    match (written.to_lowercase().as_str(), nearest(&written, ["command", "pipeline", "parallel"])) {
-        (known @ ("command" | "pipeline" | "parallel"), _) => Ok(known == "pipeline"),
+    match (written.to_lowercase().as_str(), nearest(&written, ["command", "pipeline", "parallel", "spark"])) {
+        (known @ ("command" | "pipeline" | "parallel" | "spark"), _) => Ok(known == "pipeline"),
         (_, Some(near)) => Err(kind.contradiction(format!("unknown type; did you mean `{near}`?"))),
         _ => {
             let what = format!("{what} of type `{}`", shorten(&written));
             Err(not_yet(
                 &kind,
                 what,
-                "the types are `command`, `parallel` and `pipeline`, and for a step `sweep` and `automl`",
+                "the types are `command`, `parallel`, `spark` and `pipeline`, and for a step `sweep` and `automl`",
             ))
         }
     }
@@ -156,7 +160,9 @@ impl PlanCompiler<'_> {
                 }
                 return this.pipeline_component(component, Some((step, &draft.inputs)), draft.inherited);
             }
-            this.lenient(step, &[STRUCTURE, SHARED, OF_STEP].concat())?;
+            draft.origin.is_spark = is_spark(&component.node.to_json());
+            let keys = [SHARED, OF_STEP, draft.spark_keys()].concat();
+            this.lenient(step, &[STRUCTURE, &keys].concat())?;
             let given = std::mem::take(&mut draft.inputs);
             this.command_component(component, Some((step, &given)), &mut draft)?;
             for (name, output) in entries_of(&fields, "outputs")? {
@@ -164,7 +170,7 @@ impl PlanCompiler<'_> {
                     *kind = output_kind(&output, pipeline)?;
                 }
             }
-            draft.take(&fields, &[SHARED, OF_STEP].concat(), &pipeline.values)?;
+            draft.take(&fields, &keys, &pipeline.values)?;
             this.finish(step, draft)
         })
     }
@@ -175,7 +181,8 @@ impl PlanCompiler<'_> {
         mut draft: StepDraft,
         pipeline: &PipelineDraft,
     ) -> Result<[InputValues; 2], SpecError> {
-        let keys = [PROGRAM, SHARED, OF_STEP].concat();
+        draft.origin.is_spark = is_spark(&step.map.node.to_json());
+        let keys = [PROGRAM, SHARED, OF_STEP, draft.spark_keys()].concat();
         let known = [&keys[..], STRUCTURE].concat();
         for (key, field) in step.map.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             if !["name", "experiment_name"].contains(&key) {
@@ -184,7 +191,7 @@ impl PlanCompiler<'_> {
             }
             self.warn(field.error(SpecProblem::NoEffect { why: "it follows from that of the pipeline" }));
         }
-        if present(step, "command").is_none() {
+        if present(step, "command").is_none() && !draft.origin.is_spark {
             return Err(step.map.contradiction("a step needs a `command` or a `component`"));
         }
         for (name, output) in entries_of(step, "outputs")? {
@@ -200,9 +207,11 @@ impl PlanCompiler<'_> {
         caller: Option<(&Field<'_>, &InputValues)>,
         draft: &mut StepDraft,
     ) -> Result<(), SpecError> {
-        let known = [COMPONENT_KEYS, PROGRAM, SHARED, &["additional_includes"]].concat();
+        draft.origin.is_spark = is_spark(&component.node.to_json());
+        let keys = [PROGRAM, SHARED, draft.spark_keys()].concat();
+        let known = [COMPONENT_KEYS, &keys, &["additional_includes"]].concat();
         let fields = self.lenient(component, &known)?;
-        fields.required("command")?;
+        fields.required(if draft.origin.is_spark { "entry" } else { "command" })?;
         for path in present(&fields, "additional_includes").map_or(Ok(Vec::new()), |paths| paths.list())? {
             path.node.to_json().as_str().ok_or_else(|| path.wrong_type("the path of a file or folder"))?;
         }
@@ -210,7 +219,7 @@ impl PlanCompiler<'_> {
         draft.inputs = self.bind_inputs(&fields, caller)?;
         draft.outputs = self.declared_outputs(&fields)?;
         draft.origin.moved.push(("outputs".to_owned(), joined(&component.key, "outputs")));
-        draft.take(&fields, &[PROGRAM, SHARED].concat(), &ParentValues::default())
+        draft.take(&fields, &keys, &ParentValues::default())
     }
 
     /// Checks a component that no step uses.
@@ -237,6 +246,9 @@ impl PlanCompiler<'_> {
             draft.job.insert("compute".to_owned(), pool);
             draft.origin.moved.push(("compute".to_owned(), key));
         }
+        if draft.origin.is_spark {
+            self.spark_as_command(step, &mut draft)?;
+        }
         let (holes, made) = (draft.add_inputs(&self.steps), draft.add_outputs(self.steps.len()));
         let mut planned = PlannedStep {
             name: draft.inherited.name.clone(),
@@ -254,7 +266,12 @@ impl PlanCompiler<'_> {
                 error.problem().clone(),
             )
         })?;
-        planned.job = json!(CommandJob::from_json(&planned.job)?);
+        let job = CommandJob::from_json(&planned.job)?;
+        for unused in crate::ignored::of_access(&job) {
+            let key = draft.origin.key_of(unused.place().key.as_deref().unwrap_or_default());
+            self.warn(SpecError::at_key(&key, unused.problem().clone()));
+        }
+        planned.job = json!(job);
         self.bytes += planned.job.to_string().len();
         if self.bytes > PLAN_BYTES {
             let what =
@@ -324,11 +341,12 @@ impl StepDraft {
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
             // The node fills in the inputs elsewhere, since only it knows their paths.
-            let is_early = ["resources", "distribution", "limits", "queue_settings", "compute"]
+            let is_early = ["resources", "distribution", "limits", "queue_settings", "compute", "conf"]
                 .contains(&key)
                 || super::MINI_BATCH_SETTINGS.contains(&key);
             let Some(value) = parent.setting(&field, is_early.then_some(&self.inputs))? else { continue };
-            let is_whole = key == "environment" || (key == "distribution" && !value["type"].is_null());
+            let is_whole = ["environment", "entry"].contains(&key)
+                || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {
                 (Some(Value::Object(earlier)), Value::Object(more)) if !is_whole => {
                     let moved = more.keys().map(|inner| (joined(key, inner), joined(&field.key, inner)));

@@ -6,10 +6,10 @@ use crate::job::{memory, vcpu};
 use crate::pool::{PoolSpec, Tier};
 use crate::size::MemorySize;
 
-use super::POOL_SETTINGS;
+use super::{Accelerator, POOL_SETTINGS};
 
 /// Keys of `tidegate` that only a pool of machines has.
-const MACHINE_SETTINGS: [&str; 6] = ["cpus", "memory", "gpus", "setup", "conda", "containers"];
+const MACHINE_SETTINGS: [&str; 7] = ["cpus", "memory", "gpus", "accelerator", "setup", "conda", "containers"];
 
 /// The settings that only a pool of machines has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +22,7 @@ pub struct MachinePool {
     pub conda: Option<bool>,
     /// The same for container images.
     pub containers: Option<bool>,
+    pub accelerator: Option<Accelerator>,
 }
 
 /// What a node of a pool of machines offers.
@@ -42,6 +43,7 @@ impl MachinePool {
                 "cpus" => cpus = Some(vcpu(&value)?),
                 "memory" => memory_size = Some(memory(&value)?),
                 "gpus" => gpus = Some(value.count(0)?),
+                "accelerator" => pool.accelerator = Some(Accelerator::read(&value, false)?),
                 "setup" => pool.setup = Some(value.name("a shell command")?),
                 "conda" => pool.conda = Some(value.boolean()?),
                 "containers" => pool.containers = Some(value.boolean()?),
@@ -110,8 +112,12 @@ mod tests {
             read("tidegate: {provider: static, cpus: 8, memory: 32Gi, gpus: 1, setup: make, conda: yes, team: nlp}")
                 .unwrap();
         let node = MachineNodeSize { cpus: 8, memory: "32Gi".parse().unwrap(), gpus: 1 };
-        let machines =
-            MachinePool { node: Some(node), setup: Some("make".into()), conda: Some(true), containers: None };
+        let machines = MachinePool {
+            node: Some(node),
+            setup: Some("make".into()),
+            conda: Some(true),
+            ..MachinePool::default()
+        };
         assert_eq!((pool.machines(), pool.team()), (Some(&machines), Some("nlp")));
         assert!(unsupported_pool(&pool).is_empty());
         // The command line changes a pool in this form, and sends it.
@@ -139,6 +145,12 @@ mod tests {
             ("size: s\ntidegate: {provider: static, cpus: 1, memory: 1Gi}", "f.yml:3:1: size: "),
             ("tidegate:\n  provider: static\n  headroom: 1", "f.yml:5:3: tidegate.headroom: "),
             ("tidegate:\n  provider: static\n  eviction_rate: 20%/h", "tidegate.eviction_rate: "),
+            ("tidegate: {accelerator: amd}", "`provider: static`"),
+            ("tidegate: {provider: static, accelerator: fpga}", "needs its device files"),
+            ("tidegate: {provider: static, accelerator: {kind: amd, count: 1}}", "remove `count`"),
+            ("tidegate: {provider: a, accelerator: {kind: x, devices: /dev/../x*}}", "devices: "),
+            ("tidegate: {provider: a, accelerator: {kind: x, devices: /dev/*/x}}", "devices: "),
+            ("tidegate: {provider: a, accelerator: {kind: mig, variables: {A: '{path}'}}}", "A: "),
             ("tidegate: {provider: static, gpus: 1}", "tidegate: `cpus` and `memory`"),
             (
                 "tidegate: {provider: aws, disk: 1}",

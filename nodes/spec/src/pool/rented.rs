@@ -4,10 +4,11 @@ use crate::error::SpecError;
 use crate::fields::Field;
 use crate::nearest::nearest;
 
-use super::POOL_SETTINGS;
+use super::{Accelerator, POOL_SETTINGS};
 
 /// Keys of `tidegate` that a pool of rented VMs has.
-const RENTED_SETTINGS: [&str; 11] = [
+const RENTED_SETTINGS: [&str; 12] = [
+    "accelerator",
     "image",
     "disk_gb",
     "zones",
@@ -42,6 +43,7 @@ pub struct RentedPoolSpec {
     pub max_monthly_cost: Option<f64>,
     pub conda: Option<bool>,
     pub containers: Option<bool>,
+    pub accelerator: Option<Accelerator>,
 }
 
 impl RentedPoolSpec {
@@ -51,6 +53,7 @@ impl RentedPoolSpec {
         for (key, value) in field.entries()?.into_iter().filter(|(_, value)| !value.node.to_json().is_null())
         {
             match key {
+                "accelerator" => pool.accelerator = Some(Accelerator::read(&value, true)?),
                 "image" => pool.image = Some(value.name("the id of an image")?),
                 "disk_gb" => pool.disk_gb = Some(value.integer(1, 16_000)? as u32),
                 "zones" => pool.zones = value.list()?.iter().map(Field::text).collect::<Result<_, _>>()?,

@@ -85,6 +85,10 @@ pub(super) fn check_local_types(field: &Field<'_>) -> Result<(), SpecError> {
                 (written.is_u64(), "a whole number from 0, without quotes")
             }
             "conda" | "containers" => (written.is_boolean(), "`true` or `false`, without quotes"),
+            "accelerator" => {
+                let what = "local nodes cannot name one; write `provider: static`, and let this machine join";
+                return Err(value.contradiction(what));
+            }
             _ => continue,
         };
         if !fits && !written.is_null() {

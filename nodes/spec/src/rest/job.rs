@@ -158,6 +158,11 @@ fn distribution(distribution: &Distribution) -> Object {
             body.put_some("workerNodeAdditionalArgs", worker_node_additional_args.clone());
             "Ray"
         }
+        DistributionKind::Spark { conf } => {
+            body.put("conf", serde_json::json!(conf));
+            "Spark"
+        }
+        DistributionKind::Dask => "Dask",
     };
     body.put("distributionType", name);
     body

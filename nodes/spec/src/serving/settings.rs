@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 use tidegate_scheduler::serving::ScaleRules;
 use tidegate_scheduler::time::Millis;
 
-use super::reading::{unsupported, without_effect};
+use super::reading::without_effect;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::size::MemorySize;
@@ -204,9 +204,8 @@ pub(super) fn collector(
     };
     for (name, field) in fields.required("collections")?.entries()? {
         let collection = field.read_map(&COLLECTION)?;
-        if let Some(identity) = collection.get("client_id") {
-            return Err(unsupported(&identity, "Azure's managed identities", "leave it out"));
-        }
+        warnings
+            .extend(without_effect(&collection, &[("client_id", "the cluster's own store gets the data")]));
         let is_enabled = collection.read("enabled", Field::boolean)?.unwrap_or(false);
         match name {
             "request" | "model_inputs" => spec.requests |= is_enabled,

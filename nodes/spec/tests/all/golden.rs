@@ -2,6 +2,7 @@
 
 mod data;
 mod pipelines;
+mod read_back;
 
 use std::path::{Path, PathBuf};
 
@@ -191,11 +192,34 @@ fn automl_for_tables_is_accepted_and_other_tasks_are_refused_by_name() {
 }
 
 #[test]
+fn spark_jobs_components_and_steps_are_accepted() {
+    let Some(azureml) = shared() else { return };
+    let mut rows = rows(&azureml);
+    rows.retain(|row| {
+        row.kind.ends_with(".spark") || row.kind == "job.pipeline" && row.path.contains("spark")
+    });
+    assert_eq!(rows.len(), 17);
+    for row in rows {
+        let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
+        assert_eq!(document.findings().first().map(ToString::to_string), None);
+    }
+}
+
+#[test]
 fn files_of_other_kinds_are_refused_with_their_kind() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();
     let is_read = |kind: &str| {
-        ["job.command", "job.sweep", "job.automl", "compute.amlcompute"].contains(&kind)
+        [
+            "job.command",
+            "job.sweep",
+            "job.automl",
+            "job.spark",
+            "component.spark",
+            "compute.amlcompute",
+            "compute.instance",
+        ]
+        .contains(&kind)
             || pipelines::KINDS.contains(&kind)
     };
     for row in rows(&azureml).iter().filter(|row| !is_read(&row.kind)) {

@@ -1,9 +1,12 @@
 //! Reading job and pool files: results, REST bodies and error messages.
 
+mod batch_ai;
 mod errors;
 mod golden;
 mod pipelines;
 mod properties;
 mod rest;
+mod rest_resources;
 mod schedules;
+mod spark;
 mod sweeps;

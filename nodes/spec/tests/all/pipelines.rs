@@ -149,7 +149,11 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
             "if a component names itself",
         ),
         ("  b: {comand: x}".to_owned(), "p.yml:4", "did you mean `command`?"),
-        ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
+        (
+            "  b: {type: data_transfer}".to_owned(),
+            "p.yml:4",
+            "not supported yet: a step of type `data_transfer`",
+        ),
         ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
         (
             "  b: {command: x, outputs: {o: {path: here}}}".to_owned(),

@@ -67,7 +67,7 @@ pub(crate) struct AgentActor {
     pub(super) operator_check: Option<Arc<OperatorCheck>>,
     /// Attempts that were not started because the operator's check failed, until the leader has acknowledged them.
     pub(super) refused: Vec<(Fence, String)>,
-    pub(super) setup: Setup,
+    pub(super) setup: tokio::sync::watch::Sender<Setup>,
     /// Takes orders to the keeper, while one is connected.
     pub(super) orders: Option<mpsc::UnboundedSender<Arc<ToKeeper>>>,
     /// Process id of the keeper.
@@ -119,7 +119,7 @@ impl AgentActor {
             refused: Vec::new(),
             checks,
             renew,
-            setup: Setup::None,
+            setup: Default::default(),
             attempts,
             clock,
             preparer,

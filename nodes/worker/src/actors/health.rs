@@ -86,6 +86,20 @@ pub(super) async fn check_before(
 }
 
 impl AgentActor {
+    /// Waits for the setup command, if that has not succeeded. The leader does not wait for it on a node that a provider made.
+    pub(super) fn await_setup(&self) -> Option<impl Future<Output = Result<(), PreparationFailure>> + use<>> {
+        let is_open =
+            matches!(self.health, MachineHealth::Unchecked) && self.setup.borrow().problem().is_some();
+        let mut setup = is_open.then(|| self.setup.subscribe())?;
+        Some(async move {
+            let ended = setup.wait_for(|setup| *setup != Setup::Running).await;
+            let problem = ended.ok().and_then(|setup| setup.problem());
+            problem.map_or(Ok(()), |reason| {
+                Err(PreparationFailure { end: End::CannotStart { reason }, record: None })
+            })
+        })
+    }
+
     /// The leader has acknowledged these attempts, so their refusals need no longer be reported.
     pub(super) fn forget_refusals(&mut self, fences: &[Fence], wall: WallMicros) {
         let before = self.refused.len();
@@ -116,7 +130,7 @@ impl AgentActor {
         // A refused attempt loses no try only if the leader knows of the problem when it gets the attempt's end.
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
         let operators = self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
-        let problem = match (self.setup.problem().or(operators), &self.health) {
+        let problem = match (self.setup.borrow().problem().or(operators), &self.health) {
             (Some(problem), _) => Some(problem),
             (None, MachineHealth::Checked { problem }) => problem.clone(),
             (None, MachineHealth::Unchecked | MachineHealth::Unknown) => return,
@@ -126,15 +140,15 @@ impl AgentActor {
 
     /// Executes the setup command of the pool, which each controller names when it is connected.
     pub(super) fn set_up(&mut self, command: String, agent: Addr<AgentActor>) {
-        if self.setup != Setup::None {
+        if *self.setup.borrow() != Setup::None {
             return;
         }
         let folder = self.preparer.node.root().to_owned();
         if setup::is_done(&folder) {
-            self.setup = Setup::Done;
+            self.setup.send_replace(Setup::Done);
             return;
         }
-        self.setup = Setup::Running;
+        self.setup.send_replace(Setup::Running);
         actix::spawn(async move {
             let ended = detached(move || setup::set_up(&folder, &command)).await;
             agent.do_send(AgentEvent::SetUp(ended.unwrap_or_else(|error| Setup::Failed(error.to_string()))));
@@ -145,7 +159,7 @@ impl AgentActor {
         if let Setup::Failed(why) = &setup {
             tracing::error!("{why}");
         }
-        self.setup = setup;
+        self.setup.send_replace(setup);
         self.report_health(wall);
     }
 }

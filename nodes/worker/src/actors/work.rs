@@ -41,7 +41,9 @@ impl AgentActor {
     pub(super) fn prepare(&mut self, assignment: Arc<Assignment>, agent: Addr<AgentActor>) {
         let (fence, preparer) = (assignment.fence, self.preparer.clone());
         let _span = self.attempts.span(fence).entered();
+        let setup = self.await_setup();
         if self.operator_check.is_none()
+            && setup.is_none()
             && let Some(gathered) = preparer.available(&assignment)
         {
             return self.threads.run(move || {
@@ -59,6 +61,12 @@ impl AgentActor {
         self.preparing.insert(fence, cancel);
         let check =
             self.operator_check.clone().map(|check| check_before(check, assignment.clone(), agent.clone()));
+        let check = async move {
+            if let Some(setup) = setup {
+                setup.await?;
+            }
+            if let Some(check) = check { check.await } else { Ok(()) }
+        };
         let preparing = prepare_unless(canceled, check, preparer, assignment).in_current_span();
         actix::spawn(async move {
             let result = preparing.await;
@@ -160,15 +168,13 @@ impl AgentActor {
 
 async fn prepare_unless(
     mut canceled: oneshot::Receiver<()>,
-    check: Option<impl Future<Output = Result<(), PreparationFailure>>>,
+    check: impl Future<Output = Result<(), PreparationFailure>>,
     preparer: Arc<Preparer>,
     assignment: Arc<Assignment>,
 ) -> Result<Prepared, PreparationFailure> {
-    if let Some(check) = check {
-        tokio::select! {
-            checked = check => checked?,
-            Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
-        }
+    tokio::select! {
+        checked = check => checked?,
+        Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
     }
     for _ in 0..FETCHES {
         // Gathering can be canceled, but making the folder cannot: nothing touches the folder once this function has

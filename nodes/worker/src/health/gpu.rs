@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::fs::{Access, access};
 use tidegate_os::command::{CommandAnswer, ask};
 
 use crate::{
@@ -45,15 +46,19 @@ impl GpuCheck {
     }
 
     fn find_problem(&self) -> Option<String> {
-        let by_files = GpuList::of_machine(None, &self.root);
-        if by_files.is_amd() {
-            return self.too_few(self.limits.apply(by_files).count());
+        let mut files = self.limits.accelerator.iter().flat_map(|it| &it.files);
+        if let Some(file) = files.find(|file| !Path::new(file).exists()) {
+            return Some(format!("it lacks {file}, which is among the `files` of the pool's accelerator"));
+        }
+        let by_files = self.limits.list(None, &self.root);
+        if !by_files.is_nvidia() {
+            return self.too_few(by_files.count()).or_else(|| self.try_access(&by_files));
         }
         let [program, arguments @ ..] = &self.command[..] else { return None };
         match ask(Command::new(program).args(arguments), LIMIT) {
             Ok(CommandAnswer { succeeded: true, text }) => {
-                let listed = GpuList::of_machine(Some(&text.unwrap_or_default()), &self.root);
-                self.too_few(self.limits.apply(listed).count())
+                let listed = self.limits.list(Some(&text.unwrap_or_default()), &self.root);
+                self.too_few(listed.count())
             }
             Ok(CommandAnswer { succeeded: false, text }) => {
                 let said = text.as_ref().and_then(|text| text.lines().next()).unwrap_or("no message");
@@ -64,6 +69,18 @@ impl GpuCheck {
                 Some(format!("the GPU driver does not answer: `nvidia-smi` failed: {error}; {ADVICE}"))
             }
         }
+    }
+
+    /// The files are not opened: some devices admit one process, or are reset when they are closed.
+    fn try_access(&self, devices: &GpuList) -> Option<String> {
+        let shared = devices.is_amd().then(|| self.root.join("dev/kfd"));
+        devices.files().map(|(_, file)| file).chain(shared.as_deref()).find_map(|file| {
+            let error = access(file, Access::READ_OK | Access::WRITE_OK).err()?;
+            Some(format!(
+                "{} cannot be used: {error}; check its driver, and that the agent's user is in its group",
+                file.display()
+            ))
+        })
     }
 
     /// Opens the device files as a program would, on machines without `nvidia-smi`.
@@ -79,7 +96,12 @@ impl GpuCheck {
 
     fn too_few(&self, found: usize) -> Option<String> {
         let wanted = self.wanted;
-        (found < wanted).then(|| format!("programs can use {found} of its {wanted} GPUs; {ADVICE}"))
+        let what = self
+            .limits
+            .accelerator
+            .as_ref()
+            .map_or("GPUs".to_owned(), |it| format!("devices of the kind {}", it.kind));
+        (found < wanted).then(|| format!("programs can use {found} of its {wanted} {what}; {ADVICE}"))
     }
 }
 

@@ -1,6 +1,8 @@
 //! Which runs need a launcher for their ranks, and what it has to do.
 
-use tidegate_launch::ranks::{RankStarter, RanksPlan, RayOptions};
+use std::collections::BTreeMap;
+
+use tidegate_launch::ranks::{ClusterKind, ClusterOptions, RankStarter, RanksPlan, RayOptions};
 use tidegate_scheduler::{message::Assignment, resources::Resources};
 use tidegate_spec::{Distribution, DistributionKind};
 
@@ -19,11 +21,12 @@ pub(crate) fn ranks_plan(
 ) -> Option<RanksPlan> {
     let distribution = job.spec.distribution.as_ref();
     let per_instance = distribution.map_or(1, Distribution::processes_per_instance);
-    let is_ray = matches!(distribution, Some(Distribution { kind: DistributionKind::Ray { .. } }));
-    if assignment.gang.is_none() && per_instance == 1 && !is_ray {
+    let is_cluster = distribution.is_some_and(Distribution::is_cluster);
+    let slurm = super::slurm::slurm_plan(assignment, &job.spec).map(Box::new).map(RankStarter::Slurm);
+    if slurm.is_none() && assignment.gang.is_none() && per_instance == 1 && !is_cluster {
         return None;
     }
-    let framework = framework(distribution, &assignment.resources);
+    let framework = slurm.unwrap_or_else(|| framework(distribution, &assignment.resources));
     let gang = assignment.gang.as_ref();
     Some(RanksPlan {
         command: command.to_vec(),
@@ -35,6 +38,7 @@ pub(crate) fn ranks_plan(
         port: gang.map_or_else(|| lone_port(assignment), |gang| gang.port),
         key,
         grace_ms: assignment.grace.0,
+        own_mpirun: job.spec.tidegate.own_mpirun == Some(true),
     })
 }
 
@@ -45,7 +49,12 @@ pub(super) fn lone_port(assignment: &Assignment) -> u16 {
 }
 
 fn framework(distribution: Option<&Distribution>, share: &Resources) -> RankStarter {
+    let cluster = |kind, conf| {
+        RankStarter::Cluster(ClusterOptions { kind, conf, vcpu: share.vcpu, memory_mib: share.memory_mib })
+    };
     match distribution.map(|distribution| &distribution.kind) {
+        Some(DistributionKind::Spark { conf }) => cluster(ClusterKind::Spark, conf.clone()),
+        Some(DistributionKind::Dask) => cluster(ClusterKind::Dask, BTreeMap::new()),
         Some(DistributionKind::Mpi { .. }) => RankStarter::Mpi,
         Some(DistributionKind::Ray {
             port,

@@ -129,7 +129,9 @@ pub(crate) fn variables(
     for (name, value) in base.gpus.variables(visible, of_job) {
         all.set(name, value);
     }
-    let processes = distribution.map_or(1, Distribution::processes_per_instance);
+    let tasks =
+        job.spec.tidegate.slurm.as_ref().map_or(1, |slurm| slurm.tasks_on(0, job.spec.instance_count()));
+    let processes = distribution.map_or(tasks, Distribution::processes_per_instance);
     for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
         all.set_unless_known(name, value);
     }

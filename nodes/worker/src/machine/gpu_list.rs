@@ -1,8 +1,12 @@
-//! Which GPUs a machine has, and the variables that show some of them to a program.
+//! Which GPUs or other accelerators a machine has, and the variables that show some of them to a program.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use tidegate_os::env_vars;
+use tidegate_spec::Accelerator;
 
 use super::gpu_devices;
 
@@ -10,7 +14,7 @@ use super::gpu_devices;
 pub(crate) const LIMITING: [&str; 3] =
     [env_vars::CUDA_VISIBLE_DEVICES, env_vars::ROCR_VISIBLE_DEVICES, env_vars::HIP_VISIBLE_DEVICES];
 
-/// A whole GPU, or a MIG slice.
+/// A whole GPU, a MIG slice, or another device.
 #[derive(Debug, Clone, Default)]
 struct ListedGpu {
     /// The number that means it in a variable. The slices of a GPU share one.
@@ -19,6 +23,19 @@ struct ListedGpu {
     uuids: Vec<String>,
     /// What programs are told.
     name: String,
+    /// That of a MIG slice.
+    profile: Option<String>,
+    /// Its device file. NVIDIA's driver does not tell it.
+    file: Option<PathBuf>,
+}
+
+/// Whose conventions programs follow to choose among the devices.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum DeviceVendor {
+    #[default]
+    Nvidia,
+    Amd,
+    Other,
 }
 
 /// GPUs of a machine, in the order of `nvidia-smi`.
@@ -27,21 +44,42 @@ pub(crate) struct GpuList {
     gpus: Vec<ListedGpu>,
     /// The first number that no GPU of the machine has.
     beyond: usize,
-    is_amd: bool,
+    vendor: DeviceVendor,
 }
 
 impl GpuList {
-    /// All GPUs of the machine. `listing` is what `nvidia-smi -L` prints, if that works.
+    /// All GPUs of NVIDIA, or else all of AMD. `listing` is what `nvidia-smi -L` prints, if that works.
     pub(crate) fn of_machine(listing: Option<&str>, root: &Path) -> Self {
-        let numbered = |count: usize| -> Vec<ListedGpu> {
-            (0..count)
-                .map(|number| ListedGpu { number, uuids: Vec::new(), name: number.to_string() })
-                .collect()
-        };
-        let nvidia = listing.map_or_else(|| numbered(gpu_devices(root) as usize), listed);
-        let amd = if nvidia.is_empty() { amd_gpus(root) } else { 0 };
-        let gpus = if amd > 0 { numbered(amd) } else { nvidia };
-        Self { beyond: gpus.last().map_or(0, |last| last.number + 1), gpus, is_amd: amd > 0 }
+        let nvidia = nvidia_gpus(listing, root);
+        let amd = if nvidia.is_empty() { amd_gpus(root) } else { Vec::new() };
+        if amd.is_empty() {
+            Self::new(nvidia, DeviceVendor::Nvidia)
+        } else {
+            Self::new(amd, DeviceVendor::Amd)
+        }
+    }
+
+    /// The devices of the kind that a pool names.
+    pub(crate) fn of_kind(accelerator: Option<&Accelerator>, listing: Option<&str>, root: &Path) -> Self {
+        match accelerator {
+            None => Self::of_machine(listing, root),
+            Some(Accelerator { devices: Some(pattern), .. }) => {
+                Self::new(matching(pattern, root), DeviceVendor::Other)
+            }
+            Some(named) if named.is_nvidia() => {
+                let mut all = Self::new(nvidia_gpus(listing, root), DeviceVendor::Nvidia);
+                all.gpus.retain(|gpu| {
+                    gpu.profile.is_some() == (named.kind == Accelerator::MIG)
+                        && (named.profile.is_none() || named.profile == gpu.profile)
+                });
+                all
+            }
+            Some(_) => Self::new(amd_gpus(root), DeviceVendor::Amd),
+        }
+    }
+
+    fn new(gpus: Vec<ListedGpu>, vendor: DeviceVendor) -> Self {
+        Self { beyond: gpus.last().map_or(0, |last| last.number + 1), gpus, vendor }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -49,7 +87,25 @@ impl GpuList {
     }
 
     pub(crate) fn is_amd(&self) -> bool {
-        self.is_amd
+        self.vendor == DeviceVendor::Amd
+    }
+
+    pub(crate) fn is_nvidia(&self) -> bool {
+        self.vendor == DeviceVendor::Nvidia
+    }
+
+    /// The name and the file of each device that has one.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &Path)> {
+        self.gpus.iter().filter_map(|gpu| Some((gpu.name.as_str(), gpu.file.as_deref()?)))
+    }
+
+    /// The text for each device, with `{id}` and `{path}` filled in, joined by commas.
+    pub(crate) fn spelled(&self, text: &str) -> String {
+        let of_one = |gpu: &ListedGpu| {
+            let path = gpu.file.as_deref().map(Path::to_string_lossy).unwrap_or_default();
+            text.replace("{id}", &gpu.name).replace("{path}", &path)
+        };
+        self.gpus.iter().map(of_one).collect::<Vec<_>>().join(",")
     }
 
     /// The GPUs at these positions, counted from 0 again. A position beyond the list gets a number that no GPU has.
@@ -66,10 +122,13 @@ impl GpuList {
     pub(crate) fn limited(self, value_of: impl Fn(&str) -> Option<String>) -> Self {
         let of_cuda = value_of(env_vars::CUDA_VISIBLE_DEVICES);
         // HIP chooses among the GPUs that ROCr shows.
-        let values = if self.is_amd {
-            [value_of(env_vars::ROCR_VISIBLE_DEVICES), value_of(env_vars::HIP_VISIBLE_DEVICES).or(of_cuda)]
-        } else {
-            [of_cuda, None]
+        let values = match self.vendor {
+            DeviceVendor::Amd => [
+                value_of(env_vars::ROCR_VISIBLE_DEVICES),
+                value_of(env_vars::HIP_VISIBLE_DEVICES).or(of_cuda),
+            ],
+            DeviceVendor::Nvidia => [of_cuda, None],
+            DeviceVendor::Other => [None, None],
         };
         values.into_iter().flatten().fold(self, |list, value| list.named_in(&value))
     }
@@ -94,18 +153,31 @@ impl GpuList {
 
     /// The variables with which a program sees these GPUs and no others.
     pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
-        let names = self.gpus.iter().map(|gpu| gpu.name.as_str()).collect::<Vec<_>>().join(",");
-        if self.is_amd {
+        let names = self.spelled("{id}");
+        let files = (env_vars::TIDEGATE_DEVICES, self.spelled("{path}"));
+        if self.vendor == DeviceVendor::Other {
+            return vec![files];
+        }
+        if self.is_amd() {
             let from_zero = (0..self.count()).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
             return vec![
                 (env_vars::ROCR_VISIBLE_DEVICES, names),
                 (env_vars::HIP_VISIBLE_DEVICES, from_zero.clone()),
                 (env_vars::CUDA_VISIBLE_DEVICES, from_zero),
+                files,
             ];
         }
         let for_containers = if names.is_empty() { "void".to_owned() } else { names.clone() };
         vec![(env_vars::CUDA_VISIBLE_DEVICES, names), (env_vars::NVIDIA_VISIBLE_DEVICES, for_containers)]
     }
+}
+
+fn numbered(number: usize) -> ListedGpu {
+    ListedGpu { number, name: number.to_string(), ..ListedGpu::default() }
+}
+
+fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
+    listing.map_or_else(|| (0..gpu_devices(root) as usize).map(numbered).collect(), listed)
 }
 
 /// Reads lines such as `GPU 0: NVIDIA A100 (UUID: GPU-...)`. The slices of a GPU follow it, indented, and take its place.
@@ -116,11 +188,12 @@ fn listed(text: &str) -> Vec<ListedGpu> {
             line.split_once("(UUID: ").map(|(_, rest)| rest.trim_end().trim_end_matches(')').to_owned());
         if line.starts_with("GPU ") {
             let number = whole.map_or(0, |before| before.number + 1);
-            whole = Some(ListedGpu { number, uuids: uuid.into_iter().collect(), name: number.to_string() });
+            whole = Some(ListedGpu { uuids: uuid.into_iter().collect(), ..numbered(number) });
             gpus.extend(whole.clone());
         } else if let Some(mut slice) = whole.clone().filter(|_| line.trim_start().starts_with("MIG ")) {
             gpus.pop_if(|last| last.uuids == slice.uuids);
             slice.uuids.extend(uuid);
+            slice.profile = line.split_whitespace().nth(1).map(str::to_owned);
             gpus.push(slice);
         }
     }
@@ -133,17 +206,46 @@ fn listed(text: &str) -> Vec<ListedGpu> {
     gpus
 }
 
-/// Number of AMD GPUs that ROCm can use. Its driver also lists processors, and GPUs whose device file a container lacks.
-fn amd_gpus(root: &Path) -> usize {
-    let is_usable = |node: &fs::DirEntry| {
+/// The AMD GPUs that ROCm can use, in its order. Its driver also lists processors, and GPUs whose device file a container lacks.
+fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
+    let usable = |node: fs::DirEntry| {
         let properties = fs::read_to_string(node.path().join("properties")).unwrap_or_default();
         let value = |name: &str| {
             properties.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u32>().ok())
         };
-        value("simd_count ").is_some_and(|count| count > 0)
-            && value("drm_render_minor ")
-                .is_some_and(|minor| root.join(format!("dev/dri/renderD{minor}")).exists())
+        let file = root.join(format!("dev/dri/renderD{}", value("drm_render_minor ")?));
+        let place: u32 = node.file_name().to_str()?.parse().ok()?;
+        (value("simd_count ")? > 0 && file.exists()).then_some((place, file))
     };
     let nodes = fs::read_dir(root.join("sys/class/kfd/kfd/topology/nodes")).into_iter().flatten().flatten();
-    nodes.filter(is_usable).count()
+    let mut found: Vec<_> = nodes.filter_map(usable).collect();
+    found.sort();
+    found
+        .into_iter()
+        .enumerate()
+        .map(|(number, (_, file))| ListedGpu { file: Some(file), ..numbered(number) })
+        .collect()
+}
+
+/// The device files that fit a pattern. Each is named by what the `*` stands for, which begins with a digit: drivers put files
+/// such as `vfio` and `accel_controlD0` beside those of their devices.
+fn matching(pattern: &str, root: &Path) -> Vec<ListedGpu> {
+    let (folder, last) = pattern.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
+    let fitting = |entry: fs::DirEntry| {
+        let (whole, file) = (entry.file_name().into_string().ok()?, entry.path());
+        let name = match last.split_once('*') {
+            Some((before, after)) => whole.strip_prefix(before)?.strip_suffix(after)?,
+            None => (whole == last).then_some("0")?,
+        };
+        (name.starts_with(|c: char| c.is_ascii_digit()) && !file.is_dir())
+            .then(|| (name.len(), name.to_owned(), file))
+    };
+    let mut found: Vec<_> =
+        fs::read_dir(root.join(folder)).into_iter().flatten().flatten().filter_map(fitting).collect();
+    found.sort();
+    found
+        .into_iter()
+        .enumerate()
+        .map(|(number, (_, name, file))| ListedGpu { name, file: Some(file), ..numbered(number) })
+        .collect()
 }

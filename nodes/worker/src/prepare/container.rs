@@ -50,6 +50,7 @@ impl Preparer {
                 .map(Path::to_owned)
                 .into_iter()
                 .chain(uv)
+                .chain(self.config.accelerator.iter().flat_map(|it| &it.files).map(Into::into))
                 .chain(self.api.python_hook())
                 .chain(data.read_only.iter().cloned())
                 .collect(),

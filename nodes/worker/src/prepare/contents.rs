@@ -201,6 +201,13 @@ impl FetchedContents {
         if !input.is_file {
             return Ok(shown.to_string());
         }
+        // Where Spark is told to write a file, it writes a folder of parts.
+        if let Some(parts) = tree.files().find_map(|(name, ..)| name.strip_suffix("/_SUCCESS"))
+            && parts.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+            && tree.files().all(|(name, ..)| Path::new(name).starts_with(parts))
+        {
+            return Ok(format!("{shown}/{parts}"));
+        }
         let mut files = tree.files();
         match (files.next(), files.next()) {
             (Some((name, ..)), None) => Ok(format!("{shown}/{name}")),

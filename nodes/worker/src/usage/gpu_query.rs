@@ -1,6 +1,7 @@
-//! Asks `nvidia-smi` for the load and memory of the machine's GPUs, and for the processes on them.
+//! Asks `nvidia-smi` for the load and memory of the machine's GPUs, and for the processes on them. AMD's driver has files for the
+//! first two.
 
-use std::{io, process::Command, time::Duration};
+use std::{fs, io, path::Path, process::Command, time::Duration};
 
 use tidegate_os::command::{CommandAnswer, ask};
 use tidegate_wire::usage::{GpuReading, MAX_GPUS};
@@ -44,11 +45,11 @@ pub(crate) fn query_gpus(
     offered: usize,
     with_processes: bool,
 ) -> Result<Vec<QueriedGpu>, GpuQueryError> {
-    let text = query(GPUS)?;
-    let mut gpus: Vec<QueriedGpu> = text.lines().filter_map(gpu).take(MAX_GPUS).collect();
-    if gpus.is_empty() {
-        return Err(unexpected(GPUS, &text));
-    }
+    let (mut gpus, with_processes) = match node.of_other_vendor() {
+        None => (nvidia_gpus()?, with_processes),
+        Some(list) if list.is_amd() => (list.files().filter_map(amd_gpu).take(MAX_GPUS).collect(), false),
+        Some(_) => return Ok(Vec::new()),
+    };
     for number in 0..offered {
         let name = node.name(number);
         if let Some(gpu) =
@@ -68,6 +69,25 @@ pub(crate) fn query_gpus(
         }
     }
     Ok(gpus)
+}
+
+fn nvidia_gpus() -> Result<Vec<QueriedGpu>, GpuQueryError> {
+    let text = query(GPUS)?;
+    let gpus: Vec<QueriedGpu> = text.lines().filter_map(gpu).take(MAX_GPUS).collect();
+    if gpus.is_empty() { Err(unexpected(GPUS, &text)) } else { Ok(gpus) }
+}
+
+fn amd_gpu((name, file): (&str, &Path)) -> Option<QueriedGpu> {
+    let folder = Path::new("/sys/class/drm").join(file.file_name()?).join("device");
+    let read = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
+    let mib = |name: &str| read(name).trim().parse::<u64>().ok().map(|bytes| bytes >> 20);
+    let reading = GpuReading {
+        index: name.parse().ok()?,
+        load_percent: read("gpu_busy_percent").trim().parse().ok(),
+        memory_mib: mib("mem_info_vram_used"),
+        total_memory_mib: mib("mem_info_vram_total"),
+    };
+    Some(QueriedGpu { reading, number: None, uuid: name.to_owned(), processes: Vec::new() })
 }
 
 fn query(what: &'static str) -> Result<String, GpuQueryError> {

@@ -1,4 +1,4 @@
-//! An image gets the node's NVIDIA driver. Libraries without code stand in for it, in a view that only the server has.
+//! An image gets the node's drivers. Libraries without code stand in for them, in a view that only the server has.
 
 use std::{env::consts::ARCH, fs, process::Command};
 
@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use tidegate_tests::{CommandResult, Podman, TestHome};
 
 use super::{CONFIG, IMAGE, job, run};
+use crate::environments::accelerators::MachineWithDevices;
 use crate::environments::gpus::with_programs;
 
 /// As `nvidia-ctk cdi generate` writes it. `HOST` is the folder of the driver.
@@ -64,5 +65,23 @@ fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
         described.stdout,
         "-u -c=0\n/opt/nvidia/libcuda.so.1\nlibcuda.so\nlibcuda.so.1\nlibcuda.so.550.1\n"
     );
+    Ok(())
+}
+
+#[test]
+fn an_image_gets_the_devices_and_files_of_the_pools_accelerator() -> Result<()> {
+    let Some(podman) = Podman::new("an_image_gets_the_devices_and_files_of_the_pools_accelerator")? else {
+        return Ok(());
+    };
+    podman.make_image(IMAGE, "first")?;
+    let folder = TestHome::new()?;
+    let runtime = folder.write("runtime", "of the host\n")?.display().to_string();
+    let fpga = format!("{{kind: fpga, devices: /dev/fpga*, files: [{runtime}]}}");
+    let Some(machine) = MachineWithDevices::join(podman.server(CONFIG)?, &fpga)? else { return Ok(()) };
+    let command =
+        format!("! (echo >{runtime}) 2>/dev/null\n[ -c \"$TIDEGATE_DEVICES\" ] && cat /marker {runtime}");
+    let seen = run(&machine.cluster, "seen", &job(IMAGE, &command, "compute: lab\nresources: {gpus: 1}"))?
+        .succeeded()?;
+    ensure!(seen.stdout.ends_with("first\nof the host\n"), "{seen}");
     Ok(())
 }

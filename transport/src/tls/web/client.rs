@@ -18,8 +18,9 @@ use rustls::{
         verify_server_cert_signed_by_trust_anchor,
     },
     crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -83,6 +84,40 @@ impl WebClient {
                 Self::of_cluster(provider, Expected::Fingerprint(fingerprint))
             }
         }
+    }
+
+    /// For a server with CAs of its own, or else those of this machine. `identity` is the client's certificate chain and its key.
+    ///
+    /// # Errors
+    ///
+    /// One of the texts cannot be used, or the key is not that of the certificate.
+    pub fn with_pem(authorities: Option<&str>, identity: Option<(&str, &str)>) -> Result<Self, WebError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let certificates = |pem: &str, what| {
+            let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+            all.ok().filter(|all| !all.is_empty()).ok_or(WebError::Pem(what))
+        };
+        let mut client = match authorities {
+            None => Self::new(WebTrust::System)?,
+            Some(pem) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(certificates(pem, "CA's certificate")?);
+                let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+                Self::with(
+                    provider.clone(),
+                    verifier.build().map_err(|_| WebError::Pem("CA's certificate"))?,
+                    &[HTTP],
+                )?
+            }
+        };
+        if let Some((chain, key)) = identity {
+            let key =
+                PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| WebError::Pem("client's key"))?;
+            let own = CertifiedKey::from_der(certificates(chain, "client's certificate")?, key, &provider)?;
+            Arc::make_mut(&mut client.config).client_auth_cert_resolver =
+                Arc::new(SingleCertAndKey::from(own));
+        }
+        Ok(client)
     }
 
     fn of_cluster(provider: Arc<CryptoProvider>, expected: Expected) -> Result<Self, WebError> {

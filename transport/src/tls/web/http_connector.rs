@@ -26,6 +26,11 @@ impl HttpsConnector {
         HttpsConnector { state: Mutex::new((trust, None)), learn }
     }
 
+    /// For servers that are no controllers. Without a client it trusts what this machine trusts.
+    pub fn with_client(client: Option<WebClient>) -> HttpsConnector {
+        HttpsConnector { state: Mutex::new((WebTrust::System, client)), learn: Arc::new(|_| {}) }
+    }
+
     fn client(&self) -> Result<WebClient, WebError> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (trust, client) = &mut *state;

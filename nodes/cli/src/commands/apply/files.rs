@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{FileKind, file_kind, read_keys, unsupported_pool};
+use tidegate_spec::{FileKind, file_kind, read_keys};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
@@ -82,7 +82,13 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
     entries.sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
-        if !path.is_dir() && path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml") {
+        let ending = path.extension().unwrap_or_default();
+        // Most JSON files are data. An error at a key is that of a file which another system would take for its own.
+        let is_foreign = || {
+            tidegate_spec::Converted::from_file(&path)
+                .map_or_else(|it| it.place().key.is_some(), |it| it.is_some())
+        };
+        if !path.is_dir() && (ending == "yml" || ending == "yaml" || (ending == "json" && is_foreign())) {
             found.push(PathToApply { path, is_named: false, is_code: false, is_scheduled: false });
         } else if recursive && path.is_dir() && !path.is_symlink() {
             add_folder(&path, recursive, found)?;
@@ -131,11 +137,8 @@ pub(super) fn read(
         }
         // The reader refuses other kinds, and says what to use instead.
         (None, Some(FileKind::Pool | FileKind::Other(_))) => {
-            let pool = pool::from_file(path)?;
-            let wrong = unsupported_pool(&pool);
-            if !wrong.is_empty() {
-                return Err(CliError::Spec(wrong));
-            }
+            let mut pool = pool::from_file(path)?;
+            pool::check(&mut pool)?;
             Content::Pool(pool.name.clone(), serde_json::to_value(&pool).map_err(anyhow::Error::from)?)
         }
     };

@@ -207,10 +207,7 @@ pub(super) fn read(
 fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
     let mut keys = read_keys(file)?;
     if keys.shift_remove("identity").is_some_and(|it| it["type"].as_str() != Some("none")) {
-        let file = file.display();
-        return Err(CliError::Usage(format!(
-            "{file}: identity: Azure's identities are not supported; remove it, and use secrets"
-        )));
+        note("warning: `identity` has no effect: data is read with the credentials of its datastore");
     }
     if keys.contains_key("auth_mode") || keys.contains_key("location") {
         note(

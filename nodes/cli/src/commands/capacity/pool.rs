@@ -9,12 +9,12 @@ use crate::output::{OutputFormat, note};
 use crate::table::{mib, pairs, span, table};
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
-use tidegate_spec::{Document, PoolSpec, read_file, unsupported_pool};
+use tidegate_spec::{Converted, Document, PoolSpec, read_file, unsupported_pool};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -122,14 +122,14 @@ impl PoolApplyArgs {
         if !self.set.is_empty() {
             pool = with_changes(&pool, &self.set)?;
         }
-        let wrong = unsupported_pool(&pool);
-        if !wrong.is_empty() {
-            return Err(CliError::Spec(wrong));
-        }
+        check(&mut pool)?;
         if let Some(name) = &self.name {
             pool.name = name.clone();
         }
         let body: Value = serde_json::to_value(&pool).map_err(anyhow::Error::from)?;
+        if let Some(file) = self.file.as_ref().or(self.file_option.as_ref()) {
+            crate::commands::batch_ai::store_needs(file, &[], client, false)?;
+        }
         let view = client.apply_pool(&pool.name, &body)?;
         format.print(&view, pool_table)?;
         ClusterNames::warn(client, |names| names.about_pool(&view));
@@ -138,6 +138,7 @@ impl PoolApplyArgs {
 }
 
 pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
+    crate::commands::convert::report_notes(Converted::from_file(file)?)?;
     match read_file(file)? {
         Document::Pool(pool) => Ok(*pool),
         Document::Component(_) => {
@@ -154,6 +155,18 @@ pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
     }
 }
 
+/// Refuses what is not supported, and warns of keys without effect.
+pub(crate) fn check(pool: &mut PoolSpec) -> Result<(), CliError> {
+    let wrong = unsupported_pool(pool);
+    if !wrong.is_empty() {
+        return Err(CliError::Spec(wrong));
+    }
+    tidegate_spec::ignored_pool(pool).iter().for_each(|key| note(format_args!("warning: {key}")));
+    // No server needs its password.
+    pool.ssh_settings = None;
+    Ok(())
+}
+
 /// Whether the pool's nodes are machines that joined.
 fn has_machines(pool: &PoolView) -> bool {
     pool.provider == "static"
@@ -161,26 +174,7 @@ fn has_machines(pool: &PoolView) -> bool {
 
 /// Converts an existing pool back to a pool file.
 pub(crate) fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
-    let mut tidegate = pool.tidegate.as_object().cloned().unwrap_or_default();
-    let shares = json!({
-        "order": pool.order, "backfill": pool.backfill, "preemption": pool.preemption, "headroom": pool.headroom,
-        "fallbacks": pool.fallbacks,
-    });
-    tidegate.extend(shares.as_object().cloned().unwrap_or_default());
-    let least = (pool.min_run_time > 0.0).then(|| json!(format!("{}s", pool.min_run_time.ceil())));
-    tidegate.extend(least.map(|least| ("min_run_time".to_owned(), least)));
-    tidegate.extend(pool.team.as_ref().map(|team| ("team".to_owned(), json!(team))));
-    let file = if has_machines(pool) {
-        // The server keeps what a node offers.
-        json!({"type": "amlcompute", "name": pool.name, "tidegate": tidegate})
-    } else {
-        json!({
-            "type": "amlcompute", "name": pool.name, "location": pool.location, "size": pool.size, "tier": pool.tier,
-            "min_instances": pool.min_instances, "max_instances": pool.max_instances,
-            "idle_time_before_scale_down": pool.idle_time_before_scale_down.ceil() as u64, "tidegate": tidegate,
-        })
-    };
-    PoolSpec::from_json(&file).map_err(|error| CliError::Spec(vec![error]))
+    PoolSpec::from_json(&pool.file()).map_err(|error| CliError::Spec(vec![error]))
 }
 
 /// The pool is checked after the last change, since some keys belong together.
@@ -349,6 +343,7 @@ fn preemption(pool: &PoolView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
     use serde_json::json;
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use clap::Subcommand;
 use std::path::PathBuf;
-use tidegate_launch::ranks::{run_ranks, stand_in_for_rank, start_daemon};
+use tidegate_launch::ranks::{run_ranks, run_slurm_part, stand_in_for_rank, start_daemon};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RanksCommand {
@@ -11,6 +11,13 @@ pub(crate) enum RanksCommand {
     Run {
         /// The file with what to run; it is deleted
         plan: PathBuf,
+    },
+    /// Be one of the processes of a batch script
+    Slurm {
+        /// `script`, `srun`, `task` or `ssh`
+        part: String,
+        /// Its arguments
+        words: Vec<String>,
     },
     /// Stand in for a rank that mpirun starts
     Rank,
@@ -29,6 +36,7 @@ impl RanksCommand {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let ended = match self {
             RanksCommand::Run { plan } => run_ranks(&plan),
+            RanksCommand::Slurm { part, words } => Ok(run_slurm_part(&part, &words)),
             RanksCommand::Rank => stand_in_for_rank(),
             RanksCommand::Daemon { host, command } => start_daemon(host, &command),
         };

@@ -1,7 +1,7 @@
 //! `tidegate run hold`, `release`, `set`, `move` and `delete`.
 
 use super::tracked::{is_unknown_run, runs_of};
-use crate::duration::{clock_time, duration};
+use crate::duration::duration;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -10,6 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use tidegate_api::RunChange;
 use tidegate_client::Client;
+use tidegate_spec::clock_time;
 
 /// What `tidegate run set` can change.
 const SETTINGS: &str = "priority, team, timeout, expected_time and max_concurrent";

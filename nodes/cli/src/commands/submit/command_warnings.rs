@@ -21,7 +21,9 @@ pub(super) fn command_warnings(
     let mut warnings = unset_variables(job, is_array);
     warnings.extend(words_as_text(words));
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
-    if let Some(code) = code {
+    if job.tidegate.slurm.is_some() {
+        warnings.extend(not_exported(job));
+    } else if let Some(code) = code {
         let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
         warnings.extend(words.take(MAX_SCRIPTS).filter_map(|word| directives(&code.path.join(word), word)));
     }
@@ -54,7 +56,7 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
     };
     let warning = |name: &str| {
         let advice = match name {
-            "SLURM_ARRAY_TASK_ID" => format!("use {TIDEGATE_ARRAY_INDEX}"),
+            "SLURM_ARRAY_TASK_ID" if job.tidegate.slurm.is_none() => format!("use {TIDEGATE_ARRAY_INDEX}"),
             _ if name.starts_with(PREFIX) && !env_vars::ALL.contains(&name) => {
                 let own = env_vars::ALL.iter().filter_map(|known| known.strip_prefix(PREFIX));
                 let similar = nearest(&name[PREFIX.len()..], own);
@@ -68,6 +70,27 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
         Some(format!("the run has no variable {name}, so it is empty; {advice}"))
     };
     names.into_iter().filter(|name| !is_set_or_optional(name)).filter_map(warning).collect()
+}
+
+/// Variables of this shell that a batch script reads. Slurm would pass on all, but a job is stored, and others can read it.
+fn not_exported(job: &CommandJob) -> Vec<String> {
+    let names = job.command.split('$').skip(1).filter_map(|rest| {
+        rest.trim_start_matches('{')
+            .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')
+            .next()
+    });
+    let is_missing = |name: &&str| {
+        let is_set = env_vars::ALL.contains(name)
+            || ["HOSTNAME", "_"].contains(name)
+            || job.environment_variables.contains_key(*name);
+        !is_set && std::env::var_os(name).is_some() && !job.command.contains(&format!("{name}="))
+    };
+    let warning = |name| {
+        format!(
+            "the run does not get ${name} of this shell; pass it with `submit --env {name}` or `sbatch --export={name}`"
+        )
+    };
+    names.filter(is_missing).collect::<BTreeSet<_>>().into_iter().map(warning).collect()
 }
 
 /// A word of a typed command that only a shell would understand, if none gets it.
@@ -96,6 +119,11 @@ fn words_as_text(words: &[String]) -> Option<String> {
 pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
     let head = file_head(script)?;
     let found = head.lines().find_map(|line| DIRECTIVES.iter().find(|begin| line.starts_with(**begin)))?;
+    if *found == "#SBATCH" {
+        return Some(format!(
+            "the `#SBATCH` lines of {name} have no effect in a command; they have with `tidegate sbatch {name}`"
+        ));
+    }
     Some(format!(
         "the `{}` lines of {name} have no effect. Give them as options of `tidegate submit`: --pool, --time, --array, --nodes, \
          --cpus, --memory, --gpus. An element of an array finds its index in {TIDEGATE_ARRAY_INDEX}",

@@ -1,7 +1,6 @@
 //! The options of `tidegate submit` that stand for keys of a job: resources, limits, and the elements of an array.
 
 use super::change::set;
-use crate::duration::clock_time;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::note;
@@ -10,7 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_spec::{CommandJob, FILE_LIMIT, MemorySize, parse_duration};
+use tidegate_spec::{CommandJob, FILE_LIMIT, MemorySize, SlurmOption, clock_time, parse_duration};
 
 #[derive(Debug, Default, Args)]
 pub(super) struct JobKeyOptions {
@@ -60,6 +59,15 @@ pub(super) struct JobKeyOptions {
 type KeyChange = (&'static str, &'static str, Value);
 
 impl JobKeyOptions {
+    /// Removes the options from which the other amounts of a batch script follow, and returns them as those of `sbatch`.
+    pub(super) fn take_for_script(&mut self) -> Vec<SlurmOption> {
+        let counts = [("nodes", self.nodes.take()), ("cpus-per-task", self.cpus.take())];
+        counts
+            .into_iter()
+            .filter_map(|(name, count)| Some(SlurmOption { name, value: count?.to_string() }))
+            .collect()
+    }
+
     pub(super) fn apply(&self, mut job: CommandJob) -> Result<CommandJob, CliError> {
         for (option, key, new) in self.changes()? {
             let mut value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;

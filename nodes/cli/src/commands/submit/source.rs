@@ -2,21 +2,24 @@
 
 use super::command_line::command_line;
 use super::command_warnings::directives;
+use crate::commands::convert::report_notes;
 use crate::error::CliError;
 use crate::output::note;
 use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
-use tidegate_spec::{CommandJob, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
+use tidegate_spec::{CommandJob, Converted, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
 /// A typed command keeps what it writes in its folder, as it does at home, up to this size.
 pub(super) const KEEP_FILES: &str = "10Gi";
 
 /// Where a job comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub(super) enum JobSource<'a> {
     File(&'a Path),
     StandardInput,
+    /// A batch script of Slurm, which runs in a copy of the current folder.
+    Script(&'a Converted),
     /// The words of a command, which runs in a copy of the current folder.
     Words(&'a [String]),
     /// A command that does nothing: its nodes only make its environment.
@@ -62,18 +65,26 @@ impl<'a> JobSource<'a> {
         let (document, name) = match self {
             JobSource::File(file) => {
                 let name = file.display().to_string();
+                report_notes(Converted::from_file(file)?)?;
                 let warn = |_: &_| directives(file, &name).into_iter().for_each(note);
                 (read_file(file).inspect_err(warn)?, name)
             }
             JobSource::StandardInput => {
-                let name = "standard input";
-                (read_str(&standard_input()?, name, ".")?, name.to_owned())
+                let (name, text) = ("standard input", standard_input()?);
+                report_notes(Converted::from_text(&text, name)?)?;
+                (read_str(&text, name, ".")?, name.to_owned())
             }
             JobSource::Words(words) => {
                 let mut job = json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
                 declared.into_iter().for_each(|(key, value)| job[key] = value);
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
+            }
+            JobSource::Script(script) => {
+                report_notes(Some(script.clone()))?;
+                let mut script = script.clone();
+                declared.into_iter().for_each(|(key, value)| script.keys[key] = value);
+                (script.document("the script", Path::new("."))?, String::new())
             }
             JobSource::Build => {
                 let job = json!({ "command": "true", "experiment_name": "environments" });
@@ -99,7 +110,7 @@ fn is_job_file(path: &Path) -> bool {
     ends_like_one || (path.is_file() && read_file(path).is_ok())
 }
 
-fn standard_input() -> Result<String, CliError> {
+pub(super) fn standard_input() -> Result<String, CliError> {
     let mut bytes = Vec::new();
     let wrong = |what: &str| CliError::Usage(format!("cannot read the job from standard input: {what}"));
     // One byte more than the limit, which `read_str` then refuses.
@@ -146,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_dash_means_standard_input() {
-        assert_eq!(JobSource::of(Some(Path::new("-")), &[]), Some(JobSource::StandardInput));
-        assert_eq!(JobSource::of(None, &[]), None);
+        assert!(matches!(JobSource::of(Some(Path::new("-")), &[]), Some(JobSource::StandardInput)));
+        assert!(JobSource::of(None, &[]).is_none());
     }
 }

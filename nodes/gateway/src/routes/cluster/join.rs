@@ -6,6 +6,7 @@ use crate::app::App;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, too_large};
+use crate::routes::pools::accelerators;
 use crate::routes::pools::machine_pools::agent_settings;
 use crate::vocabulary::gpus;
 use actix_web::http::header;
@@ -43,17 +44,14 @@ pub(crate) async fn join(
     let secret = read_secret(&secret).ok_or(Refusal::BadJoinToken)?;
     let token = ContentId::from(Digest::of(&secret));
     let answer = match machine {
-        Some(machine) => {
-            let joined = join_machine(&app, key, &secret, machine).await?;
-            JoinAnswer { machine: Some(member(&app, joined).await?), controller: None }
-        }
+        Some(machine) => join_machine(&app, key, &secret, machine).await?,
         None => {
             let bundle = app.controller.join_controller(key.request(), token).await?;
             let controller = ControllerMember {
                 bundle: serde_json::json!(bundle),
                 clients_token: app.config.token.clone(),
             };
-            JoinAnswer { machine: None, controller: Some(controller) }
+            JoinAnswer { machine: None, controller: Some(controller), accelerator: None }
         }
     };
     Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(answer))
@@ -114,8 +112,8 @@ async fn join_machine(
     key: IdempotencyKey,
     secret: &[u8; 32],
     machine: MachineRequest,
-) -> Result<JoinedMachine, ApiError> {
-    let MachineRequest { name, request, has, labels } = machine;
+) -> Result<JoinAnswer, ApiError> {
+    let MachineRequest { name, request, has, labels, accelerator: counted } = machine;
     check_length(&request).map_err(|error| error.at("machine.request"))?;
     let capacity = resources(&has).map_err(|error| error.at("machine.has"))?;
     let joining = JoiningMachine {
@@ -125,10 +123,16 @@ async fn join_machine(
         capacity,
         labels,
     };
-    Ok(match app.controller.rented_node(secret).await? {
+    let rented = app.controller.rented_node(secret).await?;
+    let accelerator = accelerators::of_joining(app, &joining, rented).await?;
+    if accelerator.is_some() && accelerator != counted {
+        return Ok(JoinAnswer { machine: None, controller: None, accelerator });
+    }
+    let joined = match rented {
         Some(node) => app.controller.join_vm(key.request(), node, joining, &request).await?,
         None => app.controller.join_machine(key.request(), joining, &request).await?,
-    })
+    };
+    Ok(JoinAnswer { machine: Some(member(app, joined).await?), controller: None, accelerator: None })
 }
 
 fn check_length(request: &str) -> Result<(), ApiError> {

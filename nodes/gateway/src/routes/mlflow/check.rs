@@ -12,7 +12,7 @@ pub(super) const MAX_KEY: usize = 250;
 const MAX_VALUE: usize = 100_000;
 
 /// Whether a workspace can have this name.
-pub(super) fn is_workspace(name: &str) -> bool {
+pub(crate) fn is_workspace(name: &str) -> bool {
     name.len() <= 255
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))

@@ -26,8 +26,15 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
     let read = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let (stored, wanted) = (read(&stored.await?.unwrap_or_default()), read(&wanted.provider));
     let is_new = |key: &str| wanted[key] != stored[key];
+    let mut mounts = wanted["mounts"].as_object().into_iter().flatten();
     let (key, why) = if is_new("setup") && !wanted["setup"].is_null() {
         ("setup", "the script executes as the agent of each machine")
+    } else if mounts.any(|(name, mount)| !mount["shell"].is_null() && *mount != stored["mounts"][name]) {
+        ("mounts", "a mount command executes as the agent of each machine")
+    } else if is_new("accelerator")
+        && ["devices", "files", "variables"].iter().any(|key| !wanted["accelerator"][key].is_null())
+    {
+        ("accelerator", "it gives files of each machine, or variables, to the runs of all users")
     } else if is_new("containers") && wanted["containers"] == true && !app.controller.settings().containers()
     {
         (

@@ -43,6 +43,7 @@ pub(super) async fn command(
         setup,
         conda,
         containers,
+        accelerator: super::accelerators::stored(spec),
         mounts: spec.stored_mounts(),
         ..MachineSettings::default()
     }
@@ -94,12 +95,13 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
 pub(super) fn file_settings(
-    MachineSettings { setup, conda, containers, mounts, .. }: MachineSettings,
+    MachineSettings { setup, conda, containers, accelerator, mounts, .. }: MachineSettings,
 ) -> Value {
     let given = [
         ("setup", setup.map(Value::from)),
         ("conda", conda.map(Value::from)),
         ("containers", containers.map(Value::from)),
+        ("accelerator", accelerator),
         ("mounts", (!mounts.is_empty()).then(|| mounts.into())),
     ];
     let given = given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));

@@ -49,7 +49,8 @@ pub(super) async fn command(
         (named, Some(former)) if named.as_ref().is_none_or(|named| *named == former) => former,
         (named, _) => {
             agent_rights::check_image(app, caller, &workspace, named.is_some())?;
-            let has_gpus = size.capacity.gpu_milli > 0;
+            let has_gpus =
+                size.capacity.gpu_milli > 0 && rented.accelerator.as_ref().is_none_or(|it| it.is_nvidia());
             let found =
                 providers::ask(app, name, move |account| account.image(&named.unwrap_or_default(), has_gpus));
             found.await.map_err(|error| error.at("tidegate.image"))?
@@ -57,7 +58,10 @@ pub(super) async fn command(
     };
     // A size keeps what it offered at first.
     let known_size = known_size.filter(|known| known.name == size.name);
-    let size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
+    let mut size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
+    if let Some(count) = rented.accelerator.as_ref().and_then(|it| it.count) {
+        size.capacity.gpu_milli = count * 1000;
+    }
     let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
     agent_rights::check(app, caller, &settings).await?;
     let terms = RentalTerms {
@@ -105,6 +109,7 @@ fn provider_settings(
         power_off_after_s: rented.power_off_after.unwrap_or(usual.power_off_after_s),
         conda: rented.conda,
         containers: rented.containers,
+        accelerator: super::accelerators::stored(spec),
         mounts: spec.stored_mounts(),
     })
 }
@@ -132,6 +137,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
         "provider": provider, "image": Some(&terms.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
         "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
         "boot_timeout": format!("{}s", terms.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
+        "accelerator": own.accelerator,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
     });

@@ -5,9 +5,10 @@ use crate::caller::Caller;
 use crate::guard::{RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::routes::arm::escape;
 use crate::routes::table::{self, Route};
 use actix_web::dev::ServiceRequest;
-use actix_web::http::header::{self, HeaderMap, HeaderValue};
+use actix_web::http::header::{self, HeaderMap};
 use actix_web::http::{Method, Uri};
 use actix_web::{HttpResponse, post, web};
 use serde::Serialize;
@@ -16,7 +17,7 @@ use tidegate_api::{
 };
 use tidegate_scheduler::access::AccessRole;
 
-const DOWNLOADS: &str = "/downloads/";
+pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
 /// These give a secret that would outlast the session, below `/api/v1`.
 const NEED_A_TOKEN: [&str; 7] =
@@ -76,12 +77,8 @@ pub(crate) async fn ticket(app: web::Data<App>, caller: Caller, wanted: JsonBody
         bad_request("`path` must be the escaped path of a GET route, such as /api/v1/runs/NAME/logs")
             .at("path")
     })?;
-    let escape = |byte: u8| match byte {
-        b'.' | b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
     let name = match &wanted.name {
-        Some(name) => name.chars().take(200).collect::<String>().bytes().map(escape).collect(),
+        Some(name) => escape(&format!("{name:.200}")),
         None => uri.path().rsplit('/').next().unwrap_or_default().to_owned(),
     };
     let grant = grant(&app, &caller, true)?.lasting(TICKET_LIFETIME);
@@ -111,8 +108,7 @@ pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResul
     let Some(rest) = request.path().strip_prefix(DOWNLOADS).filter(|_| is_read) else { return Ok(false) };
     let (grant, target) = app.guard.sessions.open_ticket(rest.split('/').next().unwrap_or_default())?;
     // The download may take longer than the ticket is valid. The browser never sees this key.
-    let key = app.guard.sessions.key(&grant.lasting(SESSION_LIFETIME))?;
-    let bearer = HeaderValue::try_from(format!("Bearer {key}")).map_err(internal)?;
+    let bearer = app.guard.sessions.bearer(&grant.lasting(SESSION_LIFETIME))?;
     let uri: Uri = target.parse().map_err(internal)?;
     request.headers_mut().insert(header::AUTHORIZATION, bearer);
     request.match_info_mut().get_mut().update(&uri);

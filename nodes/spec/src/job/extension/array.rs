@@ -49,6 +49,13 @@ impl ArrayElements {
         }
     }
 
+    /// The lowest and the highest index, and the step of the first range. `None` for a list.
+    pub fn bounds(&self) -> Option<(u32, u32, u32)> {
+        let Self::Indices(text) = self else { return None };
+        let ranges = text.split(',').filter_map(range).map(|range| (range.first, range.last(), range.step));
+        ranges.reduce(|(least, most, step), (first, last, _)| (least.min(first), most.max(last), step))
+    }
+
     /// The index and the value of an element. In a list the index is the element's number; in a range the value is the index.
     pub fn get(&self, mut element: u32) -> Option<(u32, String)> {
         let text = match self {

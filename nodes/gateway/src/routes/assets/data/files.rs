@@ -27,9 +27,9 @@ const BINARY: &str = "application/octet-stream";
 #[into_params(parameter_in = Query)]
 pub(crate) struct DataPathQuery {
     /// An address, as in the `path` of an input.
-    path: String,
+    pub(crate) path: String,
     /// A path below that address.
-    below: Option<String>,
+    pub(crate) below: Option<String>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -41,7 +41,12 @@ pub(crate) struct DataListQuery {
     limit: Option<usize>,
 }
 
-async fn find(app: &App, caller: &Caller, workspace: &str, query: &DataPathQuery) -> ApiResult<FoundFiles> {
+pub(crate) async fn find(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    query: &DataPathQuery,
+) -> ApiResult<FoundFiles> {
     app.admission.await_published(workspace).await?;
     let below = query.below.as_deref().unwrap_or_default().trim_matches('/');
     let files = match source::find(app, caller, workspace, &query.path, false).await?.0 {

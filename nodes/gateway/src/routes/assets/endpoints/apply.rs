@@ -202,7 +202,7 @@ async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
 }
 
 /// An endpoint that the caller may change, in a table that is up to date.
-pub(super) async fn owned(
+pub(crate) async fn owned(
     app: &App,
     caller: &Caller,
     workspace: &str,
@@ -242,7 +242,7 @@ fn check_name(name: &str) -> ApiResult<()> {
     is_serving_name(name).then_some(()).ok_or_else(why)
 }
 
-pub(super) fn label(key: &str, value: Option<String>) -> AssetChange {
+pub(crate) fn label(key: &str, value: Option<String>) -> AssetChange {
     AssetChange::Label { version: None, labels: [(key.to_owned(), value)].into() }
 }
 

@@ -76,6 +76,8 @@ fn command(body: &[u8]) -> Option<String> {
     let automl = job["task"].as_str().zip(job["target_column_name"].as_str());
     let automl = automl.map(|(task, target)| format!("automl --task {task} --target {target}"));
     let command = job["command"].as_str().or(job["trial"]["command"].as_str()).or(automl.as_deref())?;
+    // All batch scripts begin alike.
+    let command = job["display_name"].as_str().filter(|_| command.starts_with("#!")).unwrap_or(command);
     let command = tidegate_spec::hide_passwords(command.trim());
     Some(command.chars().take(COMMAND_CHARACTERS).collect())
 }

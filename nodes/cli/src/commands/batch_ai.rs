@@ -1,0 +1,55 @@
+//! Stores the secrets and datastores that a file of Batch AI has within it.
+
+use crate::error::CliError;
+use crate::output::note;
+use std::path::Path;
+use tidegate_api::{AssetPut, SecretPut};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{BatchAiNeeds, DatastoreSpec};
+
+/// The server cannot check the file before this. Nothing that exists is replaced, but the secrets of this file.
+/// Other files bring the datastores that are `coming`.
+pub(super) fn store_needs(
+    file: &Path,
+    coming: &[&str],
+    client: &Client,
+    is_dry_run: bool,
+) -> Result<(), CliError> {
+    let BatchAiNeeds { secrets, login, datastores } = BatchAiNeeds::of_file(file)?;
+    let done = if is_dry_run { "is not stored by a dry run, so the check may miss it" } else { "is stored" };
+    let store = |(name, value): (String, String)| -> Result<(), CliError> {
+        if !is_dry_run {
+            client.set_secret(&name, &SecretPut { value })?;
+        }
+        note(format_args!("the secret {name} {done}"));
+        Ok(())
+    };
+    for (name, mut definition) in datastores.into_iter().filter(|(name, _)| !coming.contains(&name.as_str()))
+    {
+        if let Some(known) = client.assets(AssetKind::DATASTORE)?.items.into_iter().find(|it| it.name == name)
+        {
+            BatchAiNeeds::check_existing(&name, &definition, &known.definition.unwrap_or_default())?;
+            note(format_args!("the datastore {name} exists, so the account's key is not used"));
+            continue;
+        }
+        let keys = DatastoreSpec::move_to_secrets(&name, &mut definition);
+        let put = AssetPut { version: None, definition };
+        let advise = |_: &_| {
+            note(format_args!("a datastore named {name}, of any type, can take the place of Azure's storage"))
+        };
+        client.dry_run_asset(AssetKind::DATASTORE, &name, &put).inspect_err(advise)?;
+        keys.into_iter().try_for_each(store)?;
+        if !is_dry_run {
+            client.put_asset(AssetKind::DATASTORE, &name, &put)?;
+        }
+        note(format_args!("the datastore {name} {done}"));
+    }
+    match login {
+        Some((name, _)) if client.secrets()?.items.iter().any(|it| it.name == name) => {
+            note(format_args!("the workspace's secret {name} takes the place of the registry's password"));
+        }
+        login => login.into_iter().try_for_each(store)?,
+    }
+    secrets.into_iter().try_for_each(store)
+}

@@ -1,0 +1,86 @@
+//! `tidegate convert` prints a file of another system as our own YAML.
+
+use crate::error::CliError;
+use crate::output::{self, OutputFormat, note};
+use crate::printable;
+use clap::Args;
+use std::path::{Path, PathBuf};
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{
+    BatchDeploymentFile, Converted, DeploymentSpec, EndpointSpec, FileKind, ScheduleFile, SpecError,
+    file_kind, read_file, read_keys,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate convert job.sbatch > job.yml      a script for Slurm
+  tidegate convert job.json > job.yml        a job of Batch AI, or a request to Azure ML
+  tidegate convert cluster.json > pool.yml
+
+What has no counterpart is named on standard error, and in comments above the YAML. `submit` and
+`apply` also take these files as they are.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ConvertArgs {
+    /// Script with `#SBATCH` lines, or file of Batch AI or Azure ML
+    file: PathBuf,
+}
+
+impl ConvertArgs {
+    /// What would be refused or have no effect, as far as that needs no server.
+    fn findings(&self, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        let file = self.file.as_path();
+        if let Some(FileKind::Other(kind)) = file_kind(file)?
+            && kind != AssetKind::COMPONENT.name
+            && AssetKind::ALL.iter().any(|asset| asset.name == kind)
+        {
+            let warnings = match (kind.as_str(), converted.map(|it| &it.keys)) {
+                ("endpoint", None) => EndpointSpec::from_file(file).map(|it| it.warnings),
+                ("endpoint", Some(keys)) => EndpointSpec::from_json(keys).map(|it| it.warnings),
+                ("deployment", None) => DeploymentSpec::from_file(file).map(|it| it.warnings),
+                ("deployment", Some(keys)) => DeploymentSpec::from_json(keys, None).map(|it| it.warnings),
+                ("batch-deployment", None) => BatchDeploymentFile::read(file, None).map(|_| Vec::new()),
+                ("schedule", None) => ScheduleFile::read(file).map(|it| it.warnings),
+                _ => Ok(Vec::new()),
+            };
+            return Ok(warnings.unwrap_or_else(|error| vec![error]));
+        }
+        let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let document = match converted {
+            Some(converted) => converted.document(&file.display().to_string(), folder)?,
+            None => read_file(file)?,
+        };
+        Ok([document.findings(), document.warnings()].concat())
+    }
+
+    pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
+        let name = self.file.display().to_string();
+        let converted = Converted::from_file(&self.file)?;
+        let found = self.findings(converted.as_ref())?;
+        let Converted { keys, mut notes } = match converted {
+            Some(converted) => converted,
+            None => {
+                note(format_args!("{name} needs no conversion: Azure ML's YAML is Tidegate's own"));
+                Converted { keys: read_keys(&self.file)?.into(), notes: Vec::new() }
+            }
+        };
+        notes.extend(found);
+        notes.iter().for_each(|it| note(format_args!("warning: {it}")));
+        if format == OutputFormat::Json {
+            return format.print(&keys, |_| String::new());
+        }
+        for text in notes.iter().map(ToString::to_string) {
+            printable::lines(&text).lines().try_for_each(|line| output::line(&format!("# {line}")))?;
+        }
+        OutputFormat::Yaml.print(&keys, |_| String::new())
+    }
+}
+
+/// Prints the warnings about a file of another system, and refuses it with all that is not supported.
+pub(super) fn report_notes(converted: Option<Converted>) -> Result<(), CliError> {
+    let notes = converted.into_iter().flat_map(|converted| converted.notes);
+    let (refused, warnings): (Vec<_>, Vec<_>) = notes.partition(SpecError::is_unsupported);
+    warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    if refused.is_empty() { Ok(()) } else { Err(CliError::Spec(refused)) }
+}

@@ -1,0 +1,75 @@
+//! `tidegate sbatch` submits a script with the command line of Slurm's `sbatch`.
+
+use super::source::standard_input;
+use super::{JobSource, SubmitArgs};
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::OutputFormat;
+use clap::Args;
+use std::ffi::OsString;
+use std::path::Path;
+use tidegate_spec::{SbatchCall, slurm_options};
+
+const NAME: &str = "sbatch";
+const EXAMPLES: &str = "\
+Examples:
+  tidegate sbatch job.sbatch
+  tidegate sbatch --array=1-10 --time=30 job.sbatch data.csv
+  tidegate sbatch --parsable --dependency=afterok:train test.sbatch
+  tidegate sbatch --wait --gres=gpu:1 --wrap nvidia-smi
+
+All words after `sbatch` have Slurm's meaning, so put Tidegate's own options before it.
+A link named `sbatch` to this program is the same command.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct SbatchArgs {
+    /// Options of sbatch, the script [default: standard input], and its arguments
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
+impl SbatchArgs {
+    /// Prepares the arguments of this process. Slurm's `-o` and `-w` must not be taken for our own.
+    pub(crate) fn mark(words: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
+        let mut words: Vec<OsString> = words.collect();
+        if words.first().is_some_and(|program| Path::new(program).ends_with(NAME)) {
+            words.splice(..1, ["tidegate".into(), NAME.into()]);
+        }
+        let mut at = 1;
+        // Each of our own options has a value.
+        while let Some(option) =
+            words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-'))
+        {
+            at += if option.len() == 2 || option.starts_with("--") && !option.contains('=') { 2 } else { 1 };
+        }
+        if let Some([command, next, ..]) = words.get(at..)
+            && command == NAME
+            && !["-h", "--help", "-V", "--version"].iter().any(|own| next == own)
+        {
+            words.insert(at + 1, "--".into());
+        }
+        words.into_iter()
+    }
+
+    pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let (mut options, rest) =
+            slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
+        let mut take = |name: &str| options.extract_if(.., |option| option.name == name).last();
+        let submit = SubmitArgs {
+            wait: take("wait").is_some(),
+            dry_run: take("test-only").is_some(),
+            before_name: if take("parsable").is_some() { "" } else { "Submitted batch job " },
+            ..SubmitArgs::default()
+        };
+        let wrapped = take("wrap");
+        let call = SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect() };
+        let script = match (wrapped, rest.first()) {
+            (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
+            (Some(line), None) => call.convert_text(&format!("#!/bin/sh\n{}\n", line.value), "wrap")?,
+            (None, Some(file)) => call.convert_file(Path::new(file))?,
+            (None, None) => call.convert_text(&standard_input()?, NAME)?,
+        };
+        submit.submit(Some(JobSource::Script(&script)), format, global)
+    }
+}

@@ -1,0 +1,183 @@
+//! Kubernetes as a cloud: a VM is a Pod, and its user data a Secret of the same name.
+
+mod api;
+mod kubeconfig;
+mod pod;
+
+pub(crate) use pod::{PodSize, ROOT};
+
+use crate::check::CheckFinding;
+use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::http::{MAX_PAGES, form, items, text};
+use crate::offers::SizeOffer;
+use crate::settings::AccountSettings;
+use api::KubernetesApi;
+use serde_json::Value;
+use std::time::{Duration, Instant};
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
+use tidegate_scheduler::resources::Tier;
+
+/// Begins the id of a Pod that no machine has taken. It is listed as a leftover, so the next leader repeats its request and
+/// learns of a stock-out, or deletes it if its node is no longer wanted.
+const UNSCHEDULED: &str = "unscheduled/";
+
+pub(crate) struct Kubernetes {
+    settings: AccountSettings,
+    api: KubernetesApi,
+}
+
+impl Kubernetes {
+    pub(crate) fn new(settings: AccountSettings) -> Kubernetes {
+        Kubernetes { api: KubernetesApi::new(settings.clone()), settings }
+    }
+
+    fn pod(&self, name: &str) -> CloudResult<Option<Value>> {
+        self.api.get(&format!("pods/{name}"))
+    }
+
+    /// The Secret comes first, so no Pod lacks it if the leader ends in between.
+    fn submit(&self, name: &str, order: &VmOrder) -> CloudResult<()> {
+        let pod = pod::manifest(&self.settings, order)?;
+        self.api.create("secrets", &pod::secret(order), false)?;
+        let created = self.api.create("pods", &pod, false);
+        if created.as_ref().is_err_and(|failure| failure.kind != FailureKind::Uncertain) {
+            self.api.delete(&format!("secrets/{name}"))?;
+        }
+        created
+    }
+
+    /// Waits until a machine has taken the Pod. Otherwise the Pod is deleted, and that is a stock-out.
+    fn await_machine(&self, name: &str) -> CloudResult<()> {
+        let (began, limit) = (Instant::now(), self.settings.schedule_timeout.unwrap_or(30));
+        let longest_pause = Duration::from_millis(self.settings.pacing().list_busy.0);
+        loop {
+            let pod = self.pod(name)?;
+            if pod.as_ref().is_some_and(pod::is_scheduled) {
+                return Ok(());
+            }
+            if pod.is_none() || began.elapsed().as_secs() >= limit {
+                self.delete(name)?;
+                let why = pod.as_ref().map_or("somebody has deleted it", pod::why_unscheduled);
+                let message = format!("no machine took its Pod within {limit} s (`schedule_timeout`): {why}");
+                return Err(CallFailure { kind: FailureKind::StockOut, message });
+            }
+            std::thread::sleep(began.elapsed().max(Duration::from_millis(100)).min(longest_pause));
+        }
+    }
+
+    /// Makes each call that the provider needs. No node has the number of this order, so nothing is found.
+    fn try_rights(&self, order: &VmOrder) -> CloudResult<String> {
+        let name = pod::name(order);
+        self.api.create("secrets", &pod::secret(order), true)?;
+        self.pod(&name)?;
+        self.api.log(&name, "node")?;
+        self.delete(&name)?;
+        Ok("they may read and delete Pods, and create and delete Secrets".into())
+    }
+}
+
+impl RentingCloud for Kubernetes {
+    fn list(&self, owner: Option<&str>, _: bool) -> CloudResult<Vec<TaggedVm>> {
+        let selector = owner.map_or(OWNER_TAG.to_owned(), |owner| format!("{OWNER_TAG}={owner}"));
+        let (mut all, mut next) = (Vec::new(), String::new());
+        for _ in 0..MAX_PAGES {
+            let query = form(&[("labelSelector", selector.as_str()), ("limit", "500"), ("continue", &next)]);
+            let page = self.api.get(&format!("pods?{query}"))?.filter(|page| page["kind"] == "PodList");
+            let page = page.ok_or_else(|| refused("the server has no list of Pods; check its address"))?;
+            all.extend(items(&page["items"]).iter().filter_map(pod::as_vm));
+            next = text(&page["metadata"]["continue"]).to_owned();
+            if next.is_empty() {
+                return Ok(all);
+            }
+        }
+        Err(uncertain(format!("the list of Pods has more than {MAX_PAGES} pages")))
+    }
+
+    fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
+        let name = pod::name(order);
+        // A full quota would refuse a repeated request, although its Pod exists.
+        if self.pod(&name)?.is_none() {
+            self.submit(&name, order)?;
+        }
+        self.await_machine(&name)?;
+        Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) })
+    }
+
+    fn delete(&self, id: &str) -> CloudResult<bool> {
+        let name = id.trim_start_matches(UNSCHEDULED);
+        // It is a VM by now, with its name as its id.
+        if name != id && self.pod(name)?.is_some_and(|pod| pod::is_scheduled(&pod)) {
+            return Ok(true);
+        }
+        // Secrets are never listed, so only its Pod leads to one.
+        self.api.delete(&format!("secrets/{name}"))?;
+        // A released node has no run. With 0 the Pod would count as gone before its processes are.
+        self.api.delete(&format!("pods/{name}?gracePeriodSeconds=1"))
+    }
+
+    fn boot_log(&self, id: &str) -> CloudResult<String> {
+        let pod = self.pod(id)?.ok_or_else(|| refused("its Pod is gone"))?;
+        match (self.api.log(id, pod::agent_container(&pod)), pod::troubles(&pod)) {
+            (Ok(log), troubles) => Ok(format!("{log}{troubles}")),
+            (Err(failure), troubles) if troubles.is_empty() => Err(failure),
+            // A container that has not started has no log.
+            (Err(_), troubles) => Ok(troubles),
+        }
+    }
+
+    fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
+        self.settings.sizes.iter().map(|(name, size)| size.offer(name)).collect()
+    }
+
+    /// The prices came with the sizes.
+    fn price(&self, _: &mut [SizeOffer]) -> CloudResult<()> {
+        Ok(())
+    }
+
+    /// Only a kubelet can tell whether an image exists. A pool without one follows the template.
+    fn image(&self, named: &str, _: bool) -> CloudResult<String> {
+        Ok(named.to_owned())
+    }
+
+    fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
+        let all = self.api.get("resourcequotas")?.unwrap_or_default();
+        let quotas = items(&all["items"]).iter().map(|quota| &quota["spec"]);
+        let for_all = quotas.filter(|quota| quota["scopes"].is_null() && quota["scopeSelector"].is_null());
+        let amounts =
+            for_all.flat_map(|quota| ["cpu", "requests.cpu", "limits.cpu"].map(|key| &quota["hard"][key]));
+        let amounts: Vec<u64> =
+            amounts.filter_map(Value::as_str).map(whole_cpus).collect::<Result<_, _>>()?;
+        let of_tiers =
+            |vcpu| [Tier::Dedicated, Tier::LowPriority].map(|tier| CloudLimit { family: None, tier, vcpu });
+        Ok(amounts.into_iter().min().into_iter().flat_map(of_tiers).collect())
+    }
+
+    fn probe(&self, order: &VmOrder) -> Vec<CheckFinding> {
+        let try_size = |size: &String| {
+            let pod = pod::manifest(&self.settings, &VmOrder { size: size.clone(), ..order.clone() });
+            match pod.and_then(|pod| self.api.create("pods", &pod, true)) {
+                Err(full) if full.kind == FailureKind::Quota => {
+                    CheckFinding::warning("quota", format!("size {size}: {full}"))
+                }
+                tried => {
+                    CheckFinding::of("template", tried.map(|()| format!("a Pod of size {size} is accepted")))
+                }
+            }
+        };
+        let mut found = vec![CheckFinding::of("permissions", self.try_rights(order))];
+        found.extend(self.settings.sizes.keys().map(try_size));
+        found.dedup();
+        found
+    }
+}
+
+/// Rounds down a quantity as the server writes it: `8`, `2500m`, `1k`.
+fn whole_cpus(quantity: &str) -> CloudResult<u64> {
+    let mut units = [("m", 1.0), ("", 1e3), ("k", 1e6), ("M", 1e9)].into_iter();
+    let milli =
+        units.find_map(|(unit, milli)| Some(quantity.strip_suffix(unit)?.parse::<f64>().ok()? * milli));
+    milli
+        .map(|milli| milli as u64 / 1000)
+        .ok_or_else(|| refused(format!("a ResourceQuota has `{quantity}` CPUs; write a plain number")))
+}

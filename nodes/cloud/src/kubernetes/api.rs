@@ -1,0 +1,95 @@
+//! Requests for the objects of one namespace, and what their failures mean.
+
+use super::kubeconfig::ClusterLogin;
+use crate::cloud::CloudResult;
+use crate::credentials::Expiring;
+use crate::http::{CloudResponse, text};
+use crate::settings::AccountSettings;
+use serde_json::Value;
+use std::sync::Arc;
+use tidegate_scheduler::rental::{CallFailure, FailureKind};
+use tidegate_scheduler::time::Millis;
+
+pub(super) struct KubernetesApi {
+    settings: AccountSettings,
+    login: Expiring<Arc<ClusterLogin>>,
+}
+
+impl KubernetesApi {
+    pub(super) fn new(settings: AccountSettings) -> KubernetesApi {
+        KubernetesApi { settings, login: Expiring::for_credentials() }
+    }
+
+    /// `None` if there is no such object.
+    pub(super) fn get(&self, path: &str) -> CloudResult<Option<Value>> {
+        self.call("GET", path, "", "NotFound")?.map(|response| response.json()).transpose()
+    }
+
+    /// An object that exists already counts as created.
+    pub(super) fn create(&self, kind: &str, object: &Value, is_dry_run: bool) -> CloudResult<()> {
+        // By default the server drops a mistyped key.
+        let path = format!("{kind}?fieldValidation=Strict{}", if is_dry_run { "&dryRun=All" } else { "" });
+        self.call("POST", &path, &object.to_string(), "AlreadyExists").map(drop)
+    }
+
+    /// Returns whether the object was gone before.
+    pub(super) fn delete(&self, path: &str) -> CloudResult<bool> {
+        Ok(self.call("DELETE", path, "", "NotFound")?.is_none())
+    }
+
+    pub(super) fn log(&self, pod: &str, container: &str) -> CloudResult<String> {
+        let path = format!("pods/{pod}/log?container={container}&tailLines=20&limitBytes=65536");
+        Ok(self.call("GET", &path, "", "NotFound")?.map(|response| response.text).unwrap_or_default())
+    }
+
+    /// `None` if the server refuses with the `expected` reason.
+    fn call(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        expected: &str,
+    ) -> CloudResult<Option<CloudResponse>> {
+        let mut response = self.send(method, path, body)?;
+        if response.status == 401 {
+            // A plugin may have handed out a token shortly before its end.
+            response = self.send(method, path, body)?;
+        }
+        if response.is_ok() {
+            return Ok(Some(response));
+        }
+        // A proxy in between answers with other text.
+        let status = response.json().unwrap_or_default();
+        if status["reason"] == expected {
+            return Ok(None);
+        }
+        let said = text(&status["message"]);
+        let kind = match response.status {
+            // Kubernetes has no code of its own for this.
+            403 if said.contains("exceeded quota") => FailureKind::Quota,
+            // Requests that come together conflict on the counters of a quota.
+            409 | 429 => {
+                let seconds = response.header("retry-after").and_then(|seconds| seconds.parse::<u32>().ok());
+                FailureKind::Throttled { wait: Millis::seconds(seconds.unwrap_or_default().into()) }
+            }
+            408 | 500.. => FailureKind::Uncertain,
+            _ => FailureKind::Refused,
+        };
+        let advice = if response.status == 401 { "; the credentials are wrong or have expired" } else { "" };
+        Err(CallFailure { kind, message: format!("Kubernetes answers {}: {said}{advice}", response.status) })
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> CloudResult<CloudResponse> {
+        let login = self.login.get(|| ClusterLogin::of(&self.settings).map(Arc::new))?;
+        let namespace = self.settings.namespace.as_deref().unwrap_or_default();
+        let url = format!("{}/api/v1/namespaces/{namespace}/{path}", login.server);
+        let mut headers = vec![("Content-Type", "application/json")];
+        headers.extend(login.authorization.as_deref().map(|value| ("Authorization", value)));
+        let response = login.http.send(method, &url, &headers, body);
+        // A file that was mended or renewed takes effect with the next request.
+        if !response.as_ref().is_ok_and(|response| ![401, 403].contains(&response.status)) {
+            self.login.set(None);
+        }
+        response
+    }
+}

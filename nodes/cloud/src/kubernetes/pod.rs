@@ -1,0 +1,225 @@
+//! Makes a node's Pod from the operator's template, and reads a Pod as a VM.
+
+use super::UNSCHEDULED;
+use crate::cloud::{CloudResult, TaggedVm, VmOrder, refused};
+use crate::http::{items, text};
+use crate::offers::SizeOffer;
+use crate::settings::{AccountSettings, micros};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tidegate_os::env_vars;
+use tidegate_scheduler::gpus::Gpus;
+use tidegate_scheduler::rental::VmState;
+use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use tidegate_scheduler::time::Millis;
+use tidegate_spec::MemorySize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The volume with the program and the runs.
+pub(crate) const ROOT: &str = "/tidegate";
+const BOOT: &str = "/tidegate-boot";
+/// A webhook may put other containers before that of the agent, so an annotation names it.
+const AGENT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// A kubelet would try for ever to start a container that waits for one of these reasons.
+const CANNOT_START: [&str; 4] =
+    ["ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "CreateContainerConfigError"];
+
+/// An entry of `sizes`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PodSize {
+    cpus: u32,
+    memory: String,
+    #[serde(default)]
+    gpus: u16,
+    /// The name under which a device plugin offers them.
+    gpu_resource: Option<String>,
+    #[serde(default)]
+    node_selector: BTreeMap<String, String>,
+    /// US dollars an hour.
+    #[serde(default)]
+    price: f64,
+}
+
+impl PodSize {
+    pub(crate) fn offer(&self, name: &str) -> CloudResult<SizeOffer> {
+        let wrong = |what: &str| refused(format!("sizes.{name}: {what}"));
+        let memory = self.memory.parse::<MemorySize>().ok().filter(|memory| memory.mib() >= 64);
+        let memory_mib =
+            memory.ok_or_else(|| wrong("`memory` is an amount from 64Mi, such as \"8Gi\""))?.mib();
+        if self.cpus == 0 || usize::from(self.gpus) > Gpus::COUNT || !(0.0..1e6).contains(&self.price) {
+            return Err(wrong(&format!(
+                "`cpus` is at least 1, `gpus` at most {}, and `price` at least 0",
+                Gpus::COUNT
+            )));
+        }
+        if self.gpus == 0 && self.gpu_resource.is_some() {
+            return Err(wrong("`gpu_resource` needs `gpus`, which says how many"));
+        }
+        let capacity = Resources { vcpu: self.cpus, memory_mib, gpu_milli: 1000 * u32::from(self.gpus) };
+        let price = micros(self.price);
+        let size =
+            VmSize { name: name.to_owned(), family: name.to_owned(), capacity, hourly_price_micros: price };
+        // A run that asks for a GPU and names no size expects one of NVIDIA.
+        let is_general = self.gpu_resource.as_ref().is_none_or(|name| name == "nvidia.com/gpu");
+        Ok(SizeOffer { size, low_priority_price: price, is_general })
+    }
+}
+
+pub(super) fn name(order: &VmOrder) -> String {
+    order.name().to_lowercase()
+}
+
+fn metadata(order: &VmOrder) -> Value {
+    // The value of a label cannot have the `/` of a pool's name.
+    let [owner, node, pool] = order.tags();
+    json!({"name": name(order), "labels": BTreeMap::from([owner, node]), "annotations": BTreeMap::from([pool])})
+}
+
+/// The user data holds a join token, and many may read Pods.
+pub(super) fn secret(order: &VmOrder) -> Value {
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(order), "immutable": true, "stringData": {"boot": order.user_data}})
+}
+
+/// The template is read for each Pod, so a change needs no restart.
+pub(super) fn manifest(settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
+    let path = settings.template.as_deref().unwrap_or(Path::new(""));
+    let template =
+        tidegate_spec::read_keys(path).map_err(|error| refused(format!("the template: {error}")))?;
+    fill(Value::Object(template), settings, order)
+        .map_err(|failure| refused(format!("{}: {failure}", path.display())))
+}
+
+fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
+    let size = settings.sizes.get(&order.size);
+    let size =
+        size.ok_or_else(|| refused(format!("the provider's `sizes` no longer have {}", order.size)))?;
+    let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(30);
+    if !pod["spec"]["containers"][0].is_object() {
+        return Err(refused("it has no `spec.containers`; write the manifest of a Pod"));
+    }
+    let first = &mut pod["spec"]["containers"][0];
+    if !first["command"].is_null() || !first["args"].is_null() {
+        return Err(refused(
+            "the first container executes the agent; remove its `command` and `args`, and use `setup` of a pool",
+        ));
+    }
+    if !order.image.is_empty() {
+        first["image"] = json!(order.image);
+    }
+    merge(first, container(size, order, grace)?, ".spec.containers[0]")?;
+    let mut own = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata(order), "spec": {
+        "restartPolicy": "Never",
+        "nodeSelector": size.node_selector,
+        "volumes": [
+            {"name": "tidegate", "emptyDir": {"sizeLimit": format!("{}Gi", order.disk_gb)}},
+            {"name": "tidegate-boot", "secret": {"secretName": name(order)}},
+        ],
+    }});
+    own["metadata"]["annotations"][AGENT_CONTAINER] = first["name"].clone();
+    if !order.zone.is_empty() {
+        own["spec"]["nodeSelector"][ZONE_LABEL] = json!(order.zone);
+    }
+    // Runs are users' code, so they get these only if the template says so.
+    for key in ["automountServiceAccountToken", "enableServiceLinks"] {
+        if pod["spec"][key].is_null() {
+            own["spec"][key] = false.into();
+        }
+    }
+    if let Some(class) = settings.low_priority_class.as_ref().filter(|_| order.tier == Tier::LowPriority) {
+        pod["spec"]["priorityClassName"] = json!(class);
+    }
+    // Tools that check a manifest want it to have a name.
+    pod["metadata"].as_object_mut().and_then(|metadata| metadata.remove("name"));
+    merge(&mut pod, own, "")?;
+    Ok(pod)
+}
+
+fn container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> {
+    let memory = format!("{}Mi", size.offer(&order.size)?.size.capacity.memory_mib);
+    let (mut amounts, mut env) = (json!({"cpu": size.cpus, "memory": memory}), Vec::new());
+    match size.gpus {
+        // CUDA's images ask NVIDIA's runtime for all GPUs of the machine.
+        0 => env.push(json!({"name": env_vars::NVIDIA_VISIBLE_DEVICES, "value": "void"})),
+        gpus => amounts[size.gpu_resource.as_deref().unwrap_or("nvidia.com/gpu")] = gpus.into(),
+    }
+    Ok(json!({
+        "command": ["sh", format!("{BOOT}/boot"), grace.to_string()],
+        "env": env,
+        "resources": {"requests": amounts, "limits": amounts},
+        "volumeMounts": [{"name": "tidegate", "mountPath": ROOT}, {"name": "tidegate-boot", "mountPath": BOOT, "readOnly": true}],
+    }))
+}
+
+/// Adds to maps and lists. A value that the template has otherwise is refused, never replaced.
+fn merge(template: &mut Value, own: Value, path: &str) -> CloudResult<()> {
+    match (template, own) {
+        (Value::Object(known), Value::Object(own)) => {
+            for (key, value) in own {
+                let path = format!("{path}.{key}");
+                merge(known.entry(key).or_insert(Value::Null), value, &path)?;
+            }
+        }
+        (Value::Array(known), Value::Array(own)) => known.extend(own),
+        (known, own) if known.is_null() || *known == own => *known = own,
+        (_, own) => return Err(refused(format!("remove `{path}`, which Tidegate sets to {own}"))),
+    }
+    Ok(())
+}
+
+pub(super) fn agent_container(pod: &Value) -> &str {
+    text(&pod["metadata"]["annotations"][AGENT_CONTAINER])
+}
+
+pub(super) fn is_scheduled(pod: &Value) -> bool {
+    !text(&pod["spec"]["nodeName"]).is_empty()
+}
+
+pub(super) fn why_unscheduled(pod: &Value) -> &str {
+    let condition =
+        items(&pod["status"]["conditions"]).iter().find(|condition| condition["type"] == "PodScheduled");
+    condition.and_then(|condition| condition["message"].as_str()).unwrap_or("no scheduler has looked at it")
+}
+
+fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|key| items(&pod["status"][key]))
+}
+
+/// What the kubelet says of a Pod and of its containers that do not run, in lines.
+pub(super) fn troubles(pod: &Value) -> String {
+    let states = containers(pod)
+        .flat_map(|it| ["waiting", "terminated"].map(|state| (text(&it["name"]), &it["state"][state])));
+    let told = states
+        .chain([("Pod", &pod["status"])])
+        .filter(|(_, state)| !["", "Completed"].contains(&text(&state["reason"])));
+    told.map(|(name, state)| format!("{name}: {} {}\n", text(&state["reason"]), text(&state["message"])))
+        .collect()
+}
+
+pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
+    let (metadata, status) = (&pod["metadata"], &pod["status"]);
+    // A sidecar keeps a Pod running after its agent has ended.
+    let has_ended = |container: &Value| {
+        CANNOT_START.contains(&text(&container["state"]["waiting"]["reason"])) && status["phase"] == "Pending"
+            || container["name"] == agent_container(pod) && container["state"]["terminated"].is_object()
+    };
+    let (prefix, state) = if !is_scheduled(pod) {
+        (UNSCHEDULED, VmState::Leftover)
+    } else if ["Succeeded", "Failed"].contains(&text(&status["phase"])) || containers(pod).any(has_ended) {
+        ("", VmState::Stopped)
+    } else {
+        ("", VmState::Live)
+    };
+    let id = format!("{prefix}{}", text(&metadata["name"]));
+    let mut tagged = TaggedVm::of(&id, state, |label| metadata["labels"][label].as_str())?;
+    tagged.vm.zone = text(&pod["spec"]["nodeSelector"][ZONE_LABEL]).to_owned();
+    tagged.vm.address = text(&status["podIP"]).to_owned();
+    let end = OffsetDateTime::parse(text(&metadata["deletionTimestamp"]), &Rfc3339).ok();
+    tagged.vm.notice =
+        end.map(|end| Millis((end - OffsetDateTime::now_utc()).whole_milliseconds().max(0) as u64));
+    Some(tagged)
+}

@@ -1,0 +1,170 @@
+//! Azure ML's REST API, so that its SDK `azure-ai-ml` works unchanged. `tidegate_spec` translates the bodies.
+
+mod assets;
+mod batch;
+pub(crate) mod blob;
+mod computes;
+mod datastores;
+mod history;
+mod jobs;
+mod keys;
+mod log;
+mod online;
+mod operations;
+mod references;
+mod schedules;
+mod workspaces;
+
+use super::arm::{self, ArmCall, escape};
+use super::table::Route;
+use crate::guard::RouteNeed::InWorkspace;
+use crate::problem::ApiResult;
+use actix_web::http::Method;
+use actix_web::{FromRequest, Handler, Responder};
+use serde_json::{Value, json};
+use tidegate_api::{AssetView, Page, Timestamp};
+use tidegate_scheduler::access::AccessRole;
+use tidegate_spec::{RestKind, write_rest};
+
+const PROVIDER: &str = "Microsoft.MachineLearningServices";
+/// The location of every workspace. The SDK gives it to new computes.
+const LOCATION: &str = "local";
+/// The label of an asset, or the tag of a run, that lists leave out.
+const ARCHIVED: &str = "azureml.archived";
+
+pub(super) fn routes() -> impl Iterator<Item = Route> {
+    [
+        workspaces::routes(),
+        computes::routes(),
+        jobs::routes(),
+        history::routes(),
+        assets::routes(),
+        datastores::routes(),
+        blob::routes(),
+        schedules::routes(),
+        online::routes(),
+        keys::routes(),
+        batch::routes(),
+        operations::routes(),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// A route that needs a role in a workspace. `~` stands for the workspace's path.
+fn route<F, Args>(method: Method, path: &str, role: AccessRole, handler: F) -> Route
+where
+    F: Handler<Args> + Send + Sync,
+    Args: FromRequest + 'static,
+    F::Output: Responder + 'static,
+{
+    let template = path.replace('~', &workspace_id("{subscription}", "{group}", "{workspace}"));
+    arm::route(method, &template, InWorkspace(role), handler)
+}
+
+fn workspace_id(subscription: &str, group: &str, workspace: &str) -> String {
+    format!(
+        "/subscriptions/{subscription}/resourceGroups/{group}/providers/{PROVIDER}/workspaces/{workspace}"
+    )
+}
+
+/// The id of the request's workspace.
+fn scope(call: &ArmCall) -> String {
+    workspace_id(call.part("subscription"), call.part("group"), &call.workspace)
+}
+
+/// The path below `/api/v1` of what the request names.
+fn named(call: &ArmCall, plural: &str) -> String {
+    format!("/{plural}/{}", escape(call.part("name")))
+}
+
+/// A resource with its id, name and type. `path` lies below the workspace, such as `data/iris/versions/1`.
+fn resource(call: &ArmCall, path: &str, mut body: Value) -> Value {
+    let kinds: Vec<&str> = path.split('/').step_by(2).collect();
+    body["id"] = format!("{}/{path}", scope(call)).into();
+    body["name"] = path.rsplit('/').next().into();
+    body["type"] = format!("{PROVIDER}/workspaces/{}", kinds.join("/")).into();
+    body
+}
+
+/// The resource for the keys of one of our files, with further properties.
+fn written(call: &ArmCall, path: &str, (kind, keys): (RestKind, &Value), properties: Value) -> Value {
+    let mut body = write_rest(kind, keys, &scope(call));
+    body["properties"]["provisioningState"] = "Succeeded".into();
+    extend(&mut body["properties"], properties);
+    resource(call, path, body)
+}
+
+fn extend(object: &mut Value, more: Value) {
+    let Value::Object(more) = more else { return };
+    more.into_iter().for_each(|(key, value)| object[key] = value);
+}
+
+/// Takes a key out of an object.
+fn remove(object: &mut Value, key: &str) -> Value {
+    object.as_object_mut().and_then(|keys| keys.shift_remove(key)).unwrap_or_default()
+}
+
+/// Adds who has created a resource, and when.
+fn signed(mut body: Value, user: Option<&str>, at: Option<&Timestamp>) -> Value {
+    body["systemData"] =
+        json!({"createdAt": at, "createdBy": user, "createdByType": "User", "lastModifiedAt": at});
+    body
+}
+
+/// Whether a list has an item, by its `listViewType`.
+fn is_listed(call: &ArmCall, is_archived: bool) -> bool {
+    match call.query("listViewType") {
+        Some("All") => true,
+        Some("ArchivedOnly" | "DisabledOnly") => is_archived,
+        _ => !is_archived,
+    }
+}
+
+/// The definition of an asset of which the server keeps one version, and when that was added.
+async fn latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult<(Value, Option<Timestamp>)> {
+    let view: AssetView = call.get(&format!("/{plural}/{}/versions/latest", escape(name))).await?;
+    Ok((view.definition.unwrap_or_default(), view.added_at))
+}
+
+/// Replaces such an asset. Azure's bodies have no place for some of its keys, so those stay as they are.
+async fn apply(call: &ArmCall, plural: &str, name: &str, mut keys: Value) -> ApiResult<()> {
+    let known = arm::optional(latest(call, plural, name).await)?.unwrap_or_default().0;
+    for key in ["tidegate", "resources", "compute", "queue_settings"] {
+        if keys[key].is_null() && !known[key].is_null() {
+            keys[key] = known[key].clone();
+        }
+    }
+    call.send(Method::PUT, &format!("/{plural}/{}", escape(name)), &json!({"definition": keys}))
+        .await
+        .map(drop)
+}
+
+async fn delete_latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult {
+    let path = format!("/{plural}/{}/versions", escape(name));
+    let view: AssetView = call.get(&format!("{path}/latest")).await?;
+    call.respond(Method::DELETE, &format!("{path}/{}", view.version), &Value::Null).await
+}
+
+async fn names(call: &ArmCall, plural: &str) -> ApiResult<Vec<String>> {
+    let all: Page<AssetView> = call.get(&format!("/{plural}")).await?;
+    Ok(all.items.into_iter().filter(|view| view.latest).map(|view| view.name).collect())
+}
+
+/// Answers with the views of these names, without those that were deleted meanwhile.
+async fn list_of(
+    call: &ArmCall,
+    names: Vec<String>,
+    view: impl AsyncFn(&ArmCall, &str) -> ApiResult<Value>,
+) -> ApiResult {
+    let mut items = Vec::new();
+    for name in names {
+        items.extend(arm::optional(view(call, &name).await)?);
+    }
+    call.page(items, None)
+}
+
+/// The value of a tag. The SDK sends numbers as they are.
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}

@@ -1,0 +1,186 @@
+//! The part of Azure's Blob Storage by which the SDK moves files. A workspace is an account, and a datastore a container.
+//!
+//! The SDK sends no token here but a shared access signature (SAS): a ticket that stands for its user below one path.
+
+pub(crate) mod upload;
+pub(super) mod view;
+
+use super::{log, route, workspace_id};
+use crate::app::App;
+use crate::body_stream::blob_body;
+use crate::guard::SESSION_LIFETIME;
+use crate::problem::{ApiError, ApiResult, internal, unauthorized};
+use crate::routes::arm::{ArmCall, escape};
+use crate::routes::table::Route;
+use actix_web::dev::ServiceRequest;
+use actix_web::http::header;
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use futures_util::{StreamExt, stream};
+use serde_json::Value;
+use std::future::ready;
+use std::time::Duration;
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use view::{BlobContent, ListedBlob};
+
+/// The datastore with the logs and outputs of jobs.
+pub(super) const ARTIFACT_STORE: &str = "workspaceartifactstore";
+const SERVICE: &str = "/blob/v1.0";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/blob/v1.0~/{container}", Reader, list),
+        route(Method::GET, "/blob/v1.0~/{container}/{path}", Reader, get),
+        route(Method::HEAD, "/blob/v1.0~/{container}/{path}", Reader, head),
+        route(Method::PUT, "/blob/v1.0~/{container}/{path}", Contributor, upload::put),
+        route(Method::GET, "~/codes/{name}/versions", Reader, upload::list_code),
+        route(
+            Method::POST,
+            "~/codes/{name}/versions/{version}/startPendingUpload",
+            Contributor,
+            upload::start_code,
+        ),
+        route(Method::PUT, "~/codes/{name}/versions/{version}", Contributor, upload::finish_code),
+    ]
+}
+
+fn account_path(call: &ArmCall) -> String {
+    format!("{SERVICE}{}/", workspace_id("-", "-", &call.workspace))
+}
+
+/// The SDK asks `https://NAME.blob.core.windows.net`. With this name the domain is only a fragment of our URL.
+pub(super) fn account_name(call: &ArmCall) -> String {
+    format!("{}{}#", call.origin().rsplit('/').next().unwrap_or_default(), account_path(call))
+}
+
+/// A SAS for the workspace's account. The SDK fetches one for each upload, so it carries the id of that.
+pub(super) fn signature(call: &ArmCall, upload: &str) -> ApiResult<String> {
+    let ticket =
+        call.app.guard.sessions.ticket(&call.grant(false, SESSION_LIFETIME)?, &account_path(call))?;
+    Ok(format!("si={upload}&sig={ticket}"))
+}
+
+pub(super) fn log_url(call: &ArmCall, run: &str) -> ApiResult<String> {
+    let path =
+        format!("{}{ARTIFACT_STORE}/ExperimentRun/dcid.{}/{}", account_path(call), escape(run), log::FILE);
+    let ticket = call.app.guard.sessions.ticket(&call.grant(true, Duration::from_mins(10))?, &path)?;
+    Ok(format!("{}{path}?sig={ticket}", call.origin()))
+}
+
+/// Gives a request with a valid SAS a session key of its user.
+pub(crate) fn let_signature_in(app: &App, request: &mut ServiceRequest) -> ApiResult<()> {
+    let given = request.query_string().split('&').find_map(|pair| pair.strip_prefix("sig="));
+    let Some(given) = given.filter(|_| request.path().starts_with(SERVICE)) else { return Ok(()) };
+    let opened = app.guard.sessions.open_ticket(given).ok();
+    let (grant, _) = opened
+        .filter(|(_, below)| below.starts_with(SERVICE) && request.path().starts_with(below.as_str()))
+        .ok_or_else(|| {
+            unauthorized("the signature is wrong, has expired, or is for another path; repeat the call")
+        })?;
+    request.headers_mut().insert(header::AUTHORIZATION, app.guard.sessions.bearer(&grant)?);
+    Ok(())
+}
+
+/// The name of the request's blob. Only `load` undoes all escapes.
+fn blob_name(call: &ArmCall) -> ApiResult<String> {
+    Ok(call.request.match_info().load::<Vec<String>>().map_err(internal)?.pop().unwrap_or_default())
+}
+
+/// The prefix names a file or a folder.
+async fn list(call: ArmCall) -> ApiResult {
+    let mut xml = String::from("<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults><Blobs>");
+    for ListedBlob { name, size, .. } in view::below(&call, call.query("prefix").unwrap_or_default()).await? {
+        xml += &format!("<Blob><Name Encoded=\"true\">{}</Name><Properties>", escape(&name));
+        xml += &format!(
+            "<Content-Length>{size}</Content-Length><BlobType>BlockBlob</BlobType></Properties></Blob>"
+        );
+    }
+    Ok(HttpResponse::Ok()
+        .content_type("application/xml")
+        .body(xml + "</Blobs><NextMarker/></EnumerationResults>"))
+}
+
+/// The request's blob, and the head of the response.
+async fn find(call: &ArmCall) -> ApiResult<(ListedBlob, HttpResponseBuilder)> {
+    let name = blob_name(call)?;
+    let found = view::below(call, &name).await?.into_iter().find(|blob| blob.name == name);
+    let blob = found.ok_or_else(|| {
+        ApiError::new(404, "BlobNotFound", "Not found", format!("there is no file {name:.300}"))
+    })?;
+    let mut response = HttpResponse::Ok();
+    response.content_type("application/octet-stream").insert_header(("x-ms-blob-type", "BlockBlob"));
+    if let BlobContent::Stored(digest) = blob.content {
+        let tag = format!("\"{digest}\"");
+        if call.request.headers().get(header::IF_MATCH).is_some_and(|wanted| *wanted != tag) {
+            return Err(ApiError::new(
+                412,
+                "ConditionNotMet",
+                "The file has changed",
+                "the file has changed; download it again",
+            ));
+        }
+        response.insert_header((header::ETAG, tag));
+    }
+    Ok((blob, response))
+}
+
+async fn head(call: ArmCall) -> ApiResult {
+    let (blob, mut response) = find(&call).await?;
+    // An upload appears whole in the cluster's store, so the SDK need not send it again.
+    if let (Some((hash, _)), BlobContent::Stored(_)) =
+        (blob.name.strip_prefix(upload::FOLDER).and_then(|rest| rest.split_once('/')), blob.content)
+    {
+        response.insert_header(("x-ms-meta-upload_status", "completed"));
+        response.insert_header(("x-ms-meta-name", escape(hash))).insert_header(("x-ms-meta-version", "1"));
+    }
+    Ok(response.no_chunking(blob.size).streaming(stream::empty::<std::io::Result<_>>()))
+}
+
+async fn get(call: ArmCall) -> ApiResult {
+    let (ListedBlob { size, content, .. }, mut response) = find(&call).await?;
+    let headers = call.request.headers();
+    let range = headers.get("x-ms-range").or(headers.get(header::RANGE)).and_then(|range| {
+        let (first, last) = range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+        Some((
+            first.parse::<u64>().ok()?,
+            last.parse().map_or(size, |last: u64| last.saturating_add(1).min(size)),
+        ))
+    });
+    // Other content can only be read from its start. The client takes all of it in the answer to its first request.
+    let is_stored = matches!(content, BlobContent::Stored(_));
+    let (first, end) = range.map_or((0, size), |(first, end)| (first, if is_stored { end } else { size }));
+    if range.is_some() {
+        if first >= end || (first > 0 && !is_stored) {
+            return Err(ApiError::new(
+                416,
+                "InvalidRange",
+                "There is no such range",
+                format!("the file cannot be read from byte {first}"),
+            ));
+        }
+        response
+            .status(StatusCode::PARTIAL_CONTENT)
+            .insert_header((header::CONTENT_RANGE, format!("bytes {first}-{}/{size}", end - 1)));
+    }
+    Ok(match content {
+        BlobContent::Stored(digest) => {
+            let (_, body) = blob_body(&call.app, digest, first)
+                .await?
+                .ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
+            let body = body.scan((end - first) as usize, |left, piece| {
+                let is_open = *left > 0;
+                let piece = piece
+                    .map(|piece| piece.slice(..piece.len().min(*left)))
+                    .inspect(|piece| *left -= piece.len());
+                ready(is_open.then_some(piece))
+            });
+            response.no_chunking(end - first).streaming(body)
+        }
+        BlobContent::Remote(query) => {
+            let file =
+                call.respond(Method::GET, &format!("/data-files/content?{query}"), &Value::Null).await?;
+            response.no_chunking(size).body(file.into_body())
+        }
+        BlobContent::Log(bytes) => response.body(bytes),
+    })
+}

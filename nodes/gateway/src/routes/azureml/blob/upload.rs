@@ -1,0 +1,241 @@
+//! Uploads. The SDK sends a folder file by file, and a large file block by block. Each is stored at once; this controller
+//! remembers their names until the SDK confirms the folder, which then appears whole by one change.
+
+use super::{account_path, blob_name, signature, view};
+use crate::app::blocking;
+use crate::body_stream::store_body;
+use crate::guard::SESSION_LIFETIME;
+use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
+use crate::request_memory;
+use crate::routes::arm::{ArmCall, ok, unsupported};
+use crate::routes::azureml::resource;
+use crate::routes::mlflow::artifacts::tree_of;
+use actix_web::http::Method;
+use actix_web::{HttpResponse, web};
+use dashmap::DashMap;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::time::Instant;
+use tidegate_store::tracking::StoredFile;
+use tidegate_store::{BlobReader, BlobStore, Digest, FolderTree, TreeKind};
+
+/// Where the SDK puts local files in a datastore.
+pub(super) const FOLDER: &str = "LocalUpload/";
+/// Begins the name of the container for one upload of code. No datastore has such a name.
+pub(super) const CODE: &str = "-code-";
+/// The memory for the open uploads of one user, and what an entry takes beyond its name.
+const BYTES_OF_USER: usize = 64 << 20;
+const ENTRY_BYTES: usize = 128;
+/// Enough for the 50,000 blocks that Azure allows.
+const BLOCK_LIST_BYTES: usize = 8 << 20;
+
+pub(crate) struct OpenUploads {
+    /// Begins the ids of this process. Another one lacks the earlier files of an upload, and must not take the rest for all.
+    process: String,
+    /// By user, and by workspace, container and id.
+    of_users: DashMap<String, BTreeMap<String, OpenUpload>>,
+}
+
+struct OpenUpload {
+    begun: Instant,
+    bytes: usize,
+    /// By the name of the file and the id of the block, which is empty for a whole file.
+    parts: BTreeMap<(String, String), (Digest, u64)>,
+    /// The stored folder, once it was confirmed.
+    folder: Option<Digest>,
+}
+
+impl Default for OpenUploads {
+    fn default() -> OpenUploads {
+        OpenUploads { process: format!("{:016x}", rand::random::<u64>()), of_users: DashMap::new() }
+    }
+}
+
+impl OpenUploads {
+    pub(crate) fn new_id(&self) -> String {
+        format!("{}{:016x}", self.process, rand::random::<u64>())
+    }
+}
+
+/// Works on an upload of the caller, which grows by so many bytes.
+fn with_upload<T>(
+    call: &ArmCall,
+    (container, id): (&str, &str),
+    bytes: usize,
+    work: impl FnOnce(&mut OpenUpload) -> T,
+) -> ApiResult<T> {
+    let uploads = &call.app.uploads;
+    if !id.starts_with(&uploads.process) {
+        let detail = "this upload was begun at another controller, or before a restart; repeat the call";
+        return Err(ApiError::new(409, "upload-lost", "The upload is not known", detail));
+    }
+    let mut own = uploads.of_users.entry(call.caller.user().to_owned()).or_default();
+    // Their signatures have expired.
+    own.retain(|_, upload| upload.begun.elapsed() < SESSION_LIFETIME);
+    if own.iter().map(|(key, upload)| key.len() + ENTRY_BYTES + upload.bytes).sum::<usize>() + bytes
+        > BYTES_OF_USER
+    {
+        return Err(too_large(
+            "your unfinished uploads have too many files; `tidegate data cp` copies large folders",
+        ));
+    }
+    let new = || OpenUpload { begun: Instant::now(), bytes: 0, parts: BTreeMap::new(), folder: None };
+    let upload = own.entry(format!("{}/{container}/{id}", call.workspace)).or_insert_with(new);
+    upload.bytes += bytes;
+    Ok(work(upload))
+}
+
+fn upload_of(call: &ArmCall) -> (&str, &str) {
+    (call.part("container"), call.query("si").unwrap_or_default())
+}
+
+/// The body comes first, so that the call does not read it as JSON.
+pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
+    let (name, app) = (blob_name(&call)?, &call.app);
+    if !name.starts_with(FOLDER) && !call.part("container").starts_with(CODE) {
+        return Err(unsupported(
+            "only the uploads of `azure-ai-ml` are taken here; `tidegate data cp` writes other files",
+        ));
+    }
+    let limit = app.config.limits.blob;
+    let stored = match call.query("comp") {
+        None | Some("block") => {
+            store_body(app, &call.request, body, ("a file", limit), |reader| {
+                app.controller.blobs().put_stream(reader, None, limit)
+            })
+            .await?
+        }
+        Some("blocklist") => join_blocks(&call, &name, body).await?,
+        Some("metadata") => return confirm(&call).await.map(|()| HttpResponse::Ok().finish()),
+        Some(other) => {
+            return Err(unsupported(format!(
+                "Tidegate has no counterpart of `comp={other:.40}` of Blob Storage"
+            )));
+        }
+    };
+    let block = call.query("blockid").unwrap_or_default().to_owned();
+    with_upload(&call, upload_of(&call), name.len() + block.len() + ENTRY_BYTES, |upload| {
+        upload.parts.insert((name, block), stored)
+    })?;
+    Ok(HttpResponse::Created().insert_header(("etag", format!("\"{}\"", stored.0))).finish())
+}
+
+async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiResult<(Digest, u64)> {
+    let too_long = || too_large(format!("a list of blocks has at most {BLOCK_LIST_BYTES} bytes"));
+    let (list, _memory) = request_memory::receive(
+        &call.app.memory.batches,
+        call.request.headers(),
+        &mut body,
+        BLOCK_LIST_BYTES,
+        too_long,
+    )
+    .await?;
+    let list = String::from_utf8_lossy(&list);
+    let ids = list.split('<').filter_map(|element| {
+        ["Latest>", "Uncommitted>", "Committed>"].iter().find_map(|tag| element.strip_prefix(tag))
+    });
+    let blocks = with_upload(call, upload_of(call), 0, |upload| {
+        ids.map(|id| upload.parts.get(&(name.to_owned(), id.to_owned())).copied()).collect::<Option<Vec<_>>>()
+    })?;
+    let blocks = blocks.ok_or_else(|| bad_request("the list names a block that was not uploaded"))?;
+    let blobs = call.app.controller.blobs();
+    blobs.check_room_for(blocks.iter().map(|(_, size)| size).sum())?;
+    let reader = JoinedBlocks { store: blobs.local().clone(), left: blocks.into_iter(), open: None };
+    Ok(blobs.put_stream(reader, None, call.app.config.limits.blob).await?)
+}
+
+/// Reads stored blocks one after the other, with one open file.
+struct JoinedBlocks {
+    store: BlobStore,
+    left: std::vec::IntoIter<(Digest, u64)>,
+    open: Option<BlobReader>,
+}
+
+impl Read for JoinedBlocks {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let count = self.open.as_mut().map_or(Ok(0), |block| block.read(into))?;
+            if count > 0 || into.is_empty() {
+                return Ok(count);
+            }
+            let Some((digest, _)) = self.left.next() else { return Ok(0) };
+            self.open = Some(
+                self.store.open_blob(&digest).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?,
+            );
+        }
+    }
+}
+
+/// The SDK ends an upload by setting the metadata of its first file.
+async fn confirm(call: &ArmCall) -> ApiResult<()> {
+    let files: Vec<StoredFile> = with_upload(call, upload_of(call), 0, |upload| {
+        let whole = upload.parts.iter().filter(|((_, block), _)| block.is_empty());
+        whole.map(|((path, _), &(digest, size))| StoredFile { path: path.clone(), digest, size }).collect()
+    })?;
+    if files.is_empty() {
+        return Ok(());
+    }
+    let (container, limit) = (call.part("container"), call.app.config.limits.folder);
+    let is_code = container.starts_with(CODE);
+    let tree = blocking(move || folder_of(files, is_code)).await?;
+    if tree.total_bytes() > limit {
+        return Err(too_large(format!("a folder has at most {limit} bytes")));
+    }
+    let digest = call.app.admission.store_tree(&call.workspace, &tree).await?;
+    if !is_code {
+        call.send(
+            Method::POST,
+            "/data-files",
+            &json!({"from": format!("tree:{digest}"), "to": view::uri(container, "")}),
+        )
+        .await?;
+    }
+    with_upload(call, upload_of(call), 0, |upload| {
+        (upload.parts, upload.bytes, upload.folder) = (BTreeMap::new(), 0, Some(digest))
+    })
+}
+
+fn folder_of(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTree> {
+    if !is_code {
+        return tree_of(files);
+    }
+    // Each name begins with that of the local folder, unless the code is one file.
+    for file in &mut files {
+        file.path.drain(..file.path.find('/').map_or(0, |slash| slash + 1));
+    }
+    // Blobs have no modes, and `./train.sh` must work.
+    let mut entries = tree_of(files)?.entries().to_vec();
+    for entry in &mut entries {
+        if let TreeKind::File { executable, .. } = &mut entry.kind {
+            *executable = true;
+        }
+    }
+    FolderTree::new(entries).map_err(internal)
+}
+
+/// The SDK looks for code by a hash of its own. Code is no asset here, so it is sent again, and stored once.
+pub(super) async fn list_code(call: ArmCall) -> ApiResult {
+    call.page(Vec::new(), None)
+}
+
+pub(super) async fn start_code(call: ArmCall) -> ApiResult {
+    let id = call.app.uploads.new_id();
+    let url = format!("{}{}{CODE}{id}", call.origin(), account_path(&call));
+    let credential = json!({"credentialType": "SAS", "sasUri": format!("{url}?{}", signature(&call, &id)?)});
+    ok(
+        json!({"pendingUploadId": id, "blobReferenceForConsumption": {"blobUri": url, "credential": credential}}),
+    )
+}
+
+/// Names the code by its digest.
+pub(super) async fn finish_code(call: ArmCall) -> ApiResult {
+    let uri = call.body["properties"]["codeUri"].as_str().unwrap_or_default();
+    let unknown = || unsupported("code must be a local folder or file, which the SDK uploads");
+    let upload = uri
+        .split('/')
+        .find_map(|container| Some((container, container.strip_prefix(CODE)?)))
+        .ok_or_else(unknown)?;
+    let digest = with_upload(&call, upload, 0, |upload| upload.folder)?.ok_or_else(unknown)?;
+    ok(resource(&call, &format!("codes/{digest}/versions/1"), json!({"properties": call.body["properties"]})))
+}

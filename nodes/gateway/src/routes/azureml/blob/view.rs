@@ -1,0 +1,199 @@
+//! What the containers hold. `workspaceartifactstore` stores nothing itself; its folders show other content:
+//!
+//! | folder | shows |
+//! |---|---|
+//! | `ExperimentRun/dcid.RUN` | the log, the default output and what was logged with MLflow |
+//! | `Outputs/RUN/OUTPUT` | a named output |
+//! | `Folders/DIGEST/NAME`, `Files/DIGEST` | stored content, such as that of a model |
+
+use super::{ARTIFACT_STORE, upload};
+use crate::problem::{ApiResult, bad_request};
+use crate::routes::arm::{ArmCall, escape, optional};
+use crate::routes::assets::data::files::{self, DataPathQuery};
+use crate::routes::assets::data::source::FoundFiles;
+use crate::routes::azureml::log;
+use tidegate_api::{DataListing, OutputList, OutputView, Page, RunDetails};
+use tidegate_store::Digest;
+
+pub(super) struct ListedBlob {
+    pub(super) name: String,
+    pub(super) size: u64,
+    pub(super) content: BlobContent,
+}
+
+pub(super) enum BlobContent {
+    Stored(Digest),
+    /// The query that names it at `/data-files`.
+    Remote(String),
+    Log(Vec<u8>),
+}
+
+pub(super) fn uri(datastore: &str, path: &str) -> String {
+    format!("azureml://datastores/{datastore}/paths/{path}")
+}
+
+pub(crate) fn output_uri(run: &str, output: &str) -> String {
+    uri(ARTIFACT_STORE, &format!("Outputs/{run}/{output}/"))
+}
+
+/// An address that the SDK can download. Without the name of a folder, the only file of stored content is meant.
+pub(crate) async fn content_uri(call: &ArmCall, address: &str, folder: Option<&str>) -> ApiResult<String> {
+    Ok(match (address.strip_prefix("tree:"), folder) {
+        (None, _) => address.to_owned(),
+        (Some(digest), Some(name)) => uri(ARTIFACT_STORE, &format!("Folders/{digest}/{name}/")),
+        (Some(digest), None) => {
+            let file = at(call, &format!("Files/{digest}/"), address, "").await?.pop();
+            file.map_or_else(|| address.to_owned(), |file| uri(ARTIFACT_STORE, &file.name))
+        }
+    })
+}
+
+/// Our address for one that only the facade knows.
+pub(crate) async fn own_address(call: &ArmCall, address: &str) -> ApiResult<Option<String>> {
+    let account = format!("{}{}", call.origin(), super::account_path(call));
+    if let Some((container, path)) = address.strip_prefix(&account).and_then(|rest| rest.split_once('/')) {
+        return Ok(Some(uri(container, path)));
+    }
+    let Some(path) = address.strip_prefix(&uri(ARTIFACT_STORE, "")) else { return Ok(None) };
+    Ok(match path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>()[..] {
+        ["Folders" | "Files", digest, _] => Some(format!("tree:{digest}")),
+        ["Folders", digest, _, ref rest @ ..] => {
+            Some(stored_below(call, &format!("tree:{digest}"), &rest.join("/")).await?.0)
+        }
+        ["Outputs", run, output, ref rest @ ..] => {
+            Some(format!("azureml://jobs/{run}/outputs/{output}/paths/{}", rest.join("/")))
+        }
+        ["ExperimentRun", run, ref rest @ ..] => run
+            .strip_prefix("dcid.")
+            .map(|run| format!("azureml://jobs/{run}/outputs/artifacts/paths/{}", rest.join("/"))),
+        _ => None,
+    })
+}
+
+/// The content address of files in the cluster's store, and whether its only file is meant.
+pub(crate) async fn stored(call: &ArmCall, address: &str) -> ApiResult<(String, bool)> {
+    stored_below(call, address, "").await
+}
+
+async fn stored_below(call: &ArmCall, address: &str, below: &str) -> ApiResult<(String, bool)> {
+    let listing: DataListing =
+        call.get(&format!("/data-files?recursive=true&limit=1&{}", query(address, below))).await?;
+    let tree = listing.tree.ok_or_else(|| {
+        bad_request(format!(
+            "{address:.300} is not in the cluster's store; give a local path, or one in workspaceblobstore"
+        ))
+    })?;
+    Ok((format!("tree:{tree}"), listing.is_file))
+}
+
+fn query(address: &str, below: &str) -> String {
+    format!("path={}&below={}", escape(address), escape(below))
+}
+
+/// The file with this name in the request's container, or the files in the folder with it.
+pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<ListedBlob>> {
+    let parts: Vec<&str> = name.split('/').collect();
+    let top = |depth: usize| format!("{}/", parts[..depth].join("/"));
+    let mut all = match (call.part("container"), &parts[..]) {
+        (ARTIFACT_STORE, ["ExperimentRun", run, ..]) => {
+            of_run(call, &top(2), run.strip_prefix("dcid.").unwrap_or(run), name).await?
+        }
+        (ARTIFACT_STORE, ["Outputs", run, output, ..]) => {
+            let outputs: OutputList = call.get(&format!("/runs/{}/outputs", escape(run))).await?;
+            let stored =
+                outputs.items.iter().find(|it| it.name == *output).map(|it| format!("tree:{}", it.tree));
+            at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
+                .await?
+        }
+        (ARTIFACT_STORE, ["Folders", digest, _, ..]) => {
+            at(call, &top(3), &format!("tree:{digest}"), name).await?
+        }
+        (ARTIFACT_STORE, ["Files", digest, ..]) => at(call, &top(2), &format!("tree:{digest}"), name).await?,
+        (container, _) if container == ARTIFACT_STORE || container.starts_with(upload::CODE) => Vec::new(),
+        (container, _) => at(call, "", &uri(container, ""), name).await?,
+    };
+    all.retain(|blob| blob.name.starts_with(name));
+    Ok(all)
+}
+
+/// What lies at `name`, if the files at `address` are shown in the folder `top`.
+async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<ListedBlob>> {
+    let below = name.strip_prefix(top).unwrap_or_default().trim_matches('/');
+    let wanted = DataPathQuery { path: address.to_owned(), below: Some(below.to_owned()) };
+    let inside = |path: &str, is_file: bool| match below {
+        "" => path.to_owned(),
+        _ if is_file => below.to_owned(),
+        _ => format!("{below}/{path}"),
+    };
+    let blob = |path: &str, size, content| ListedBlob { name: format!("{top}{path}"), size, content };
+    Ok(match optional(files::find(&call.app, &call.caller, &call.workspace, &wanted).await)? {
+        None => Vec::new(),
+        Some(FoundFiles::Stored(tree, is_file)) => tree
+            .files()
+            .map(|(path, digest, size)| blob(&inside(path, is_file), size, BlobContent::Stored(digest)))
+            .collect(),
+        Some(FoundFiles::Remote(_)) => {
+            let list = async |below| {
+                call.get::<DataListing>(&format!(
+                    "/data-files?recursive=true&limit={}&{}",
+                    u32::MAX,
+                    query(address, below)
+                ))
+                .await
+            };
+            let mut listing = optional(list(below).await)?;
+            // An output may be a single file, which is shown in a folder.
+            let is_only = listing.is_none() && !top.is_empty();
+            if is_only {
+                listing = optional(list("").await)?
+                    .filter(|it| it.is_file && it.items.iter().all(|file| file.path == below));
+            }
+            let DataListing { items, is_file, .. } = listing.unwrap_or_default();
+            let files = items
+                .iter()
+                .filter(|entry| !entry.is_folder)
+                .map(|entry| (inside(&entry.path, is_file), entry.size));
+            files
+                .map(|(path, size)| {
+                    blob(&path, size, BlobContent::Remote(query(address, if is_only { "" } else { &path })))
+                })
+                .collect()
+        }
+    })
+}
+
+async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<ListedBlob>> {
+    let (run, mut all) = (escape(run), Vec::new());
+    let details: RunDetails = call.get(&format!("/runs/{run}")).await?;
+    for node in 0..if details.gang.is_some() { details.summary.count } else { 1 } {
+        let file = if node == 0 {
+            format!("{top}{}", log::FILE)
+        } else {
+            format!("{top}user_logs/std_log_node_{node}.txt")
+        };
+        if file.starts_with(name) {
+            let bytes = log::whole(call, &details.summary, node).await?;
+            let size = bytes.len() as u64;
+            if file == name {
+                return Ok(vec![ListedBlob { name: file, size, content: BlobContent::Log(bytes) }]);
+            }
+            // A list needs only the size.
+            all.push(ListedBlob { name: file, size, content: BlobContent::Log(Vec::new()) });
+        }
+    }
+    let outputs: OutputList = call.get(&format!("/runs/{run}/outputs")).await?;
+    let logged = optional(
+        call.get::<Page<OutputView>>(&format!("/tracked-runs/{run}/artifacts?download=true")).await,
+    )?;
+    for folder in outputs
+        .items
+        .into_iter()
+        .filter(|it| it.name == "default")
+        .chain(logged.into_iter().flat_map(|page| page.items))
+    {
+        let top =
+            folder.name.strip_prefix("models/").map_or(top.to_owned(), |model| format!("{top}{model}/"));
+        all.extend(at(call, &top, &format!("tree:{}", folder.tree), name).await?);
+    }
+    Ok(all)
+}

@@ -1,0 +1,162 @@
+//! Jobs, which are runs. What can change about a job is kept in the tags of its tracked run, as on Azure ML.
+
+use super::{ARCHIVED, is_listed, named, operations, references, route, signed, written};
+use crate::history_view;
+use crate::problem::{ApiResult, internal};
+use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
+use crate::routes::mlflow::{call::track, runs::run_key};
+use crate::routes::table::Route;
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tidegate_api::{Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
+use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
+
+pub(super) const DISPLAY_NAME: &str = "azureml.displayName";
+pub(super) const DESCRIPTION: &str = "mlflow.note.content";
+/// The SDK shows nothing of the answer to a submission, so `jobs.stream` prints these.
+pub(super) const WARNINGS: &str = "azureml.warnings";
+/// MLflow's limit for the value of a tag.
+pub(super) const TAG_LENGTH: usize = 8000;
+pub(super) const PAGE: usize = 50;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "~/jobs", Reader, list),
+        route(Method::GET, "~/jobs/{name}", Reader, show),
+        route(Method::PUT, "~/jobs/{name}", Contributor, put),
+        route(Method::DELETE, "~/jobs/{name}", Contributor, delete),
+        route(Method::POST, "~/jobs/{name}/cancel", Contributor, cancel),
+    ]
+}
+
+/// A run with what was changed since its submission.
+pub(super) struct AzureJob {
+    pub(super) run: RunDetails,
+    pub(super) tracked_tags: BTreeMap<String, String>,
+}
+
+impl AzureJob {
+    pub(super) async fn find(call: &ArmCall, name: &str) -> ApiResult<AzureJob> {
+        let mut run: RunDetails = call.get(&format!("/runs/{}", escape(name))).await?;
+        let (key, workspace) = (run_key(&call.app, &call.workspace, name).await?, call.workspace.clone());
+        let tags = history_view::query(&call.app, move |history| {
+            let found = history
+                .with_values(history.tracked(&workspace, ItemKind::Run, &key)?.into_iter().collect())?;
+            Ok(found.iter().flat_map(|(_, values)| values.texts(ValueKind::Tag)).cloned().collect())
+        });
+        let tracked_tags: BTreeMap<String, String> = tags.await?;
+        let of_users = tracked_tags
+            .iter()
+            .filter(|(key, _)| !["mlflow.", "azureml.", "tidegate."].iter().any(|own| key.starts_with(own)));
+        run.tags.extend(of_users.map(|(key, value)| (key.clone(), Some(value.clone()))));
+        run.description = tracked_tags.get(DESCRIPTION).cloned().or(run.description);
+        run.summary.display_name =
+            tracked_tags.get(DISPLAY_NAME).cloned().or(run.summary.display_name).or(Some(name.to_owned()));
+        Ok(AzureJob { run, tracked_tags })
+    }
+
+    pub(super) fn is_archived(&self) -> bool {
+        self.tracked_tags.get(ARCHIVED).is_some_and(|value| value == "true")
+    }
+
+    /// The fields that a job and its run in the run history have in common.
+    pub(super) fn labels(&self) -> Value {
+        let run = &self.run;
+        json!({
+            "displayName": run.summary.display_name, "description": run.description, "tags": run.tags,
+            "properties": run.properties, "status": status(run.summary.state),
+        })
+    }
+
+    async fn view(mut self, call: &ArmCall) -> ApiResult<Value> {
+        let name = self.run.summary.name.clone();
+        if PipelineDocument::is_sweep(&self.run.job) || self.run.job["type"] == "automl" {
+            let sweep: SweepView = call.get(&format!("/runs/{}/trials?limit=1", escape(&name))).await?;
+            self.run
+                .properties
+                .extend(sweep.best.map(|best| ("best_child_run_id".to_owned(), Some(best.name))));
+        }
+        let summary = &self.run.summary;
+        let mut job = written(call, &format!("jobs/{name}"), (RestKind::Job, &self.run.job), self.labels());
+        let page = format!("{}/runs/{}?workspace={}", call.origin(), escape(&name), call.workspace);
+        job["properties"]["services"]["Studio"] = json!({"jobServiceType": "Studio", "endpoint": page});
+        job["properties"]["experimentName"] = summary.experiment.as_str().into();
+        job["properties"]["isArchived"] = self.is_archived().into();
+        Ok(signed(job, Some(&summary.owner), summary.submitted_at.as_ref()))
+    }
+}
+
+/// The SDK takes `NotResponding` for an end, but such a run goes on or is tried again.
+pub(super) fn status(state: RunState) -> RunState {
+    if state == RunState::NotResponding { RunState::Running } else { state }
+}
+
+pub(super) async fn set_tags(call: &ArmCall, tags: Vec<(String, String)>) -> ApiResult<()> {
+    let key = run_key(&call.app, &call.workspace, call.part("name")).await?;
+    let texts = tags.into_iter().map(|(key, value)| (ValueKind::Tag, key, value)).collect();
+    let change = TrackingChange::Log { metrics: Vec::new(), texts };
+    track(&call.app, &call.caller, &call.workspace, (ItemKind::Run, key), change).await.map(drop)
+}
+
+/// The page of runs that the request asks for. `filter` is a part of a query.
+pub(super) async fn runs(call: &ArmCall, filter: &str) -> ApiResult<Page<RunSummary>> {
+    let cursor = call.cursor().map(|cursor| format!("&cursor={}", escape(cursor))).unwrap_or_default();
+    call.get(&format!("/runs?limit={PAGE}{filter}{cursor}")).await
+}
+
+async fn list(call: ArmCall) -> ApiResult {
+    if let Some(filter) =
+        ["scheduled", "scheduleId", "properties"].into_iter().find(|name| call.query(name).is_some())
+    {
+        return Err(unsupported(format!("jobs cannot be listed by `{filter}`; list them by `tag`")));
+    }
+    let page = runs(&call, &call.query("tag").map(|tag| format!("&tag={}", escape(tag))).unwrap_or_default())
+        .await?;
+    let mut items = Vec::new();
+    for run in page.items.iter().filter(|run| run.parent.is_none()) {
+        let job = optional(AzureJob::find(&call, &run.name).await)?;
+        if let Some(job) = job.filter(|job| is_listed(&call, job.is_archived())) {
+            items.push(job.view(&call).await?);
+        }
+    }
+    if let Some(wanted) = call.query("jobType") {
+        items.retain(|job| {
+            job["properties"]["jobType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case(wanted))
+        });
+    }
+    call.page(items, page.next_cursor)
+}
+
+async fn show(call: ArmCall) -> ApiResult {
+    ok(AzureJob::find(&call, call.part("name")).await?.view(&call).await?)
+}
+
+async fn put(call: ArmCall) -> ApiResult {
+    let job = references::read(&call, RestKind::Job, &call.body).await?;
+    let answer =
+        call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await?;
+    let SubmitAnswer { known, mut warnings, .. } = serde_json::from_value(answer).map_err(internal)?;
+    let without_effect = CommandJob::from_json(&job.keys).map(|job| ignored(&job)).unwrap_or_default();
+    warnings.extend(job.warnings.iter().chain(&without_effect).map(ToString::to_string));
+    if !known && !warnings.is_empty() {
+        set_tags(&call, vec![(WARNINGS.to_owned(), format!("{:.TAG_LENGTH$}", warnings.join("\n")))]).await?;
+    }
+    // The SDK comes here after the run history has refused to archive a job, and would take a known job for success.
+    if call.body["properties"]["isArchived"] == true {
+        set_tags(&call, vec![(ARCHIVED.to_owned(), true.to_string())]).await?;
+    }
+    call.app.catch_up().await?;
+    show(call).await
+}
+
+async fn cancel(call: ArmCall) -> ApiResult {
+    call.send(Method::POST, &format!("{}/cancel", named(&call, "runs")), &Value::Null).await?;
+    Ok(operations::accepted(&call, "jobs", call.part("name")).finish())
+}
+
+async fn delete(call: ArmCall) -> ApiResult {
+    call.respond(Method::DELETE, &named(&call, "runs"), &Value::Null).await
+}

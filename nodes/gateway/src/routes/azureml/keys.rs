@@ -1,0 +1,89 @@
+//! Keys and tokens of online endpoints. The SDK fetches a key for each call, so its two keys follow from the CA and their ids.
+
+use super::{named, online, route};
+use crate::problem::{ApiResult, bad_request};
+use crate::routes::arm::{ArmCall, ok};
+use crate::routes::assets::command;
+use crate::routes::assets::endpoints::apply::{label, owned};
+use crate::routes::table::Route;
+use crate::serving::proxy::{KEY_PREFIX, ticket_target};
+use crate::serving::stored::{KEY, StoredEndpoint};
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tidegate_scheduler::access::AccessRole::Contributor;
+use tidegate_store::Digest;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::POST, "~/onlineEndpoints/{name}/listKeys", Contributor, list),
+        route(Method::POST, "~/onlineEndpoints/{name}/regenerateKeys", Contributor, regenerate),
+        route(Method::POST, "~/onlineEndpoints/{name}/token", Contributor, token),
+    ]
+}
+
+/// The key whose id begins with `kind`. It is made if there is none; as of all keys, only its digest is stored.
+async fn key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult<String> {
+    let controller = &call.app.controller;
+    let derive = |id: &str| {
+        let seed = format!("key {id} of endpoint {}/{}", call.workspace, endpoint.key.name);
+        let key = format!(
+            "{KEY_PREFIX}{id}_{:.40}",
+            controller.authority().token_secret(seed.as_bytes()).to_text()
+        );
+        (format!("{KEY}{id}"), Digest::of(key.as_bytes()).to_string(), key)
+    };
+    let mut known = endpoint.key_ids().filter(|id| id.starts_with(kind)).map(derive);
+    if let Some((.., key)) = known.find(|(name, digest, _)| endpoint.asset.labels().get(name) == Some(digest))
+    {
+        return Ok(key);
+    }
+    // With the revision, callers at the same time make the same key, and none that was revoked.
+    let (name, digest, key) =
+        derive(&format!("{kind}-{:x}-{}", endpoint.asset.created().0, endpoint.asset.revision()));
+    controller
+        .ask_leader(
+            None,
+            command(endpoint.key.clone(), label(&name, Some(digest))).requested_by(call.caller.requester()),
+        )
+        .await?;
+    call.app.serving.refresh(controller).await?;
+    Ok(key)
+}
+
+async fn list(call: ArmCall) -> ApiResult {
+    match owned(&call.app, &call.caller, &call.workspace, call.part("name")).await {
+        Ok((_, it)) => ok(
+            json!({"primaryKey": key(&call, &it, "primary").await?, "secondaryKey": key(&call, &it, "secondary").await?}),
+        ),
+        // Other contributors may call the endpoint, but get nothing that outlasts their role.
+        Err(problem) if problem.status == 403 => ok(json!({"primaryKey": ticket(&call)?.0})),
+        Err(problem) => Err(problem),
+    }
+}
+
+async fn regenerate(call: ArmCall) -> ApiResult {
+    let kind = call.body["keyType"].as_str().filter(|kind| ["Primary", "Secondary"].contains(kind));
+    let kind = kind.ok_or_else(|| bad_request("`keyType` is `Primary` or `Secondary`"))?.to_lowercase();
+    let (_, endpoint) = owned(&call.app, &call.caller, &call.workspace, call.part("name")).await?;
+    for id in endpoint.key_ids().filter(|id| id.starts_with(&kind)) {
+        call.send(Method::DELETE, &format!("{}/keys/{id}", named(&call, "endpoints")), &Value::Null).await?;
+    }
+    ok(json!({}))
+}
+
+/// Stands for the user at this endpoint alone. Returns its expiry too, in seconds.
+fn ticket(call: &ArmCall) -> ApiResult<(String, u64)> {
+    let grant = call.grant(true, Duration::from_hours(1))?;
+    let ticket =
+        call.app.guard.sessions.ticket(&grant, &ticket_target(&call.workspace, call.part("name")))?;
+    Ok((ticket, grant.expires.0 / 1_000_000))
+}
+
+async fn token(call: ArmCall) -> ApiResult {
+    online::status(&call, call.part("name")).await?;
+    let (ticket, expires) = ticket(&call)?;
+    ok(
+        json!({"accessToken": ticket, "tokenType": "Bearer", "expiryTimeUtc": expires, "refreshAfterTimeUtc": expires - 600}),
+    )
+}

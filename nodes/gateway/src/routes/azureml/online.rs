@@ -1,0 +1,137 @@
+//! Online endpoints and their deployments.
+
+use super::{
+    LOCATION, apply, assets, latest, list_of, log, named, names, operations, references, remove, route,
+    signed, written,
+};
+use crate::problem::{ApiResult, not_found};
+use crate::routes::arm::{ArmCall, escape, ok, optional};
+use crate::routes::table::Route;
+use actix_web::http::Method;
+use actix_web::http::StatusCode;
+use serde_json::{Value, json};
+use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus};
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_spec::RestKind;
+
+pub(super) fn routes() -> Vec<Route> {
+    let one = "~/onlineEndpoints/{name}/deployments/{deployment}";
+    vec![
+        route(Method::GET, "~/onlineEndpoints", Reader, list),
+        route(Method::GET, "~/onlineEndpoints/{name}", Reader, show),
+        route(Method::PUT, "~/onlineEndpoints/{name}", Contributor, put),
+        route(Method::DELETE, "~/onlineEndpoints/{name}", Contributor, delete),
+        route(Method::GET, "~/onlineEndpoints/{name}/deployments", Reader, list_deployments),
+        route(Method::GET, one, Reader, show_deployment),
+        route(Method::PUT, one, Contributor, put_deployment),
+        route(Method::DELETE, one, Contributor, delete_deployment),
+        route(Method::POST, &format!("{one}/getLogs"), Reader, logs),
+    ]
+}
+
+pub(super) async fn status(call: &ArmCall, name: &str) -> ApiResult<EndpointStatus> {
+    call.get(&format!("/endpoints/{}/status", escape(name))).await
+}
+
+async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let (status, (keys, added)) = (status(call, name).await?, latest(call, "endpoints", name).await?);
+    let more = json!({
+        "scoringUri": format!("{}{}", call.origin(), status.scoring_path),
+        "traffic": status.traffic, "mirrorTraffic": status.mirror_traffic,
+    });
+    let mut body = written(call, &format!("onlineEndpoints/{name}"), (RestKind::OnlineEndpoint, &keys), more);
+    body["location"] = LOCATION.into();
+    Ok(signed(body, Some(&status.owner), added.as_ref()))
+}
+
+async fn list(call: ArmCall) -> ApiResult {
+    list_of(&call, names(&call, "endpoints").await?, view).await
+}
+
+async fn show(call: ArmCall) -> ApiResult {
+    ok(view(&call, call.part("name")).await?)
+}
+
+async fn put(call: ArmCall) -> ApiResult {
+    let (name, mut keys) =
+        (call.part("name"), references::read(&call, RestKind::OnlineEndpoint, &call.body).await?.keys);
+    if optional(status(&call, name).await)?.is_some_and(|known| !known.deployments.is_empty()) {
+        // The SDK leaves out shares of zero, so an empty map takes all traffic away.
+        let mut shares = |key| Some(remove(&mut keys, key)).filter(Value::is_object).unwrap_or(json!({}));
+        let change = json!({"traffic": shares("traffic"), "mirror_traffic": shares("mirror_traffic")});
+        call.send(Method::POST, &format!("{}/traffic", named(&call, "endpoints")), &change).await?;
+    }
+    apply(&call, "endpoints", name, keys).await?;
+    show(call).await
+}
+
+async fn delete(call: ArmCall) -> ApiResult {
+    call.respond(Method::DELETE, &named(&call, "endpoints"), &Value::Null).await
+}
+
+/// The request's deployment as `ENDPOINT.NAME`.
+pub(super) fn deployment_name(call: &ArmCall) -> String {
+    format!("{}.{}", call.part("name"), call.part("deployment"))
+}
+
+pub(super) async fn deployment_status(call: &ArmCall, name: &str) -> ApiResult<DeploymentStatus> {
+    let (endpoint, name) = name.split_once('.').unwrap_or((name, ""));
+    let found = status(call, endpoint).await?.deployments.into_iter().find(|it| it.name == name);
+    found.ok_or_else(|| not_found(format!("endpoint {endpoint} has no deployment {name:.100}")))
+}
+
+async fn deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let state = match deployment_status(call, name).await?.state {
+        DeploymentState::Starting => "Creating",
+        DeploymentState::Ready | DeploymentState::Idle => "Succeeded",
+        DeploymentState::Updating => "Updating",
+        DeploymentState::Failed => "Failed",
+        DeploymentState::Deleting => "Deleting",
+    };
+    let (mut keys, added) = latest(call, "deployments", name).await?;
+    if keys["model"]["path"].as_str().is_some_and(|path| path.starts_with("azureml:")) {
+        keys["model"] = keys["model"]["path"].take();
+    }
+    let path = format!("onlineEndpoints/{}", name.replace('.', "/deployments/"));
+    let body = written(call, &path, (RestKind::OnlineDeployment, &keys), json!({"provisioningState": state}));
+    Ok(signed(body, keys["pinned"]["owner"].as_str(), added.as_ref()))
+}
+
+async fn list_deployments(call: ArmCall) -> ApiResult {
+    let EndpointStatus { name, deployments, .. } = status(&call, call.part("name")).await?;
+    list_of(&call, deployments.iter().map(|it| format!("{name}.{}", it.name)).collect(), deployment_view)
+        .await
+}
+
+async fn show_deployment(call: ArmCall) -> ApiResult {
+    ok(deployment_view(&call, &deployment_name(&call)).await?)
+}
+
+async fn put_deployment(call: ArmCall) -> ApiResult {
+    let (name, mut keys) =
+        (deployment_name(&call), references::read(&call, RestKind::OnlineDeployment, &call.body).await?.keys);
+    if let Some(folder) = assets::model_folder(&call, &keys["model"]).await? {
+        keys["model"] = json!({"path": keys["model"], "folder": folder});
+    }
+    apply(&call, "deployments", &name, keys).await?;
+    let body = deployment_view(&call, &name).await?;
+    Ok(operations::accepted(&call, "deployments", &name).status(StatusCode::CREATED).json(body))
+}
+
+async fn delete_deployment(call: ArmCall) -> ApiResult {
+    let name = deployment_name(&call);
+    call.send(Method::DELETE, &format!("/deployments/{}", escape(&name)), &Value::Null).await?;
+    Ok(operations::accepted(&call, "deployments", &name).finish())
+}
+
+async fn logs(call: ArmCall) -> ApiResult {
+    let status = deployment_status(&call, &deployment_name(&call)).await?;
+    let running = status.instances.into_iter().next_back().map(|instance| instance.run);
+    let content = match status.failure.and_then(|failure| failure.run).or(running).or(status.last_run) {
+        Some(run) => {
+            log::read(&call, &run, &format!("tail={}", call.body["tail"].as_u64().unwrap_or(100))).await?
+        }
+        None => Vec::new(),
+    };
+    ok(json!({"content": String::from_utf8_lossy(&content)}))
+}

@@ -1,0 +1,77 @@
+//! Reads the body of a request, with what its ids and addresses stand for.
+//!
+//! The SDK registers the code, environment and components of a job first, without names. Here they become no assets: the digest
+//! of their content is part of the id that the SDK gets, and the job has them inline.
+
+use super::blob;
+use crate::problem::{ApiResult, bad_request, bad_spec, internal, not_found, too_large};
+use crate::routes::arm::{ArmCall, optional};
+use actix_web::body::to_bytes_limited;
+use actix_web::http::Method;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use tidegate_spec::{RestKind, RestReading, RestReference, read_rest};
+use tidegate_store::Digest;
+
+/// The names that the SDK gives to what has none.
+pub(super) const ANONYMOUS: [&str; 2] = ["CliV2AnonymousEnvironment", "azureml_anonymous"];
+
+pub(super) async fn read(call: &ArmCall, kind: RestKind, body: &Value) -> ApiResult<RestReading> {
+    let mut uses = BTreeMap::<RestReference, usize>::new();
+    let mut count = |reference: &RestReference| {
+        *uses.entry(reference.clone()).or_default() += 1;
+        None
+    };
+    read_rest(kind, body, &mut count).map_err(|error| bad_spec("", &[error]))?;
+    let (mut found, mut bytes, limit) = (BTreeMap::new(), 0, call.app.config.limits.json);
+    for (reference, count) in uses {
+        let Some(value) = resolve(call, &reference).await? else { continue };
+        bytes += count * value.to_string().len();
+        if bytes > limit {
+            return Err(too_large(format!(
+                "with its components this has more than {limit} bytes; register them by name"
+            )));
+        }
+        found.insert(reference, value);
+    }
+    read_rest(kind, body, &mut |reference| found.get(reference).cloned())
+        .map_err(|error| bad_spec("", &[error]))
+}
+
+async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<Value>> {
+    Ok(match reference {
+        RestReference::Code { name, .. } if name.parse::<Digest>().is_ok() => {
+            Some(format!("tree:{name}").into())
+        }
+        RestReference::Code { name, .. } => {
+            return Err(not_found(format!("there is no code {name:.100}; name a local folder")));
+        }
+        RestReference::Environment { name, version } | RestReference::Component { name, version } => {
+            if ANONYMOUS.contains(&name.as_str()) {
+                Some(load(call, version).await?)
+            } else {
+                None
+            }
+        }
+        RestReference::Address(address) => blob::view::own_address(call, address).await?.map(Value::from),
+    })
+}
+
+/// Stores the keys of something without a name as an upload of the workspace, and returns its version.
+pub(super) async fn store(call: &ArmCall, keys: &Value) -> ApiResult<Digest> {
+    let digest = Digest::of(keys.to_string().as_bytes());
+    call.send(Method::PUT, &format!("/blobs/{digest}"), keys).await.map(|_| digest)
+}
+
+pub(super) async fn load(call: &ArmCall, version: &str) -> ApiResult<Value> {
+    let unknown = || {
+        not_found(format!("the anonymous version {version:.100} is not stored; send its definition again"))
+    };
+    let digest: Digest = version.parse().map_err(|_| unknown())?;
+    let blob = optional(call.respond(Method::GET, &format!("/blobs/{digest}"), &Value::Null).await)?
+        .ok_or_else(unknown)?;
+    let bytes =
+        to_bytes_limited(blob.into_body(), call.app.config.limits.json).await.map_err(|_| unknown())?;
+    let keys = serde_json::from_slice(&bytes.map_err(internal)?);
+    keys.map(Value::Object).map_err(|_| bad_request(format!("{digest} is no definition")))
+}

@@ -1,0 +1,170 @@
+//! A cluster is a pool, and usages are quotas.
+
+use super::{
+    PATIENCE, deleted, id, merge, missing, name, needs, not_yet, page, records, resource, workspaces,
+};
+use crate::problem::ApiResult;
+use crate::routes::arm::{ArmCall, escape, ok, optional};
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tidegate_api::{NodeView, Page, PoolView, QuotaView, read_region};
+use tidegate_spec::BatchAiTranslation;
+use tokio::time::{Instant, sleep};
+
+pub(super) const RECORD: &str = "cluster";
+/// In a record: the pool is older than its cluster.
+pub(super) const WAS_THERE: &str = "wasPool";
+/// Azure's `limit` where there is none.
+const UNLIMITED: i64 = -1;
+
+async fn pool(call: &ArmCall, name: &str) -> ApiResult<Option<PoolView>> {
+    optional(call.get(&format!("/pools/{}", escape(name))).await)
+}
+
+async fn find(call: &ArmCall) -> ApiResult<PoolView> {
+    pool(call, name(call, "name")?).await?.ok_or_else(|| missing("Cluster", call.part("name")))
+}
+
+fn view(call: &ArmCall, pool: &PoolView, record: Option<Value>) -> Value {
+    let (record, nodes) = (record.unwrap_or_default(), &pool.nodes);
+    let present = nodes.idle + nodes.running + nodes.unusable + nodes.drained;
+    let (least, most) =
+        if pool.provider == "static" { (present, present) } else { (pool.min_instances, pool.max_instances) };
+    let auto = &record["scaleSettings"]["autoScale"];
+    let scale = if least == most && auto.is_null() {
+        json!({"manual": {"targetNodeCount": least, "nodeDeallocationOption": "waitforjobcompletion"}})
+    } else {
+        json!({"autoScale": {"minimumNodeCount": least, "maximumNodeCount": most, "initialNodeCount": auto["initialNodeCount"]}})
+    };
+    let is_steady = nodes.coming + nodes.leaving == 0 && (least..=most).contains(&present);
+    let failure = pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0);
+    let now = json!({
+        "vmSize": pool.size.to_uppercase(), "vmPriority": pool.tier.replace('_', ""), "scaleSettings": scale,
+        "provisioningState": if pool.deleting { "deleting" } else { "succeeded" },
+        "allocationState": if is_steady { "steady" } else { "resizing" },
+        "currentNodeCount": present + nodes.coming + nodes.leaving,
+        "nodeStateCounts": {
+            "idleNodeCount": nodes.idle, "runningNodeCount": nodes.running, "preparingNodeCount": nodes.coming,
+            "unusableNodeCount": nodes.unusable + nodes.drained, "leavingNodeCount": nodes.leaving,
+        },
+        "errors": failure.map(|why| json!([{"code": "AllocationFailed", "message": why, "details": []}])),
+    });
+    resource(&id(call, &format!("clusters/{}", pool.name)), record, now)
+}
+
+pub(super) async fn list(call: ArmCall) -> ApiResult {
+    workspaces::find(&call).await?;
+    let mut records = records::all(&call, &call.workspace, RECORD).await?;
+    let pools = call.get::<Page<PoolView>>("/pools").await?.items;
+    page(&call, pools.iter().map(|pool| view(&call, pool, records.remove(&pool.name))).collect())
+}
+
+pub(super) async fn show(call: ArmCall) -> ApiResult {
+    let pool = find(&call).await?;
+    ok(view(&call, &pool, records::get(&call, RECORD, &pool.name).await?))
+}
+
+/// A pool that exists keeps what the request does not name. So it may be of any provider.
+pub(super) async fn put(call: ArmCall) -> ApiResult {
+    let name = name(&call, "name")?;
+    let (mut cluster, mut warnings) = needs::accepted(BatchAiTranslation::of_cluster(&call.body, name))?;
+    workspaces::find(&call).await?;
+    let known = if call.request.method() == Method::PATCH {
+        Some(find(&call).await?)
+    } else {
+        pool(&call, name).await?
+    };
+    let mut file = known.as_ref().map_or_else(|| json!({"tidegate": {}}), PoolView::file);
+    let provider = known.as_ref().map_or("local", |pool| &pool.provider);
+    for (key, value) in cluster.keys.as_object().into_iter().flatten() {
+        match (key.as_str(), provider) {
+            ("tidegate", _) => merge(&mut file[key], value),
+            ("size" | "tier", _) | ("min_instances" | "max_instances", "static") if provider != "local" => {
+                warnings.push(format!("pool {name} has the provider {provider}, and keeps its `{key}`"));
+            }
+            _ => file[key] = value.clone(),
+        }
+    }
+    let target = format!("/pools/{name}");
+    needs::send_with(&call, cluster.needs, &mut warnings, call.send(Method::PUT, &target, &file)).await?;
+    let pool = find(&call).await?;
+    if known.is_none() {
+        records::remove(&call, RECORD, &pool.name).await?;
+    } else if records::get(&call, RECORD, &pool.name).await?.is_none() {
+        cluster.shown[WAS_THERE] = true.into();
+    }
+    let mut view = view(&call, &pool, Some(records::put(&call, RECORD, &pool.name, &cluster.shown).await?));
+    view["warnings"] = warnings.into();
+    ok(view)
+}
+
+pub(super) async fn delete(call: ArmCall) -> ApiResult {
+    remove(&call, name(&call, "name")?, true).await?;
+    deleted()
+}
+
+/// The jobs of a deleted pool fail, as in Batch AI.
+pub(super) async fn remove(call: &ArmCall, name: &str, with_pool: bool) -> ApiResult<()> {
+    let end = Instant::now() + PATIENCE;
+    while with_pool && let Some(pool) = pool(call, name).await? {
+        if Instant::now() > end {
+            return Err(not_yet(&format!("cluster {name}")));
+        }
+        if !pool.deleting {
+            call.send(Method::DELETE, &format!("/pools/{}?force=true", pool.name), &Value::Null).await?;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    records::remove(call, RECORD, name).await
+}
+
+pub(super) async fn logins(call: ArmCall) -> ApiResult {
+    nodes(&call, &format!("pool={}", find(&call).await?.name)).await
+}
+
+/// The port is that of the machine's own SSH server, if it has one.
+pub(super) async fn nodes(call: &ArmCall, filter: &str) -> ApiResult {
+    let nodes = call.get::<Page<NodeView>>(&format!("/nodes?limit=10000&{filter}")).await?.items;
+    let login = |node: NodeView| Some(json!({"nodeId": node.name, "ipAddress": node.address?, "port": 22}));
+    call.page(nodes.into_iter().filter_map(login).collect(), None)
+}
+
+pub(super) async fn usages(call: ArmCall) -> ApiResult {
+    let usage = |name: &str, words: &str, used: u64, limit: Option<u64>| {
+        let limit = limit.map_or(json!(UNLIMITED), Value::from);
+        json!({"unit": "Count", "currentValue": used, "limit": limit, "name": {"value": name, "localizedValue": words}})
+    };
+    let (mut quotas, mut region) =
+        (call.get::<Page<QuotaView>>("/quotas").await?.items, read_region(Some(call.part("location"))));
+    // Clusters that are made here are in the default region, whatever the location of their workspace.
+    if quotas.iter().all(|quota| quota.region != region) {
+        region = read_region(None);
+    }
+    quotas.retain(|quota| quota.region == region && quota.workspace.is_none());
+    let user = call.caller.user().to_owned();
+    let pools = call.app.read(move |core| {
+        let all = core.state().pools().map(|(_, pool)| &pool.settings);
+        all.filter(|it| {
+            it.region == region && core.state().users().role(&user, Some(&it.workspace)).is_some()
+        })
+        .count()
+    });
+    let mut all = vec![usage("Clusters", "Clusters", pools.await? as u64, None)];
+    for (tier, word) in [("dedicated", "Dedicated"), ("low_priority", "LowPriority")] {
+        let (families, whole): (Vec<_>, Vec<_>) =
+            quotas.iter().filter(|it| it.tier == tier).partition(|it| it.family.is_some());
+        let total = format!("Total Cluster {word} Regional vCPUs");
+        all.push(usage(
+            &total,
+            &total,
+            families.iter().map(|it| it.used).sum(),
+            whole.first().and_then(|it| it.limit),
+        ));
+        for quota in families {
+            let family = quota.family.as_deref().unwrap_or_default();
+            all.push(usage(family, &format!("{family} Cluster {word} vCPUs"), quota.used, quota.limit));
+        }
+    }
+    page(&call, all)
+}

@@ -1,0 +1,209 @@
+//! A job is the run `EXPERIMENT--JOB`, which keeps the request among its properties.
+
+use super::{PATIENCE, clusters, deleted, id, missing, name, needs, not_yet, number, resource, workspaces};
+use crate::live_view;
+use crate::problem::{ApiError, ApiResult};
+use crate::routes::arm::{ArmCall, escape, ok, optional};
+use actix_web::HttpResponse;
+use actix_web::http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use tidegate_api::{ElementView, Page, RunDetails, RunState, RunStatus, RunSummary, SecretView};
+use tidegate_spec::BatchAiTranslation;
+
+/// The run's property with its [`JobRecord`], and its tag with the toolkit.
+const KEY: &str = "batch_ai";
+/// Each job of a list is read by itself.
+const PAGE: usize = 100;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct JobRecord {
+    name: String,
+    pub(super) properties: Map<String, Value>,
+    /// It is stored without the run's id, which is not known before the submission.
+    pub(super) segment: String,
+    pub(super) first_log: String,
+}
+
+pub(super) struct BatchAiJob {
+    pub(super) run: RunDetails,
+    pub(super) record: JobRecord,
+}
+
+async fn read(call: &ArmCall, run: &str) -> ApiResult<Option<BatchAiJob>> {
+    let Some(run) = optional(call.get::<RunDetails>(&format!("/runs/{run}")).await)? else { return Ok(None) };
+    let record =
+        run.properties.get(KEY).and_then(|text| serde_json::from_str::<JobRecord>(text.as_ref()?).ok());
+    // A copy by `submit --like` has the record too.
+    let is_it =
+        |record: &JobRecord| run.summary.name == format!("{}--{}", call.part("experiment"), record.name);
+    let Some(mut record) = record.filter(is_it) else { return Ok(None) };
+    let live = live_view::run(&call.app, call.workspace.clone(), run.summary.name.clone()).await?;
+    record.segment += &format!("/{}", live.id.0);
+    Ok(Some(BatchAiJob { run, record }))
+}
+
+fn run_name(call: &ArmCall) -> ApiResult<String> {
+    Ok(format!("{}--{}", name(call, "experiment")?, name(call, "name")?))
+}
+
+pub(super) async fn find(call: &ArmCall) -> ApiResult<BatchAiJob> {
+    read(call, &run_name(call)?).await?.ok_or_else(|| missing("Job", call.part("name")))
+}
+
+async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResult<Value> {
+    let (mut notes, run) = (run.notes, run.summary);
+    let (state, error) = match run.state {
+        RunState::Queued => ("queued", None),
+        RunState::Preparing
+        | RunState::Starting
+        | RunState::Running
+        | RunState::Finalizing
+        | RunState::NotResponding => ("running", None),
+        RunState::CancelRequested => ("terminating", None),
+        RunState::Completed => ("succeeded", None),
+        RunState::Failed => ("failed", Some("JobFailed")),
+        RunState::Canceled => ("failed", Some("JobTerminated")),
+    };
+    let (mut code, mut result) =
+        (run.exit_code.or((run.state == RunState::Completed).then_some(0)), run.result);
+    if run.state == RunState::Failed && run.count > 1 {
+        let failed =
+            call.get::<Page<ElementView>>(&format!("/runs/{}/elements?state=Failed", run.name)).await?.items;
+        // The other nodes were stopped by a signal.
+        if let Some(first) =
+            failed.into_iter().min_by_key(|it| it.exit_code.is_none_or(|code| !(1..128).contains(&code)))
+        {
+            (code, result) = (first.exit_code, first.result);
+        }
+    }
+    notes.insert(0, result.unwrap_or_else(|| run.state.to_string()));
+    let errors = error.map(|code| json!([{"code": code, "message": notes.join("; "), "details": []}]));
+    let started = run.started_at.as_ref().or(run.submitted_at.as_ref());
+    let info = json!({"startTime": started, "endTime": run.ended_at, "exitCode": code.or(error.map(|_| 1)), "errors": errors});
+    let now = json!({
+        "creationTime": run.submitted_at, "provisioningStateTransitionTime": run.submitted_at,
+        "jobOutputDirectoryPathSegment": record.segment, "executionState": state,
+        "executionStateTransitionTime": run.ended_at.as_ref().or(started), "executionInfo": (state != "queued").then_some(info),
+    });
+    Ok(resource(
+        &id(call, &format!("experiments/{}/jobs/{}", call.part("experiment"), record.name)),
+        record.properties.into(),
+        now,
+    ))
+}
+
+pub(super) async fn of_experiment(
+    call: &ArmCall,
+    name: &str,
+    limit: usize,
+    cursor: Option<&str>,
+) -> ApiResult<Page<RunSummary>> {
+    let cursor = cursor.map(|it| format!("&cursor={}", escape(it))).unwrap_or_default();
+    let mut page: Page<RunSummary> =
+        call.get(&format!("/runs?tag={KEY}&experiment={}&limit={limit}{cursor}", escape(name))).await?;
+    page.items.retain(|run| run.name.starts_with(&format!("{name}--")));
+    Ok(page)
+}
+
+pub(super) async fn list(call: ArmCall) -> ApiResult {
+    workspaces::find_experiment(&call).await?;
+    let limit = number(&call, "maxresults", PAGE, 1000)?.min(PAGE);
+    let runs = of_experiment(&call, call.part("experiment"), limit, call.cursor()).await?;
+    let mut jobs = Vec::new();
+    for run in runs.items {
+        if let Some(job) = read(&call, &run.name).await? {
+            jobs.push(view(&call, job).await?);
+        }
+    }
+    call.page(jobs, runs.next_cursor)
+}
+
+pub(super) async fn show(call: ArmCall) -> ApiResult {
+    ok(view(&call, find(&call).await?).await?)
+}
+
+pub(super) async fn put(call: ArmCall) -> ApiResult {
+    let run = run_name(&call)?;
+    let [subscription, group, experiment, name] =
+        ["subscription", "group", "experiment", "name"].map(|it| call.part(it));
+    let segment =
+        format!("{subscription}/{group}/workspaces/{}/experiments/{experiment}/jobs/{name}", call.workspace);
+    let (job, mut warnings) = needs::accepted(BatchAiTranslation::of_job(&call.body, &run, &segment))?;
+    workspaces::find_experiment(&call).await?;
+    let BatchAiTranslation { mut keys, needs, shown, first_log, .. } = job;
+    let properties = shown.as_object().cloned().unwrap_or_default();
+    // A request that is sent again must not replace the secrets of the run.
+    if optional(live_view::run(&call.app, call.workspace.clone(), run.clone()).await)?.is_some() {
+        let detail = format!(
+            "the run {run} exists with other settings; delete it, or choose another name for the job"
+        );
+        let same = read(&call, &run).await?.filter(|known| known.record.properties == properties);
+        return ok(view(
+            &call,
+            same.ok_or_else(|| ApiError::new(409, "JobExists", "The job exists", detail))?,
+        )
+        .await?);
+    }
+    let record = JobRecord { name: name.to_owned(), properties, segment, first_log: first_log.to_owned() };
+    keys["display_name"] = name.into();
+    keys["properties"] = json!({KEY: json!(record).to_string()});
+    let tags = std::mem::replace(&mut keys["tags"], json!({KEY: shown["toolType"]}));
+    super::merge(&mut keys["tags"], &tags);
+    let request = json!({"name": run, "experiment": experiment, "job": keys});
+    let answer =
+        needs::send_with(&call, needs, &mut warnings, call.send(Method::POST, "/runs", &request)).await?;
+    let mut view = view(&call, find(&call).await?).await?;
+    let of_admission = answer["warnings"].as_array().cloned().unwrap_or_default();
+    view["warnings"] = warnings.into_iter().map(Value::from).chain(of_admission).collect();
+    ok(view)
+}
+
+pub(super) async fn terminate(call: ArmCall) -> ApiResult {
+    stop(&call, &[find(&call).await?.run.summary]).await?;
+    Ok(HttpResponse::Ok().finish())
+}
+
+/// Cancels the runs, and waits for their ends.
+async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
+    let open = || runs.iter().filter(|run| !run.state.is_over()).map(|run| &run.name);
+    for name in open() {
+        match call.send(Method::POST, &format!("/runs/{name}/cancel"), &Value::Null).await {
+            // It has ended meanwhile.
+            Err(problem) if problem.status == 409 => {}
+            answer => drop(answer?),
+        }
+    }
+    for name in open() {
+        let status: RunStatus =
+            call.get(&format!("/runs/{name}/wait?timeout_s={}", PATIENCE.as_secs())).await?;
+        if !status.state.is_over() {
+            return Err(not_yet(&format!("run {name}")));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn delete(call: ArmCall) -> ApiResult {
+    let run = optional(find(&call).await)?.map(|job| job.run.summary);
+    remove(&call, run.as_slice()).await?;
+    deleted()
+}
+
+/// Deletes runs with their secrets. Files in datastores stay, as in Batch AI.
+pub(super) async fn remove(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
+    stop(call, runs).await?;
+    let secrets = call.get::<Page<SecretView>>("/secrets").await?.items;
+    for run in runs {
+        optional(call.send(Method::DELETE, &format!("/runs/{}", run.name), &Value::Null).await)?;
+        let own = format!("batchai.{}.", run.name);
+        for secret in secrets.iter().filter(|secret| secret.name.starts_with(&own)) {
+            call.send(Method::DELETE, &format!("/secrets/{}", secret.name), &Value::Null).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn logins(call: ArmCall) -> ApiResult {
+    clusters::nodes(&call, &format!("run={}", find(&call).await?.run.summary.name)).await
+}

@@ -1,0 +1,95 @@
+//! Stores the secrets and datastores that a job or cluster brings along, and takes them back if it is refused.
+
+use super::file_servers;
+use crate::problem::{ApiResult, bad_spec};
+use crate::routes::arm::{ArmCall, escape};
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use tidegate_api::{Page, SecretView};
+use tidegate_spec::{BatchAiNeeds, BatchAiTranslation, DatastoreSpec, SpecError};
+
+/// Refuses what is not supported. Returns the warnings too.
+pub(super) fn accepted(
+    read: Result<BatchAiTranslation, SpecError>,
+) -> ApiResult<(BatchAiTranslation, Vec<String>)> {
+    let it = read.map_err(|error| bad_spec("", &[error]))?;
+    let (refused, warnings): (Vec<_>, Vec<_>) = it.notes.iter().cloned().partition(SpecError::is_unsupported);
+    if refused.is_empty() {
+        Ok((it, warnings.iter().map(ToString::to_string).collect()))
+    } else {
+        Err(bad_spec("", &refused))
+    }
+}
+
+/// Sends a request once the workspace has what it needs. Nothing that exists is replaced, but the secrets of this job.
+pub(super) async fn send_with(
+    call: &ArmCall,
+    needs: BatchAiNeeds,
+    warnings: &mut Vec<String>,
+    request: impl Future<Output = ApiResult<Value>>,
+) -> ApiResult<Value> {
+    let mut made = Vec::new();
+    let answer = match store(call, needs, warnings, &mut made).await {
+        Ok(()) => request.await,
+        Err(problem) => Err(problem),
+    };
+    // After a conflict or an error of the server, a run may exist that needs them.
+    if answer.as_ref().is_err_and(|problem| problem.status < 500 && problem.status != 409) {
+        for target in made.iter().rev() {
+            if let Err(problem) = call.send(Method::DELETE, target, &Value::Null).await {
+                tracing::warn!(%problem, path = target, "this stays of a refused request");
+            }
+        }
+    }
+    answer
+}
+
+async fn store(
+    call: &ArmCall,
+    needs: BatchAiNeeds,
+    warnings: &mut Vec<String>,
+    made: &mut Vec<String>,
+) -> ApiResult<()> {
+    let BatchAiNeeds { mut secrets, login, datastores } = needs;
+    if let Some(login) = login {
+        if call.get::<Page<SecretView>>("/secrets").await?.items.iter().any(|it| it.name == login.0) {
+            warnings.push(format!(
+                "the workspace's secret {} takes the place of the registry's password",
+                login.0
+            ));
+        } else {
+            secrets.push(login);
+        }
+    }
+    put_secrets(call, secrets, made).await?;
+    for (name, mut definition) in datastores {
+        if let Some(known) = file_servers::datastore(call, &name).await? {
+            BatchAiNeeds::check_existing(&name, &definition, &known["definition"])
+                .map_err(|it| bad_spec("", &[it]))?;
+            warnings.push(format!("the datastore {name} exists, so the account's key is not used"));
+            continue;
+        }
+        put_secrets(call, DatastoreSpec::move_to_secrets(&name, &mut definition), made).await?;
+        let target = format!("/datastores/{}", escape(&name));
+        let added = call.send(Method::PUT, &target, &json!({"definition": definition})).await;
+        let added = added.map_err(|mut problem| {
+            problem.0.detail += &format!("; a datastore named {name}, of any type, can also take its place");
+            problem.at("mountVolumes")
+        })?;
+        made.push(format!("{target}/versions/{}", added["version"].as_str().unwrap_or_default()));
+    }
+    Ok(())
+}
+
+async fn put_secrets(
+    call: &ArmCall,
+    secrets: Vec<(String, String)>,
+    made: &mut Vec<String>,
+) -> ApiResult<()> {
+    for (name, value) in secrets {
+        let target = format!("/secrets/{}", escape(&name));
+        call.send(Method::PUT, &target, &json!({"value": value})).await?;
+        made.push(target);
+    }
+    Ok(())
+}

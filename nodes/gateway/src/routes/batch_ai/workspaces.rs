@@ -1,0 +1,137 @@
+//! Workspaces and their experiments.
+
+use super::{PROVIDER, clusters, deleted, file_servers, id, jobs, missing, name, page, records, resource};
+use crate::problem::ApiResult;
+use crate::routes::arm::{ArmCall, ok};
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use tidegate_api::{Page, WorkspaceView};
+use tidegate_scheduler::access::AccessRole;
+
+const WORKSPACE: &str = "workspace";
+const EXPERIMENT: &str = "experiment";
+
+/// The user's workspaces. A role may be older than its workspace.
+async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> {
+    let known = call.get::<Page<WorkspaceView>>("/workspaces").await?.items;
+    let users = call.app.controller.users();
+    let own =
+        users.get(call.caller.user()).into_iter().flat_map(|user| user.roles.workspaces.keys().cloned());
+    Ok(known.into_iter().map(|it| it.name).chain(own).collect())
+}
+
+/// `None` if it was deleted. Tidegate's own workspace then stays.
+async fn view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
+    let record = records::all(call, name, WORKSPACE).await?.remove(name).unwrap_or_default();
+    let group = Some(call.part("group"))
+        .filter(|it| !it.is_empty())
+        .or(record["group"].as_str())
+        .unwrap_or("tidegate");
+    let id = format!(
+        "/subscriptions/{}/resourceGroups/{group}/{PROVIDER}/workspaces/{name}",
+        call.part("subscription")
+    );
+    let mut view = resource(&id, json!({"creationTime": record["creationTime"]}), Value::Null);
+    view["location"] = record["location"].as_str().unwrap_or("local").into();
+    view["tags"] = record["tags"].clone();
+    Ok((record["isDeleted"] != true).then_some(view))
+}
+
+pub(super) async fn find(call: &ArmCall) -> ApiResult<Value> {
+    let exists = names(call).await?.contains(&call.workspace);
+    view(call, &call.workspace).await?.filter(|_| exists).ok_or_else(|| missing("Workspace", &call.workspace))
+}
+
+pub(super) async fn list(call: ArmCall) -> ApiResult {
+    let mut all = Vec::new();
+    for name in names(&call).await? {
+        all.extend(view(&call, &name).await?);
+    }
+    page(&call, all)
+}
+
+pub(super) async fn show(call: ArmCall) -> ApiResult {
+    ok(find(&call).await?)
+}
+
+pub(super) async fn put(call: ArmCall) -> ApiResult {
+    let mut changes = json!({"tags": call.body["tags"], "group": call.part("group"), "isDeleted": false});
+    if call.request.method() == Method::PATCH {
+        find(&call).await?;
+    } else {
+        changes["location"] = call.body["location"].clone();
+        // This request would remove the limits of a workspace that exists.
+        if !names(&call).await?.contains(&call.workspace) {
+            call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;
+        }
+    }
+    records::put(&call, WORKSPACE, &call.workspace, &changes).await?;
+    show(call).await
+}
+
+/// Deletes what was made through this API, and nothing else.
+pub(super) async fn delete(call: ArmCall) -> ApiResult {
+    if !names(&call).await?.contains(&call.workspace) {
+        return deleted();
+    }
+    for name in records::all(&call, &call.workspace, EXPERIMENT).await?.keys() {
+        remove_experiment(&call, name).await?;
+    }
+    for (name, record) in records::all(&call, &call.workspace, clusters::RECORD).await? {
+        clusters::remove(&call, &name, record[clusters::WAS_THERE] != true).await?;
+    }
+    for name in records::all(&call, &call.workspace, file_servers::RECORD).await?.keys() {
+        file_servers::remove(&call, name).await?;
+    }
+    records::put(&call, WORKSPACE, &call.workspace, &json!({"isDeleted": true})).await?;
+    deleted()
+}
+
+fn experiment_view(call: &ArmCall, name: &str, record: Value) -> Value {
+    resource(&id(call, &format!("experiments/{name}")), record, Value::Null)
+}
+
+pub(super) async fn find_experiment(call: &ArmCall) -> ApiResult<Value> {
+    let name = name(call, EXPERIMENT)?;
+    let record = records::get(call, EXPERIMENT, name).await?.ok_or_else(|| missing("Experiment", name))?;
+    Ok(experiment_view(call, name, record))
+}
+
+pub(super) async fn list_experiments(call: ArmCall) -> ApiResult {
+    find(&call).await?;
+    let all = records::all(&call, &call.workspace, EXPERIMENT).await?;
+    page(&call, all.into_iter().map(|(name, record)| experiment_view(&call, &name, record)).collect())
+}
+
+pub(super) async fn show_experiment(call: ArmCall) -> ApiResult {
+    ok(find_experiment(&call).await?)
+}
+
+pub(super) async fn put_experiment(call: ArmCall) -> ApiResult {
+    find(&call).await?;
+    records::put(&call, EXPERIMENT, name(&call, EXPERIMENT)?, &Value::Null).await?;
+    show_experiment(call).await
+}
+
+pub(super) async fn delete_experiment(call: ArmCall) -> ApiResult {
+    remove_experiment(&call, name(&call, EXPERIMENT)?).await?;
+    deleted()
+}
+
+async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
+    let (mut runs, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = jobs::of_experiment(call, name, 1000, cursor.as_deref()).await?;
+        runs.extend(page.items);
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    // The core would refuse such a run only after others were deleted.
+    if runs.iter().any(|run| run.owner != call.caller.user()) {
+        call.app.require(&call.caller, AccessRole::Operator, &call.workspace)?;
+    }
+    jobs::remove(call, &runs).await?;
+    records::remove(call, EXPERIMENT, name).await
+}

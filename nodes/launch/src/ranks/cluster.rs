@@ -1,0 +1,48 @@
+//! A Spark or Dask cluster for one run. A program in `programs/` makes it, with the Python of the run's environment.
+
+use std::{env, fs, io, os::unix::fs::DirBuilderExt, time::Duration};
+
+use serde_json::json;
+use tidegate_transport::tls::{ClusterCa, PeerRole};
+use tidegate_wire::Digest;
+use tokio::process::Command;
+
+use super::plan::{ClusterKind, ClusterOptions, RanksPlan};
+
+const PROGRAMS: [(&str, &str); 4] = [
+    ("tidegate_cluster.py", include_str!("../../programs/tidegate_cluster.py")),
+    ("tidegate_dask.py", include_str!("../../programs/tidegate_dask.py")),
+    ("tidegate_spark.py", include_str!("../../programs/tidegate_spark.py")),
+    ("tidegate_webhdfs.py", include_str!("../../programs/tidegate_webhdfs.py")),
+];
+/// Longer than any run. Nothing trusts the CA after the attempt.
+const VALID_FOR: Duration = Duration::from_secs(5 * 365 * 86_400);
+
+/// The program of this instance. Its secrets are in a private folder, which is deleted with the attempt.
+pub(super) fn command(plan: &RanksPlan, options: &ClusterOptions) -> io::Result<Command> {
+    let key = plan.key.clone().unwrap_or_else(|| format!("{:x}", rand::random::<u128>()));
+    let secret = |purpose: &str| Digest::of(format!("{purpose} {key}").as_bytes()).hex();
+    let ca = ClusterCa::of_secret("run", secret("authority").as_bytes()).map_err(io::Error::other)?;
+    let identity =
+        ca.issue(PeerRole::Worker, &format!("i{}", plan.instance), VALID_FOR).map_err(io::Error::other)?;
+    let settings = json!({
+        "instance": plan.instance, "addresses": plan.addresses, "port": plan.port, "secret": secret("cluster"),
+        "conf": options.conf, "vcpu": options.vcpu, "memory_mib": options.memory_mib,
+    });
+    let folder = env::temp_dir().join(format!("cluster-{:x}", rand::random::<u32>()));
+    fs::DirBuilder::new().mode(0o700).create(&folder)?;
+    let settings = settings.to_string();
+    let secrets =
+        [("plan.json", settings.as_str()), ("identity.pem", identity.pem()), ("ca.pem", ca.cert().pem())];
+    for (name, text) in secrets.into_iter().chain(PROGRAMS) {
+        fs::write(folder.join(name), text)?;
+    }
+    let program = match options.kind {
+        ClusterKind::Spark => "tidegate_spark.py",
+        ClusterKind::Dask => "tidegate_dask.py",
+    };
+    // The shell names Python if that is missing.
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", "exec python3 \"$@\"", "tidegate"]).arg(folder.join(program)).args(&plan.command);
+    Ok(command)
+}

@@ -1,0 +1,82 @@
+//! Runs a batch script as Slurm does: once, on the first instance, with `srun` for starting tasks on all of them.
+//!
+//! `srun` listens at a port, and asks the launchers for a supervisor for each task. The supervisor connects with the run's key,
+//! gets its task, and carries its input, output and signals. For an MPI program, `mpirun` starts the supervisors.
+
+mod allocation;
+mod environment;
+mod files;
+mod script;
+mod slots;
+mod srun;
+mod step;
+mod task;
+
+use std::{collections::BTreeMap, io, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tidegate_spec::{SlurmOptionError, SlurmSettings};
+
+use super::RankEnd;
+pub(super) use allocation::SlurmAllocation;
+
+/// How long output may follow after a process has ended. Those that it left behind may hold its output open.
+const REST: Duration = Duration::from_secs(2);
+
+/// What the agent knows about a batch script.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlurmPlan {
+    pub settings: SlurmSettings,
+    /// Those that name the job and its element.
+    pub variables: BTreeMap<String, String>,
+    /// The run's share of each instance.
+    pub cpus: u32,
+    pub gpus: u32,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SlurmError {
+    #[error(transparent)]
+    System(#[from] io::Error),
+    #[error(transparent)]
+    Option(#[from] SlurmOptionError),
+    #[error("--{0} has no counterpart in Tidegate; remove it")]
+    Unsupported(&'static str),
+    #[error("no command is given")]
+    NoCommand,
+    #[error("{0} is no node of this run; SLURM_JOB_NODELIST names them")]
+    UnknownNode(String),
+    #[error(
+        "the step needs more nodes, CPUs or GPUs than the run has; ask for them with `#SBATCH`, or share CPUs with --overcommit"
+    )]
+    TooLarge,
+    #[error("cannot use {path}: {error}")]
+    Path { path: String, error: io::Error },
+    #[error("not all tasks have reached {0}; let the nodes connect to each other at any TCP port")]
+    Unreached(String),
+}
+
+/// Is one of the processes of a batch script: `script`, `srun`, `task`, or the `ssh` of `mpirun`. Blocks, and writes its errors
+/// to the run's log. This process must then end in the same way.
+pub fn run_slurm_part(part: &str, words: &[String]) -> RankEnd {
+    let run = || -> Result<RankEnd, SlurmError> {
+        let job = SlurmAllocation::read()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let ended = match (part, words) {
+            ("script", []) => runtime.block_on(script::run(&job)),
+            ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),
+            ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, words)?)),
+            ("ssh", [host, line @ ..]) => {
+                runtime.block_on(srun::run(&job, step::JobStep::daemon(&job, host, line)?))
+            }
+            _ => Err(SlurmError::NoCommand),
+        };
+        // A thread may still wait for input.
+        runtime.shutdown_background();
+        ended
+    };
+    run().unwrap_or_else(|error| {
+        eprintln!("{}: error: {error}", if part == "srun" { part } else { "tidegate" });
+        RankEnd::Code(1)
+    })
+}

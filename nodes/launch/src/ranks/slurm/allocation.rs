@@ -1,0 +1,166 @@
+//! What the launcher leaves in the attempt's folder for the processes of a batch script: its programs, nodes and variables.
+
+use std::{
+    env, fs, io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use tidegate_os::env_vars::{self, TIDEGATE_RANKS_FOLDER};
+use tidegate_transport::tls::SealingKey;
+
+use super::{SlurmPlan, environment::Variables};
+use crate::ranks::{
+    interface,
+    mpi::{self, MpiInstance},
+    plan::{self, RanksPlan},
+};
+
+const FOLDER: &str = "slurm";
+const FILE: &str = "allocation";
+
+/// A run as one of its instances sees it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::ranks) struct SlurmAllocation {
+    pub(super) plan: RanksPlan,
+    pub(super) slurm: SlurmPlan,
+    pub(super) folder: PathBuf,
+    /// The name of each instance. Those on one host have the same.
+    pub(super) nodes: Vec<String>,
+    /// The launcher's process, and what is added to its variables.
+    pub(super) launcher: u32,
+    pub(super) variables: Variables,
+    /// Paths that differ between instances. The first two are spellings of the working folder.
+    pub(super) paths: [String; 5],
+}
+
+impl SlurmAllocation {
+    pub(in crate::ranks) fn prepare(
+        plan: &RanksPlan,
+        slurm: &SlurmPlan,
+        attempt: &Path,
+        mpi: &MpiInstance,
+    ) -> io::Result<()> {
+        let mut plan = plan.clone();
+        if plan.key.is_none() {
+            plan.key = Some(SealingKey::generate().map_err(io::Error::other)?.to_text());
+        }
+        let work = env::current_dir()?;
+        let shown = env::var_os(env_vars::PWD).map_or(work.clone(), PathBuf::from);
+        let mut job = SlurmAllocation {
+            // Other hosts may not know a host by its name.
+            nodes: if plan.instances() == 1 { vec![host_name()] } else { plan.addresses.clone() },
+            plan,
+            slurm: slurm.clone(),
+            folder: attempt.join(FOLDER),
+            launcher: std::process::id(),
+            variables: slurm.variables.clone(),
+            paths: [shown, work, attempt.to_owned(), attempt.canonicalize()?, env::temp_dir()]
+                .map(|path| path.display().to_string()),
+        };
+        job.add_programs()?;
+        job.add_variables();
+        let hosts = job.folder.join("hosts");
+        fs::write(&hosts, mpi::hosts_with_slots(&job.tasks()))?;
+        job.variables.extend(mpi.for_scripts(&hosts, &job.plan)?);
+        plan::write(&job.folder.join(FILE), &job)
+    }
+
+    pub(super) fn read() -> io::Result<Self> {
+        let attempt = env::var_os(TIDEGATE_RANKS_FOLDER)
+            .ok_or_else(|| io::Error::other("this works only within a batch script"))?;
+        plan::read(&Path::new(&attempt).join(FOLDER).join(FILE))
+    }
+
+    pub(super) fn key(&self) -> io::Result<Arc<SealingKey>> {
+        SealingKey::from_text(self.plan.key.as_deref().unwrap_or_default())
+            .map(Arc::new)
+            .map_err(io::Error::other)
+    }
+
+    /// The number of tasks on each instance.
+    pub(super) fn tasks(&self) -> Vec<u32> {
+        let nodes = self.plan.instances();
+        (0..nodes).map(|node| self.slurm.settings.tasks_on(node, nodes)).collect()
+    }
+
+    /// The CPUs of each instance that steps share out.
+    pub(super) fn cpus(&self) -> u32 {
+        let settings = &self.slurm.settings;
+        settings
+            .tasks_on(0, self.plan.instances())
+            .saturating_mul(settings.cpus_per_task.unwrap_or(1))
+            .max(self.slurm.cpus)
+    }
+
+    fn add_programs(&mut self) -> io::Result<()> {
+        let programs = self.folder.join("bin");
+        fs::create_dir_all(&programs)?;
+        for name in ["srun", "scontrol", "mpirun", "mpiexec"] {
+            fs::write(programs.join(name), include_str!("programs.sh"))?;
+            fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755))?;
+        }
+        // Bash then finds them even after `module load` or `conda activate` has put an MPI first.
+        for name in ["mpirun", "mpiexec"].iter().filter(|_| self.plan.instances() > 1) {
+            let function = format!("() {{ \"${TIDEGATE_RANKS_FOLDER}/{FOLDER}/bin/{name}\" \"$@\"; }}");
+            self.variables.insert(format!("BASH_FUNC_{name}%%"), function);
+        }
+        let path = format!("{}:{}", programs.display(), env::var(env_vars::PATH).unwrap_or_default());
+        self.variables.insert(env_vars::PATH.to_owned(), path);
+        Ok(())
+    }
+
+    fn add_variables(&mut self) {
+        let (plan, settings) = (&self.plan, &self.slurm.settings);
+        let number = |number: u32| Some(number.to_string());
+        let tasks =
+            settings.ntasks.or(settings.ntasks_per_node).and(number(settings.tasks(plan.instances())));
+        let of_slurm = [
+            ("JOB_NODELIST NODELIST", Some(self.nodes.join(","))),
+            ("JOB_NUM_NODES NNODES", number(plan.instances())),
+            ("NTASKS NPROCS", tasks),
+            ("NTASKS_PER_NODE", settings.ntasks_per_node.and_then(number)),
+            ("TASKS_PER_NODE", Some(repeated(&self.tasks()))),
+            ("CPUS_PER_TASK", settings.cpus_per_task.and_then(number)),
+            ("CPUS_ON_NODE", number(self.cpus())),
+            ("JOB_CPUS_PER_NODE", Some(repeated(&vec![self.cpus(); self.nodes.len()]))),
+            ("JOB_GPUS", env::var(env_vars::CUDA_VISIBLE_DEVICES).ok().filter(|_| self.slurm.gpus > 0)),
+            ("PROCID LOCALID NODEID GTIDS", number(0)),
+            ("JOB_USER", env::var(env_vars::USER).ok()),
+            ("CLUSTER_NAME", Some("tidegate".to_owned())),
+            ("SUBMIT_DIR", Some(self.paths[0].clone())),
+            ("TMPDIR", Some(env::temp_dir().display().to_string())),
+        ];
+        let others = [
+            ("SLURMD_NODENAME", self.nodes[plan.instance as usize].clone()),
+            (env_vars::MASTER_ADDR, plan.first_address().to_owned()),
+            (env_vars::MASTER_PORT, plan.port.to_string()),
+        ];
+        let others = others.into_iter().chain(interface::variables(plan.own_address()));
+        let all = named(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
+        self.variables.extend(all.filter(|(name, _)| env::var_os(name).is_none()));
+    }
+}
+
+/// Slurm's variables, from the endings of all names that have one value.
+pub(super) fn named<const N: usize>(
+    values: [(&'static str, Option<String>); N],
+) -> impl Iterator<Item = (String, String)> {
+    values.into_iter().flat_map(|(names, value)| {
+        names.split(' ').filter_map(move |name| Some((format!("SLURM_{name}"), value.clone()?)))
+    })
+}
+
+/// A number for each node, as in `2(x3),1`.
+pub(super) fn repeated(counts: &[u32]) -> String {
+    let text = |same: &[u32]| {
+        if same.len() == 1 { same[0].to_string() } else { format!("{}(x{})", same[0], same.len()) }
+    };
+    counts.chunk_by(u32::eq).map(text).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}

@@ -1,0 +1,63 @@
+//! Moves variables and paths from `srun` to a task. Slurm copies them, but here each instance has its own folders, GPUs and tokens.
+
+use std::{collections::BTreeMap, fs, io, path::Path};
+
+use serde::{Deserialize, Serialize};
+use tidegate_os::env_vars::{LOCAL_RANK, LOCAL_WORLD_SIZE, NODE_RANK, RANK, WORLD_SIZE};
+
+use super::SlurmAllocation;
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+/// What a script has at its start on one instance.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ScriptStart {
+    pub(super) variables: Variables,
+    paths: [String; 5],
+    address: String,
+}
+
+impl ScriptStart {
+    pub(super) fn read(job: &SlurmAllocation) -> io::Result<Self> {
+        // They may have secrets, so no file has them.
+        let text = fs::read(format!("/proc/{}/environ", job.launcher))?;
+        let text = String::from_utf8_lossy(&text);
+        let all = text.split('\0').filter_map(|entry| entry.split_once('='));
+        // They number instances, and programs would prefer them to the numbers of tasks.
+        let kept = all
+            .filter(|(name, _)| ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(name));
+        let variables = kept
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .chain(job.variables.clone())
+            .collect();
+        Ok(Self { variables, paths: job.paths.clone(), address: job.plan.own_address().to_owned() })
+    }
+
+    /// A text of another instance, with the paths of this one. Instances on one host share the script's working folder.
+    pub(super) fn adopt_text(&self, from: &Self, text: &str) -> String {
+        match from.paths.iter().position(|path| text.contains(path)) {
+            Some(at @ 0..2) if self.address == from.address && Path::new(&from.paths[at]).is_dir() => {
+                text.to_owned()
+            }
+            Some(at) => text.replace(&from.paths[at], &self.paths[at]),
+            None => text.to_owned(),
+        }
+    }
+
+    /// What the script has set is passed on. What it has left alone gets the value of this instance.
+    pub(super) fn adopt_variables(&self, from: &Self, variables: Variables) -> Variables {
+        let adopt = |(name, value): (String, String)| {
+            let value = match (from.variables.get(&name), self.variables.get(&name)) {
+                _ if from.paths.contains(&value) => self.adopt_text(from, &value),
+                (Some(theirs), own) if *theirs == value => own?.clone(),
+                // A list such as the PATH, to which the script has added.
+                (Some(theirs), Some(own)) if theirs.starts_with('/') => {
+                    value.split(theirs).map(|part| self.adopt_text(from, part)).collect::<Vec<_>>().join(own)
+                }
+                _ => self.adopt_text(from, &value),
+            };
+            Some((name, value))
+        };
+        variables.into_iter().filter_map(adopt).collect()
+    }
+}

@@ -1,0 +1,19 @@
+#!/bin/sh
+# The programs that a batch script finds first. Each is a copy of this file.
+name=${0##*/}
+case $name in
+  srun) exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- srun "$@" ;;
+  scontrol)
+    case "$1 $2" in 'show hostname' | 'show hostnames') IFS=,; set -f; printf '%s\n' ${3:-$SLURM_JOB_NODELIST}; exit ;; esac
+    echo "scontrol: \`$*\` has no counterpart in Tidegate, which has only \`show hostnames\`; see \`tidegate run --help\`" >&2
+    exit 1 ;;
+  mpirun | mpiexec)
+    # The working folder has another path on each node. The daemons are in it already.
+    case "$SLURM_JOB_NUM_NODES $* " in '1 '* | *'-wdir '* | *'-wd '* | *'-version '*) ;; *) set -- -wdir /proc/self/cwd "$@" ;; esac
+    IFS=:
+    for folder in $PATH; do
+      if [ -x "$folder/$name" ] && [ ! -e "$folder/../allocation" ]; then exec "$folder/$name" "$@"; fi
+    done
+    echo "$name: command not found; add \`openmpi\` to the run's environment, or install \`openmpi-bin\` on the nodes" >&2
+    exit 127 ;;
+esac

@@ -1,0 +1,110 @@
+//! Shares the CPUs and GPUs of a run out among the steps that run at once. Each is a locked file, so it is free when `srun` ends.
+
+use std::{
+    cmp::Reverse,
+    fs::{File, TryLockError},
+    io::{self, Write},
+    time::Duration,
+};
+
+use super::{SlurmAllocation, SlurmError, step::JobStep};
+
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What a step has of one instance.
+#[derive(Debug)]
+pub(super) struct NodeShare {
+    pub(super) instance: u32,
+    pub(super) tasks: u32,
+    cpus: Vec<(u32, Option<File>)>,
+    gpus: Vec<(u32, Option<File>)>,
+}
+
+impl NodeShare {
+    /// Which of the instance's GPUs a task sees; none stands for all.
+    pub(super) fn gpus_of(&self, task: u32, step: &JobStep) -> Vec<u32> {
+        let each = step.gpus_per_task as usize;
+        let all = self.gpus.iter().map(|(number, _)| *number);
+        if each == 0 { all.collect() } else { all.skip(task as usize * each).take(each).collect() }
+    }
+}
+
+/// Blocks until the step has room. Returns its number, and its shares.
+pub(super) fn reserve(job: &SlurmAllocation, step: &JobStep) -> Result<(u64, Vec<NodeShare>), SlurmError> {
+    let alone = place(step, free(job, step, false)?).ok_or(SlurmError::TooLarge)?;
+    let shares = if step.overlaps {
+        alone
+    } else {
+        let queue = File::create(job.folder.join("queue"))?;
+        loop {
+            queue.lock()?;
+            if let Some(shares) = place(step, free(job, step, true)?) {
+                break shares;
+            }
+            queue.unlock()?;
+            std::thread::sleep(PAUSE);
+        }
+    };
+    let mut steps = File::options().create(true).append(true).open(job.folder.join("steps"))?;
+    steps.lock()?;
+    let number = steps.metadata()?.len();
+    steps.write_all(b".")?;
+    Ok((number, shares))
+}
+
+/// All that the step could have: what it can `lock`, or all that the run has.
+fn free(job: &SlurmAllocation, step: &JobStep, lock: bool) -> io::Result<Vec<NodeShare>> {
+    let slots = |instance: u32, kind: &str, count: u32| {
+        let mut free = Vec::new();
+        for number in 0..count {
+            let file = lock
+                .then(|| File::create(job.folder.join(format!("{instance}.{kind}{number}"))))
+                .transpose()?;
+            match file.as_ref().map(File::try_lock) {
+                Some(Err(TryLockError::Error(error))) => return Err(error),
+                Some(Err(TryLockError::WouldBlock)) => {}
+                Some(Ok(())) | None => free.push((number, file)),
+            }
+        }
+        Ok(free)
+    };
+    let share = |&instance: &u32| {
+        Ok(NodeShare {
+            instance,
+            tasks: 0,
+            cpus: slots(instance, "cpu", job.cpus())?,
+            gpus: slots(instance, "gpu", job.slurm.gpus)?,
+        })
+    };
+    step.candidates.iter().map(share).collect()
+}
+
+/// Spreads the tasks evenly over the nodes with most room, and frees the rest. `None` if they do not fit.
+fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
+    let wanted = step.nodes.unwrap_or(nodes.len() as u32).min(step.tasks).max(1);
+    let cpus = if step.overcommits { 0 } else { step.cpus_per_task };
+    let gpus = step.gpus_per_node.max(step.gpus.div_ceil(wanted));
+    let room = |node: &NodeShare| {
+        let limits = [
+            (node.cpus.len() as u32).checked_div(cpus),
+            (node.gpus.len() as u32).checked_div(step.gpus_per_task),
+            step.tasks_per_node,
+        ];
+        limits.into_iter().flatten().min().unwrap_or(u32::MAX)
+    };
+    nodes.retain(|node| room(node) > 0 && node.gpus.len() as u32 >= gpus);
+    if (step.nodes.is_some() || step.gpus > 0) && nodes.len() < wanted as usize {
+        return None;
+    }
+    nodes.sort_by_key(|node| Reverse(room(node)));
+    nodes.truncate(wanted as usize);
+    nodes.sort_by_key(|node| node.instance);
+    for _ in 0..step.tasks {
+        nodes.iter_mut().filter(|node| node.tasks < room(node)).min_by_key(|node| node.tasks)?.tasks += 1;
+    }
+    for node in &mut nodes {
+        node.cpus.truncate((node.tasks * cpus) as usize);
+        node.gpus.truncate(gpus.max(node.tasks * step.gpus_per_task) as usize);
+    }
+    Some(nodes)
+}

@@ -1,0 +1,299 @@
+//! `srun`: starts the tasks of a step, and is their input and output until all have ended.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    os::fd::AsFd,
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tidegate_os::env_vars::{OMPI_COMM_WORLD_RANK, TIDEGATE_RANKS_LAUNCHER};
+use tidegate_transport::tls::SealingKey;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    process::Child,
+    signal::unix::{SignalKind, signal},
+    sync::{Semaphore, mpsc},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    SlurmAllocation, SlurmError,
+    allocation::{named, repeated},
+    environment::ScriptStart,
+    files,
+    slots::{self, NodeShare},
+    step::JobStep,
+    task::{FromTask, PIECE_BYTES, SIGNALS, StepTask, ToTask},
+};
+use crate::ranks::{
+    RankEnd,
+    channel::{self, SealedReceiver, SealedSender, Side},
+    mpi, server,
+    stand_in::{self, StandInRequest},
+};
+
+/// How long the next task may take to connect.
+const CONNECT: Duration = Duration::from_secs(120);
+/// When the whole run is stopped, each task gets SIGTERM from its own node within this time.
+const OWN_SIGNAL: Duration = Duration::from_secs(1);
+
+type TaskLink = (SealedSender, SealedReceiver);
+
+enum StepEvent {
+    From(usize, FromTask),
+    ForAll(ToTask),
+}
+
+/// A task as `srun` sees it.
+struct RunningTask {
+    node: String,
+    /// Standard output and error.
+    files: [File; 2],
+    /// `None` when it has ended.
+    to: Option<SealedSender>,
+}
+
+pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd, SlurmError> {
+    // Each CPU and each task takes descriptors.
+    let most = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).map_err(io::Error::from)?;
+    let input = match &step.input {
+        Some(path) => File::open(path).map_err(|error| SlurmError::Path { path: path.clone(), error })?,
+        None => io::stdin().as_fd().try_clone_to_owned()?.into(),
+    };
+    let (number, shares) = slots::reserve(job, &step)?;
+    let tasks = describe(job, &step, number, &shares)?;
+    let mut running =
+        tasks.iter().map(|task| RunningTask::new(&step, task)).collect::<Result<Vec<_>, _>>()?;
+    let listener = server::bind(job.plan.own_address(), 0).await?;
+    let address = server::resolve(job.plan.own_address(), listener.local_addr()?.port()).await?.to_string();
+    let mut mpirun = start_supervisors(job, &step, number, &shares, &address)?;
+    let links = tokio::select! {
+        links = accept(listener, job.key()?, tasks.len()) => links?.ok_or(SlurmError::Unreached(address))?,
+        Some(status) = async { Some(mpirun.as_mut()?.wait().await) } => return Ok(status?.into()),
+    };
+    let (events, received) = mpsc::channel(16);
+    pass_signals_on(&events)?;
+    for (rank, (mut to, from)) in links.into_iter().enumerate() {
+        to.send(&tasks[rank]).await?;
+        running[rank].to = Some(to);
+        tokio::spawn(hear(rank, from, events.clone()));
+    }
+    let code = supervise(&step, running, received, read_input(input, events)).await?;
+    Ok(match mpirun {
+        // It knows which rank failed first, and has ended the others.
+        Some(mut mpirun) => mpirun.wait().await?.into(),
+        None => RankEnd::Code(code),
+    })
+}
+
+/// The tasks, by rank.
+fn describe(
+    job: &SlurmAllocation,
+    step: &JobStep,
+    id: u64,
+    shares: &[NodeShare],
+) -> io::Result<Vec<StepTask>> {
+    let start = ScriptStart::read(job)?;
+    let names: Vec<&str> = shares.iter().map(|share| job.nodes[share.instance as usize].as_str()).collect();
+    let counts = repeated(&shares.iter().map(|share| share.tasks).collect::<Vec<_>>());
+    let mut tasks = Vec::new();
+    for (node, share) in shares.iter().enumerate() {
+        let ranks: Vec<String> =
+            (tasks.len()..).take(share.tasks as usize).map(|rank| rank.to_string()).collect();
+        for (local, rank) in (0..).zip(&ranks) {
+            let place = named([
+                ("PROCID", Some(rank.clone())),
+                ("LOCALID", Some(format!("{local}"))),
+                ("NODEID", Some(node.to_string())),
+                ("GTIDS", Some(ranks.join(","))),
+                ("NTASKS NPROCS STEP_NUM_TASKS", Some(step.tasks.to_string())),
+                ("NTASKS_PER_NODE", step.tasks_per_node.map(|each| each.to_string())),
+                ("NNODES STEP_NUM_NODES", Some(shares.len().to_string())),
+                ("TASKS_PER_NODE STEP_TASKS_PER_NODE", Some(counts.clone())),
+                ("STEP_NODELIST", Some(names.join(","))),
+                ("STEP_ID STEPID", Some(id.to_string())),
+                ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", Some(job.plan.own_address().to_owned())),
+            ]);
+            tasks.push(StepTask {
+                command: step.command.clone(),
+                folder: step.folder.display().to_string(),
+                variables: step.variables.clone(),
+                start: start.clone(),
+                place: place.chain([("SLURMD_NODENAME".to_owned(), names[node].to_owned())]).collect(),
+                gpus: share.gpus_of(local, step),
+                is_mpi: step.is_mpi == Some(true),
+                is_daemon: step.is_daemon,
+            });
+        }
+    }
+    Ok(tasks)
+}
+
+/// Returns `mpirun`, if that starts them.
+fn start_supervisors(
+    job: &SlurmAllocation,
+    step: &JobStep,
+    id: u64,
+    shares: &[NodeShare],
+    srun: &str,
+) -> io::Result<Option<Child>> {
+    if step.is_mpi != Some(true) {
+        let instances = shares.iter().flat_map(|share| (0..share.tasks).map(|_| share.instance)).collect();
+        return match stand_in::ask(&StandInRequest::Tasks { srun: srun.to_owned(), instances })? {
+            RankEnd::SUCCESS => Ok(None),
+            _ => Err(io::Error::other("the run is being stopped, so no step can start")),
+        };
+    }
+    let mut slots = vec![0; job.nodes.len()];
+    shares.iter().for_each(|share| slots[share.instance as usize] = share.tasks);
+    let hosts = job.folder.join(format!("hosts.{id}"));
+    fs::write(&hosts, mpi::hosts_with_slots(&slots))?;
+    let line =
+        format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks slurm task '{srun}' \"${OMPI_COMM_WORLD_RANK}\"");
+    mpi::for_step(&hosts, step.tasks, &line).stdin(Stdio::null()).spawn().map(Some)
+}
+
+/// The links to all tasks, by rank. `None` if some do not come.
+async fn accept(
+    listener: TcpListener,
+    key: Arc<SealingKey>,
+    count: usize,
+) -> io::Result<Option<Vec<TaskLink>>> {
+    let prove = async |stream: TcpStream, key| {
+        server::keep_alive(&stream)?;
+        let (to, mut from) = channel::open(stream, key, Side::Hub).await?;
+        Ok::<_, io::Error>((from.receive::<usize>().await?, (to, from)))
+    };
+    let (mut links, mut proofs) = (std::collections::BTreeMap::new(), tokio::task::JoinSet::new());
+    while links.len() < count {
+        tokio::select! {
+            accepted = listener.accept(), if proofs.len() < server::UNPROVEN_MAX => {
+                proofs.spawn(timeout(CONNECT, prove(accepted?.0, key.clone())));
+            }
+            // A connection without the key is closed.
+            Some(proof) = proofs.join_next() => if let Ok(Ok((Some(rank), link))) = proof? && rank < count {
+                links.insert(rank, link);
+            },
+            () = sleep(CONNECT) => return Ok(None),
+        }
+    }
+    Ok(Some(links.into_values().collect()))
+}
+
+async fn hear(rank: usize, mut from: SealedReceiver, events: mpsc::Sender<StepEvent>) {
+    loop {
+        // SIGKILL ends the supervisor with its task, and a supervisor without `srun` kills its task.
+        let message =
+            from.receive().await.ok().flatten().unwrap_or(FromTask::Ended(RankEnd::Signal(libc::SIGKILL)));
+        let is_last = matches!(message, FromTask::Ended(_));
+        if events.send(StepEvent::From(rank, message)).await.is_err() || is_last {
+            return;
+        }
+    }
+}
+
+fn pass_signals_on(events: &mpsc::Sender<StepEvent>) -> io::Result<()> {
+    for number in SIGNALS {
+        let (mut signals, events) = (signal(SignalKind::from_raw(number))?, events.clone());
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() {
+                if number == libc::SIGTERM {
+                    sleep(OWN_SIGNAL).await;
+                }
+                let _step_has_ended = events.send(StepEvent::ForAll(ToTask::Signal(number))).await;
+            }
+        });
+    }
+    Ok(())
+}
+
+/// Reads a piece of input for each permit, so that it is read only as fast as a task takes it.
+fn read_input(mut input: File, events: mpsc::Sender<StepEvent>) -> Arc<Semaphore> {
+    let wanted = Arc::new(Semaphore::new(1));
+    let (permits, runtime) = (wanted.clone(), tokio::runtime::Handle::current());
+    std::thread::spawn(move || {
+        let mut piece = vec![0; PIECE_BYTES];
+        while let Ok(permit) = runtime.block_on(permits.acquire()) {
+            permit.forget();
+            let count = input
+                .read(&mut piece)
+                .inspect_err(|error| eprintln!("srun: error: cannot read the input: {error}"));
+            let _step_has_ended =
+                events.blocking_send(StepEvent::ForAll(ToTask::Input(piece[..count.unwrap_or(0)].to_vec())));
+        }
+    });
+    wanted
+}
+
+/// Returns the highest exit code of the tasks.
+async fn supervise(
+    step: &JobStep,
+    mut tasks: Vec<RunningTask>,
+    mut events: mpsc::Receiver<StepEvent>,
+    input: Arc<Semaphore>,
+) -> io::Result<i32> {
+    let after = |seconds| (seconds > 0).then(|| Instant::now() + Duration::from_secs(seconds));
+    let (mut kill_at, mut highest, mut pieces) = (after(step.time), 0, 0);
+    let width = (tasks.len() - 1).to_string().len();
+    while tasks.iter().any(|task| task.to.is_some()) {
+        let event = tokio::select! {
+            Some(event) = events.recv() => event,
+            () = server::at(kill_at) => {
+                eprintln!("srun: error: the remaining tasks are killed, for --time, --wait or --kill-on-bad-exit");
+                return Ok(if highest > 0 { highest } else { 128 + libc::SIGKILL });
+            }
+        };
+        match event {
+            StepEvent::ForAll(message) => {
+                for to in tasks.iter_mut().filter_map(|task| task.to.as_mut()) {
+                    let _heard_as_its_end = to.send(&message).await;
+                }
+            }
+            StepEvent::From(_, FromTask::Took(count)) => {
+                input.add_permits(usize::from(count > pieces));
+                pieces = pieces.max(count);
+            }
+            StepEvent::From(rank, FromTask::Output { is_error, mut text }) => {
+                if step.label {
+                    let label = format!("{rank:width$}: ");
+                    let lines = text.strip_suffix(b"\n").unwrap_or(&text).split(|byte| *byte == b'\n');
+                    text = lines.flat_map(|line| [label.as_bytes(), line, b"\n"].concat()).collect();
+                }
+                tasks[rank].files[usize::from(is_error)].write_all(&text)?;
+            }
+            StepEvent::From(rank, FromTask::Ended(end)) => {
+                tasks[rank].to = None;
+                let (code, how) = match end {
+                    RankEnd::Code(code) => (code, format!("Exited with exit code {code}")),
+                    RankEnd::Signal(signal) => (128 + signal, format!("Ended by signal {signal}")),
+                };
+                if code != 0 {
+                    eprintln!("srun: error: {}: task {rank}: {how}", tasks[rank].node);
+                }
+                highest = highest.max(code);
+                // The others may be about to say why they fail too.
+                let limit = after(if code != 0 && step.kill_on_bad_exit { 1 } else { step.wait });
+                kill_at = kill_at.into_iter().chain(limit).min();
+            }
+        }
+    }
+    Ok(highest)
+}
+
+impl RunningTask {
+    fn new(step: &JobStep, task: &StepTask) -> Result<Self, SlurmError> {
+        let variables = task.variables.clone().into_iter().chain(task.place.clone()).collect();
+        let open = |pattern: Option<&String>, own: &dyn AsFd| match pattern {
+            Some(pattern) => files::create(&files::file_name(pattern, &variables), step.append),
+            None => Ok(own.as_fd().try_clone_to_owned()?.into()),
+        };
+        let output = step.output.as_ref();
+        let files = [open(output, &io::stdout())?, open(step.error.as_ref().or(output), &io::stderr())?];
+        Ok(Self { node: files::file_name("%N", &variables), files, to: None })
+    }
+}

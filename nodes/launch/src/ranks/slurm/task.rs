@@ -1,0 +1,225 @@
+//! The supervisor of one task: gets it from `srun`, starts it in its own process group, and carries its input and output.
+
+use std::{fs, io, path::Path, process::Stdio};
+
+use futures_util::FutureExt;
+use rustix::process::{Signal, kill_current_process_group};
+use serde::{Deserialize, Serialize};
+use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, PWD};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    process::{Child, ChildStdin, Command},
+    signal::unix::{SignalKind, signal},
+    sync::{Mutex, mpsc, watch},
+    time::sleep,
+};
+
+use super::{
+    REST, SlurmAllocation, SlurmError,
+    environment::{ScriptStart, Variables},
+};
+use crate::ranks::{
+    RankEnd,
+    channel::{self, SealedReceiver, SealedSender, Side},
+    mpi, own_variables, server,
+};
+
+/// The most input or output in one message. A longer line is broken.
+pub(super) const PIECE_BYTES: usize = 64 << 10;
+/// The signals that `srun` passes on.
+pub(super) const SIGNALS: [i32; 5] =
+    [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct StepTask {
+    pub(super) command: Vec<String>,
+    pub(super) folder: String,
+    /// Those of `srun`, and what its instance had at first.
+    pub(super) variables: Variables,
+    pub(super) start: ScriptStart,
+    /// The variables that tell the task its place in the step.
+    pub(super) place: Variables,
+    pub(super) gpus: Vec<u32>,
+    pub(super) is_mpi: bool,
+    pub(super) is_daemon: bool,
+}
+
+/// What follows the task.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum ToTask {
+    /// Empty at the end.
+    Input(Vec<u8>),
+    Signal(i32),
+}
+
+/// What follows the rank.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FromTask {
+    Output {
+        is_error: bool,
+        text: Vec<u8>,
+    },
+    /// The task has taken so many pieces of input.
+    Took(u64),
+    Ended(RankEnd),
+}
+
+pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result<RankEnd, SlurmError> {
+    // Signals for the task's group come here too.
+    SIGNALS.iter().try_for_each(|number| signal(SignalKind::from_raw(*number)).map(drop))?;
+    let stream = TcpStream::connect(srun)
+        .await
+        .map_err(|error| SlurmError::Path { path: format!("srun at {srun}"), error })?;
+    server::keep_alive(&stream)?;
+    let (mut to, mut from) = channel::open(stream, job.key()?, Side::Member).await?;
+    to.send(&rank.parse::<usize>().map_err(io::Error::other)?).await?;
+    let task: StepTask = from.receive().await?.ok_or(SlurmError::NoCommand)?;
+    let (to, (input, pieces)) = (Mutex::new(to), mpsc::unbounded_channel());
+    let supervise = async {
+        let end = match start(job, &task) {
+            Ok(child) => watch_task(child, pieces, &to).await?,
+            Err(error) => {
+                let (program, node) = (&task.command[0], &job.nodes[job.plan.instance as usize]);
+                let text = format!("srun: error: cannot start {program} on {node}: {error}\n").into_bytes();
+                tell(&to, FromTask::Output { is_error: true, text }).await?;
+                RankEnd::Code(error.raw_os_error().unwrap_or(1))
+            }
+        };
+        tell(&to, FromTask::Ended(end)).await.map(|()| end)
+    };
+    let mut listening = std::pin::pin!(listen(&mut from, input));
+    let ended = tokio::select! {
+        ended = supervise => ended.ok(),
+        _broken = &mut listening => None,
+    };
+    if let Some(end) = ended {
+        // `srun` closes first: unread input would reset the connection, and the last output would be lost.
+        let _closed = listening.await;
+        if task.is_mpi {
+            return Ok(end);
+        }
+    }
+    // Nothing of a task outlives it or `srun`.
+    kill_current_process_group(Signal::KILL).map_err(io::Error::from)?;
+    Ok(RankEnd::Code(1))
+}
+
+fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
+    let here = ScriptStart::read(job)?;
+    let mut variables = here.adopt_variables(&task.start, task.variables.clone());
+    let mut words = task.command.iter().map(|word| here.adopt_text(&task.start, word));
+    let folder = here.adopt_text(&task.start, &task.folder);
+    if folder != task.folder {
+        fs::create_dir_all(&folder)?;
+    }
+    let mut command = if task.is_daemon {
+        variables.extend(mpi::rank_variables(variables.clone(), &job.plan));
+        let mut shell = mpi::daemon_shell(&job.plan);
+        shell.arg("-c");
+        shell
+    } else {
+        variables.extend(task.place.clone());
+        let program = words.next().unwrap_or_default();
+        // Slurm also looks in the working folder, after the PATH.
+        let path = variables.get(tidegate_os::env_vars::PATH).map_or("", String::as_str);
+        let is_found =
+            program.contains('/') || path.split(':').any(|folder| Path::new(folder).join(&program).is_file());
+        Command::new(if is_found { program } else { format!("./{program}") })
+    };
+    if task.is_mpi {
+        variables.extend(mpi::rank_variables(own_variables(), &job.plan));
+    }
+    if let Some(all) = here.variables.get(CUDA_VISIBLE_DEVICES).filter(|_| !task.gpus.is_empty()) {
+        let own: Vec<&str> =
+            task.gpus.iter().filter_map(|number| all.split(',').nth(*number as usize)).collect();
+        variables.insert(CUDA_VISIBLE_DEVICES.to_owned(), own.join(","));
+    }
+    command.args(words).env_clear().envs(variables).env(PWD, &folder).current_dir(&folder);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+}
+
+async fn tell(to: &Mutex<SealedSender>, message: FromTask) -> io::Result<()> {
+    to.lock().await.send(&message).await
+}
+
+async fn listen(from: &mut SealedReceiver, input: mpsc::UnboundedSender<Vec<u8>>) -> io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    while let Some(message) = from.receive().await? {
+        match message {
+            // The task may have closed its input.
+            ToTask::Input(piece) => drop(input.send(piece)),
+            // The whole run is being stopped. A second signal could interrupt a task that saves its work.
+            ToTask::Signal(libc::SIGTERM) if terminate.recv().now_or_never().is_some() => {}
+            ToTask::Signal(number) => {
+                Signal::from_named_raw(number).map_or(Ok(()), kill_current_process_group)?
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn watch_task(
+    mut child: Child,
+    pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+    to: &Mutex<SealedSender>,
+) -> io::Result<RankEnd> {
+    let (Some(stdin), Some(stdout), Some(stderr)) =
+        (child.stdin.take(), child.stdout.take(), child.stderr.take())
+    else {
+        return Err(io::Error::other("the task has no pipes"));
+    };
+    let (running, ended) = watch::channel(());
+    let (status, ..) = tokio::try_join!(
+        child.wait().inspect(|_| drop(running)),
+        feed(stdin, pieces, to, ended.clone()),
+        copy(stdout, false, to, ended.clone()),
+        copy(stderr, true, to, ended),
+    )?;
+    Ok(status.into())
+}
+
+async fn feed(
+    mut stdin: ChildStdin,
+    mut pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+    to: &Mutex<SealedSender>,
+    mut ended: watch::Receiver<()>,
+) -> io::Result<()> {
+    for count in 1.. {
+        let write =
+            async { stdin.write_all(&pieces.recv().await.filter(|piece| !piece.is_empty())?).await.ok() };
+        let written = tokio::select! {
+            written = write => written,
+            _ended = ended.changed() => None,
+        };
+        let Some(()) = written else { break };
+        tell(to, FromTask::Took(count)).await?;
+    }
+    Ok(())
+}
+
+/// Sends whole lines, so that those of different tasks do not mix.
+async fn copy(
+    mut from: impl AsyncRead + Unpin,
+    is_error: bool,
+    to: &Mutex<SealedSender>,
+    mut ended: watch::Receiver<()>,
+) -> io::Result<()> {
+    let mut too_late = std::pin::pin!(ended.changed().then(|_| sleep(REST)));
+    let mut held = Vec::with_capacity(PIECE_BYTES);
+    loop {
+        let count = tokio::select! {
+            biased;
+            count = from.read_buf(&mut held) => count?,
+            () = &mut too_late => 0,
+        };
+        let line_end = held.iter().rposition(|byte| b"\n\r".contains(byte)).map(|at| at + 1);
+        let ready = line_end.unwrap_or(if count == 0 || held.len() >= PIECE_BYTES { held.len() } else { 0 });
+        if ready > 0 {
+            tell(to, FromTask::Output { is_error, text: held.drain(..ready).collect() }).await?;
+        }
+        if count == 0 {
+            return Ok(());
+        }
+    }
+}

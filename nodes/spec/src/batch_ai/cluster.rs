@@ -1,0 +1,159 @@
+//! A cluster becomes a pool.
+
+use serde_json::json;
+
+use super::{BatchAiTranslation, each, quoted, variable_name};
+use crate::error::SpecError;
+use crate::fields::{Field, Fields, MapSchema};
+
+const CLUSTER: MapSchema = MapSchema {
+    known: &[
+        "vmSize",
+        "vmPriority",
+        "scaleSettings",
+        "virtualMachineConfiguration",
+        "nodeSetup",
+        "userAccountSettings",
+        "subnet",
+    ],
+    read_only: &[
+        "creationTime",
+        "provisioningState",
+        "provisioningStateTransitionTime",
+        "allocationState",
+        "allocationStateTransitionTime",
+        "errors",
+        "currentNodeCount",
+        "nodeStateCounts",
+    ],
+};
+
+impl BatchAiTranslation {
+    pub(super) fn cluster(&mut self, root: &Field<'_>, name: &str) -> Result<(), SpecError> {
+        if let Some(disks) = Fields::of(root)?.get("dataDisks") {
+            return Err(disks.contradiction(
+                "a file server is a datastore here; add one of its name with `tidegate datastore apply`",
+            ));
+        }
+        let cluster = root.read_map(&CLUSTER)?;
+        self.keys = json!({"type": "amlcompute", "name": name});
+        if let Some(size) = cluster.text("vmSize")? {
+            let other = successor(&size);
+            if let Some(other) = &other {
+                self.warn(
+                    cluster.get("vmSize"),
+                    format!(
+                        "Azure has retired {size}; {other} has as many vCPUs and GPUs, and takes its place"
+                    ),
+                );
+            }
+            self.keys["size"] = other.unwrap_or(size).into();
+        }
+        let tiers = [("dedicated", "dedicated"), ("lowpriority", "low_priority")];
+        if let Some(tier) = cluster.read("vmPriority", |it| it.choice(&tiers, str::to_lowercase))? {
+            self.keys["tier"] = tier.into();
+        }
+        cluster.read("scaleSettings", |it| self.scale(it))?;
+        for (key, what) in [
+            ("userAccountSettings", "no account is made; `tidegate ssh RUN` leads into a run"),
+            (
+                "virtualMachineConfiguration",
+                "is left out; a pool of rented VMs names its image as `tidegate.image`",
+            ),
+            (
+                "subnet",
+                "is left out: the network belongs to the provider's account in the server's configuration",
+            ),
+        ] {
+            self.warn(cluster.get(key), what);
+        }
+        let schema = keys!["setupTask", "mountVolumes", "performanceCountersSettings"];
+        let Some(node) = cluster.read("nodeSetup", |it| it.read_map(schema))? else { return Ok(()) };
+        self.warn(
+            node.get("performanceCountersSettings"),
+            "is left out; `tidegate top` and /metrics have the counters",
+        );
+        for (path, mount) in self.volumes(&node)? {
+            let nested = node.get("mountVolumes").filter(|_| path.contains('/'));
+            self.refuse(
+                nested,
+                &format!("a cluster's mount in a subfolder, `{path}`"),
+                "mount it in the job, or at a plain name",
+            );
+            self.keys["tidegate"]["mounts"][path.replace('/', "_")] = mount;
+        }
+        node.read("setupTask", |it| self.setup(it)).map(drop)
+    }
+
+    fn scale(&mut self, field: &Field<'_>) -> Result<(), SpecError> {
+        let scale = field.read_map(keys!["manual", "autoScale"])?;
+        let (least, most) = match (scale.get("manual"), scale.get("autoScale")) {
+            (Some(manual), None) => {
+                let manual = manual.read_map(keys!["targetNodeCount", "nodeDeallocationOption"])?;
+                let stops = manual
+                    .get("nodeDeallocationOption")
+                    .filter(|it| it.node.to_json() != "waitforjobcompletion");
+                self.warn(stops, "a pool that shrinks always waits for its runs");
+                let count = manual.required("targetNodeCount")?.count(0)?;
+                (count, count)
+            }
+            (None, Some(auto)) => {
+                let auto =
+                    auto.read_map(keys!["minimumNodeCount", "maximumNodeCount", "initialNodeCount"])?;
+                let least = auto.required("minimumNodeCount")?.count(0)?;
+                if auto.read("initialNodeCount", |it| it.count(0))? > Some(least) {
+                    self.warn(
+                        auto.get("initialNodeCount"),
+                        "the pool begins with its minimum, and grows when runs wait",
+                    );
+                }
+                (least, auto.required("maximumNodeCount")?.count(least)?)
+            }
+            _ => return Err(field.contradiction("give either `manual` or `autoScale`")),
+        };
+        self.keys["min_instances"] = least.into();
+        self.keys["max_instances"] = most.into();
+        Ok(())
+    }
+
+    fn setup(&mut self, field: &Field<'_>) -> Result<(), SpecError> {
+        let task = field.read_map(keys![
+            "commandLine",
+            "environmentVariables",
+            "secrets",
+            "stdOutErrPathPrefix",
+            "stdOutErrPathSuffix",
+            "runElevated",
+        ])?;
+        let mut script = String::new();
+        for variable in each(&task, "environmentVariables", keys!["name", "value"])? {
+            let (name, value) =
+                (variable_name(&variable.required("name")?)?, variable.required("value")?.text()?);
+            script += &format!("export {name}={}\n", quoted(&value));
+        }
+        // A shell of its own goes on after a command that fails, as that of Batch AI did.
+        script += &format!("bash -c {}", quoted(&task.required("commandLine")?.name("a command")?));
+        let advice = "only runs have them, so move these commands to `jobPreparation`";
+        let uses_mounts = task.get("commandLine").filter(|_| script.contains("AZ_BATCHAI_MOUNT_ROOT"));
+        self.refuse(uses_mounts, "mounts in a setup task", advice);
+        self.refuse(
+            task.get("secrets").filter(|it| it.node.to_json() != json!([])),
+            "secrets in a setup task",
+            advice,
+        );
+        self.warn(task.get("stdOutErrPathPrefix"), "the output goes to `setup.log` in the node's folder");
+        let as_user = task.get("runElevated").filter(|it| it.node.to_json() == false);
+        self.warn(as_user, "the task always has the rights of the node's agent");
+        self.keys["tidegate"]["setup"] = script.into();
+        Ok(())
+    }
+}
+
+/// Today's size for one with K80, P100, P40 or M60 GPUs.
+fn successor(size: &str) -> Option<String> {
+    let size = size.to_uppercase();
+    let (series, rest) = size.strip_prefix("STANDARD_")?.trim_end_matches("_PROMO").split_at_checked(2)?;
+    let vcpu = rest.trim_end_matches("_V2").trim_end_matches(['R', 'S']);
+    (["NC", "ND", "NV"].contains(&series) && ["6", "12", "24"].contains(&vcpu))
+        .then(|| format!("Standard_NC{vcpu}s_v3"))
+}

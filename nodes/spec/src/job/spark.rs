@@ -1,0 +1,233 @@
+//! Turns a Spark job of Azure ML into a command job: `spark-submit` with the distribution `spark`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{SCHEMA, malformed};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::nearest::nearest;
+use crate::tree::{Value, YamlEntry, YamlNode};
+
+/// The keys that a command job lacks.
+pub(crate) const KEYS: &[&str] = &["entry", "args", "conf", "py_files", "jars", "files", "archives"];
+const ENTRY: MapSchema = MapSchema { known: &["file", "class_name"], read_only: &["spark_job_entry_type"] };
+
+/// The first of these keys that a job has is its number of executors. A run does not grow.
+const EXECUTORS: [&str; 3] = [
+    "spark.executor.instances",
+    "spark.dynamicAllocation.initialExecutors",
+    "spark.dynamicAllocation.minExecutors",
+];
+const OF_CLUSTER: [&str; 7] = [
+    "spark.master",
+    "spark.submit.deployMode",
+    "spark.driver.host",
+    "spark.authenticate",
+    "spark.authenticate.secret",
+    "spark.network.crypto.enabled",
+    "spark.shuffle.service.enabled",
+];
+/// The memory of Spark's master and worker, and of the file server.
+const DAEMONS_MIB: u64 = 512;
+
+/// Whether a job, a step or a component in JSON is one for Spark.
+pub fn is_spark(job: &serde_json::Value) -> bool {
+    job["type"].as_str().map_or(job["entry"].is_object(), |kind| kind.eq_ignore_ascii_case("spark"))
+}
+
+/// Reads Spark's settings, and checks those that size the cluster.
+pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
+    let setting = |(key, value): (&str, Field<'_>)| {
+        let text = match key {
+            _ if OF_CLUSTER.contains(&key) => {
+                return Err(value.contradiction("the run's own cluster decides this; remove the key"));
+            }
+            "spark.executor.instances" | "spark.executor.cores" | "spark.driver.cores" => {
+                value.count(1)?.to_string()
+            }
+            // Spark refuses a smaller heap.
+            "spark.executor.memory" | "spark.driver.memory" => format!("{}m", mib(&value, 450)?),
+            _ => value.text()?,
+        };
+        Ok((key.to_owned(), text))
+    };
+    field.entries()?.into_iter().map(setting).collect()
+}
+
+/// An amount of memory as Spark writes it. All its units are binary.
+fn mib(field: &Field<'_>, least: u64) -> Result<u64, SpecError> {
+    let text = field.text()?.trim().to_lowercase();
+    let (digits, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let amount = digits.parse::<u32>().ok().map(u64::from).and_then(|number| match unit {
+        "k" | "kb" => Some(number >> 10),
+        "" | "m" | "mb" => Some(number),
+        "g" | "gb" => Some(number << 10),
+        "t" | "tb" => Some(number << 20),
+        _ => None,
+    });
+    let expected = format!("a whole amount of memory from {least}m, such as 1500m or 2g");
+    amount.filter(|mib| (least..1 << 30).contains(mib)).ok_or_else(|| field.invalid(expected))
+}
+
+/// The command job. The keys that stay keep their positions in the file.
+pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
+    let mut known = [KEYS, SCHEMA.known].concat();
+    known.retain(|key| !["command", "distribution"].contains(key));
+    for (key, field) in root.entries()? {
+        if !known.contains(&key) && !SCHEMA.read_only.contains(&key) {
+            let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
+            return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+        }
+    }
+    let fields = Fields::of(root)?;
+    let mut conf = fields.read("conf", read_conf)?.unwrap_or_default();
+    let mut added = json!({"command": command(&fields)?});
+    let resources = fields.read("resources", Fields::of)?;
+    let resource = |key| resources.as_ref()?.get(key);
+    if let Some(settings) = fields.read("conf", Fields::of)? {
+        let instances = resource("instance_count").map(|field| field.count(1)).transpose()?;
+        added["resources"] = share(&settings, instances, &mut conf)?;
+    }
+    if let Some(version) = resource("runtime_version").filter(|_| fields.get("environment").is_none()) {
+        added["environment"] = runtime(&version)?;
+    }
+    // Only variables can have secrets, and the paths of data.
+    for (number, value) in conf.values_mut().filter(|value| value.contains("${{")).enumerate() {
+        let name = format!("SPARK_CONF_{number}");
+        added["environment_variables"][&name] = std::mem::replace(value, format!("${{env:{name}}}")).into();
+    }
+    added["distribution"] = json!({"type": "spark", "conf": conf});
+    let mut job = root.node.clone();
+    remove(&mut job, |entry| entry.key == "type" || KEYS.contains(&entry.key.as_str()));
+    add(&mut job, YamlNode::deserialize(&added).map_err(malformed)?);
+    for entry in entries(&mut job) {
+        match (entry.key.as_str(), fields.get("args")) {
+            ("command", Some(args)) => {
+                (entry.position, entry.node.position) = (args.position, args.node.position)
+            }
+            ("resources", _) => remove(&mut entry.node, |entry| entry.key == "runtime_version"),
+            // Azure ML allows no other mode here. Its Spark has the keys of datastores, while ours gets paths.
+            ("inputs" | "outputs", _) => entries(&mut entry.node).iter_mut().for_each(|port| {
+                remove(&mut port.node, |it| {
+                    it.key == "mode" && it.node.to_json().as_str().is_some_and(is_direct)
+                });
+            }),
+            _ => {}
+        }
+    }
+    Ok(job)
+}
+
+pub(crate) fn is_direct(mode: &str) -> bool {
+    mode.eq_ignore_ascii_case("direct")
+}
+
+fn command(job: &Fields<'_>) -> Result<String, SpecError> {
+    let path = |field: &Field<'_>| match field.name("the path of a file")? {
+        path if path.contains(',') => Err(field.invalid("one path, without a comma")),
+        path if job.get("code").is_none() && !path.starts_with(['/', '$']) && !path.contains(':') => {
+            Err(field.contradiction("this path starts at the job's code; add `code: FOLDER`"))
+        }
+        path => Ok(path),
+    };
+    let paths = |key| -> Result<Vec<String>, SpecError> {
+        job.read(key, Field::list)?.iter().flatten().map(path).collect()
+    };
+    let (entry, mut jars) = (job.required("entry")?.read_map(&ENTRY)?, paths("jars")?);
+    let class = entry.text("class_name")?;
+    let program = match entry.read("file", path)? {
+        Some(file) => file,
+        None if class.is_some() && !jars.is_empty() => jars.remove(0),
+        None => {
+            return Err(entry
+                .map
+                .contradiction("an entry needs a `file`, or a `class_name` that is in `jars`"));
+        }
+    };
+    let quoted = |word: String| format!("'{}'", word.replace('\'', "'\\''"));
+    let mut words = vec!["spark-submit".to_owned()];
+    for (option, values) in [
+        ("class", Vec::from_iter(class)),
+        ("jars", jars),
+        ("py-files", paths("py_files")?),
+        ("files", paths("files")?),
+        ("archives", paths("archives")?),
+    ] {
+        words.extend((!values.is_empty()).then(|| format!("--{option} {}", quoted(values.join(",")))));
+    }
+    words.push(quoted(program));
+    // A second line has more arguments, and no second command.
+    words.extend(job.text("args")?.map(|args| args.replace("\\\n", " ").trim().replace('\n', " ")));
+    Ok(words.join(" "))
+}
+
+/// The resources that the settings ask for. Adds to `conf` what they assume.
+fn share(
+    settings: &Fields<'_>,
+    instances: Option<u32>,
+    conf: &mut BTreeMap<String, String>,
+) -> Result<serde_json::Value, SpecError> {
+    let executors = EXECUTORS.iter().find_map(|key| settings.get(key)).map(|it| it.count(0)).transpose()?;
+    conf.extend(executors.map(|count| (EXECUTORS[0].to_owned(), count.max(1).to_string())));
+    let executors = executors.unwrap_or(1).max(1);
+    let instances = instances.unwrap_or(executors);
+    let defaults = [("spark.executor.cores", "1"), ("spark.executor.memory", "1024m")];
+    if !defaults.iter().any(|(key, _)| conf.contains_key(*key)) {
+        return Ok(json!({"instance_count": instances}));
+    }
+    for (key, value) in defaults {
+        conf.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    let size = |role: &str| {
+        let memory = |key: &str| settings.read(&format!("spark.{role}.{key}"), |field| mib(field, 0));
+        let heap = memory("memory")?.unwrap_or(1024);
+        // Spark's own rule for Python programs on Kubernetes.
+        let overhead = memory("memoryOverhead")?.unwrap_or((heap * 2 / 5).max(384));
+        let cores = settings.read(&format!("spark.{role}.cores"), |field| field.count(1))?.unwrap_or(1);
+        Ok::<_, SpecError>((u64::from(cores), heap + overhead + memory("pyspark.memory")?.unwrap_or(0)))
+    };
+    // The instances of a gang are equal, so each has room for the driver. That mostly waits while executors compute.
+    let (driver, executor, each) =
+        (size("driver")?, size("executor")?, u64::from(executors.div_ceil(instances)));
+    let memory = format!("{}Mi", each * executor.1 + driver.1 + DAEMONS_MIB);
+    Ok(json!({"instance_count": instances, "cpus": (each * executor.0).max(driver.0), "memory": memory}))
+}
+
+/// The environment for a `runtime_version`.
+fn runtime(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
+    let numbers: Option<Vec<u32>> = field.text()?.split('.').map(|part| part.parse().ok()).collect();
+    let (version, python, pandas) = match numbers.as_deref() {
+        Some([3, minor @ 3..=5] | [3, minor @ 3..=5, _]) => (format!("3.{minor}"), "python=3.10", "pandas<2"),
+        Some([major @ (4..), minor] | [major @ (4..), minor, _]) => {
+            (format!("{major}.{minor}"), "python=3.11", "pandas<3")
+        }
+        _ => return Err(field.invalid("a version of Spark from 3.3, such as \"3.5\"")),
+    };
+    let packages = json!([format!("pyspark~={version}.0"), pandas, "numpy<2", "pyarrow<21"]);
+    let dependencies = json!([python, "openjdk=17", "pip", {"pip": packages}]);
+    Ok(json!({"name": format!("spark-{version}"), "conda_file": {"dependencies": dependencies}}))
+}
+
+fn entries(map: &mut YamlNode) -> &mut [YamlEntry] {
+    if let Value::Map(entries) = &mut map.value { entries } else { &mut [] }
+}
+
+fn remove(map: &mut YamlNode, is_meant: impl Fn(&YamlEntry) -> bool) {
+    if let Value::Map(entries) = &mut map.value {
+        entries.retain(|entry| !is_meant(entry));
+    }
+}
+
+/// Adds the keys that a map and the maps in it lack.
+fn add(map: &mut YamlNode, more: YamlNode) {
+    let (Value::Map(entries), Value::Map(more)) = (&mut map.value, more.value) else { return };
+    for new in more {
+        match entries.iter_mut().find(|entry| entry.key == new.key) {
+            Some(entry) => add(&mut entry.node, new.node),
+            None => entries.push(new),
+        }
+    }
+}

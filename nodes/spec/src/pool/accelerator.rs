@@ -1,0 +1,134 @@
+//! The kind of device that `gpus` counts in a pool: `tidegate: {accelerator: ...}`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::gpus::Gpus;
+
+use crate::error::SpecError;
+use crate::fields::{Field, MapSchema};
+
+const SCHEMA: MapSchema =
+    MapSchema { known: &["kind", "profile", "devices", "variables", "files", "count"], read_only: &[] };
+/// The kinds whose drivers a node can ask.
+const KNOWN_KINDS: [&str; 3] = [Accelerator::NVIDIA, Accelerator::MIG, Accelerator::AMD];
+
+/// A pool's accelerator. Serialised it has the keys of the pool's file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Accelerator {
+    pub kind: String,
+    /// Only MIG slices of this profile count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub profile: Option<String>,
+    /// The device files of any other kind. One `*` stands for a part of the file's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub devices: Option<String>,
+    /// Variables for runs, each with its text for one device.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub variables: BTreeMap<String, String>,
+    /// Files and folders of the driver, which containers get.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
+    /// How many a rented VM has, where its cloud does not count them as GPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
+}
+
+impl Accelerator {
+    pub const NVIDIA: &str = "nvidia";
+    pub const MIG: &str = "mig";
+    pub const AMD: &str = "amd";
+
+    /// Reads a map, or the kind alone.
+    pub(super) fn read(field: &Field<'_>, is_rented: bool) -> Result<Accelerator, SpecError> {
+        let it = if field.node.to_json().is_object() {
+            let fields = field.read_map(&SCHEMA)?;
+            let kind = kind(&fields.required("kind")?)?;
+            Accelerator {
+                profile: fields.read("profile", |field| field.name("a profile such as 1g.10gb"))?,
+                devices: fields.read("devices", pattern)?,
+                variables: fields.read("variables", |field| variables(field, &kind))?.unwrap_or_default(),
+                files: fields
+                    .read("files", |field| field.list()?.iter().map(path).collect())?
+                    .unwrap_or_default(),
+                count: fields.read("count", |field| Ok(field.integer(1, Gpus::COUNT as i64)? as u32))?,
+                kind,
+            }
+        } else {
+            Accelerator { kind: kind(field)?, ..Accelerator::default() }
+        };
+        let what = match (KNOWN_KINDS.contains(&it.kind.as_str()), &it.devices) {
+            (true, Some(_)) => "the driver lists the devices of this kind; remove `devices`",
+            (false, None) => {
+                "a kind other than nvidia, mig and amd needs its device files, as in {kind: fpga, devices: /dev/dfl-port.*}"
+            }
+            _ if it.profile.is_some() && it.kind != Accelerator::MIG => "only the kind mig has a `profile`",
+            _ if it.count.is_some() && !is_rented => {
+                "machines count their devices when they join; remove `count`"
+            }
+            _ => return Ok(it),
+        };
+        Err(field.contradiction(what))
+    }
+
+    /// Whether NVIDIA's driver serves these devices.
+    pub fn is_nvidia(&self) -> bool {
+        is_nvidia(&self.kind)
+    }
+}
+
+fn is_nvidia(kind: &str) -> bool {
+    [Accelerator::NVIDIA, Accelerator::MIG].contains(&kind)
+}
+
+fn is_word(text: &str, joiner: char) -> bool {
+    text.len() <= 64
+        && text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || c == joiner)
+}
+
+fn kind(field: &Field<'_>) -> Result<String, SpecError> {
+    Some(field.text()?.to_lowercase())
+        .filter(|kind| is_word(kind, '-'))
+        .ok_or_else(|| field.invalid("a word such as amd, mig or fpga"))
+}
+
+fn path(field: &Field<'_>) -> Result<String, SpecError> {
+    let is_plain = |path: &String| {
+        path.starts_with('/') && path.split('/').skip(1).all(|part| !["", ".", ".."].contains(&part))
+    };
+    Some(field.text()?.trim_end_matches('/').to_owned())
+        .filter(is_plain)
+        .ok_or_else(|| field.invalid("an absolute path without `..`"))
+}
+
+fn pattern(field: &Field<'_>) -> Result<String, SpecError> {
+    let fits = |path: &String| {
+        path.starts_with("/dev/")
+            && !path.contains(['?', '[', '{', ','])
+            && path.split_once('*').is_none_or(|(_, rest)| !rest.contains(['*', '/']))
+    };
+    Some(path(field)?)
+        .filter(fits)
+        .ok_or_else(|| field.invalid("a path below /dev whose only wildcard is one `*` in its last part"))
+}
+
+fn variables(field: &Field<'_>, kind: &str) -> Result<BTreeMap<String, String>, SpecError> {
+    let known: &[&str] = if is_nvidia(kind) { &["{id}"] } else { &["{id}", "{path}"] };
+    let read = |(name, value): (&str, Field<'_>)| {
+        if !is_word(name, '_') {
+            return Err(value.contradiction("the name of a variable has letters, digits and `_`"));
+        }
+        let fits = |text: &String| {
+            let rest = known.iter().fold(text.clone(), |rest, word| rest.replace(word, ""));
+            rest != *text && !rest.contains(['{', '}', '\0'])
+        };
+        let text = value.text().ok().filter(fits);
+        Ok((
+            name.to_owned(),
+            text.ok_or_else(|| value.invalid(format!("text in quotes with {}", known.join(" or "))))?,
+        ))
+    };
+    field.entries()?.into_iter().map(read).collect()
+}

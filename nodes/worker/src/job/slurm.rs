@@ -1,0 +1,44 @@
+//! What the launcher of a batch script has to know: its settings, and the variables that name the job.
+
+use tidegate_launch::ranks::SlurmPlan;
+use tidegate_scheduler::message::Assignment;
+use tidegate_spec::{ArrayElements, CommandJob};
+
+/// `None` if the job is no batch script.
+pub(super) fn slurm_plan(assignment: &Assignment, job: &CommandJob) -> Option<SlurmPlan> {
+    let settings = job.tidegate.slurm.as_deref()?.clone();
+    let Assignment { slot, count, resources, .. } = assignment;
+    let array = job.tidegate.array.as_ref();
+    let is_array = array.is_some() || *count > 1 && assignment.gang.is_none();
+    // Scripts name folders after it, so each element has its own. Lightning needs a number.
+    let id = if is_array { format!("{}{:07}", slot.run.0, slot.element) } else { slot.run.0.to_string() };
+    let gpus = u32::try_from(assignment.devices.iter().count()).unwrap_or(0);
+    let has_memory = resources.memory_mib > 0
+        && !job.environment_variables.keys().any(|name| name.starts_with("SLURM_MEM_PER_"));
+    let mut variables = vec![
+        ("JOB_ID", Some(id.clone())),
+        ("JOBID", Some(id)),
+        ("JOB_NAME", Some(job.display_name.as_ref().unwrap_or(&assignment.run).clone())),
+        ("JOB_PARTITION", job.pool().map(str::to_owned)),
+        ("MEM_PER_NODE", has_memory.then(|| resources.memory_mib.to_string())),
+        ("GPUS_ON_NODE", (gpus > 0).then(|| gpus.to_string())),
+        ("RESTART_COUNT", (assignment.attempt > 1).then(|| (assignment.attempt - 1).to_string())),
+    ];
+    if is_array {
+        let index = array.and_then(|array| array.get(slot.element)).map_or(slot.element, |(index, _)| index);
+        let (least, most, step) =
+            array.and_then(ArrayElements::bounds).unwrap_or((0, count.saturating_sub(1), 1));
+        let numbers = [
+            ("ARRAY_TASK_ID", index),
+            ("ARRAY_TASK_COUNT", *count),
+            ("ARRAY_TASK_MIN", least),
+            ("ARRAY_TASK_MAX", most),
+            ("ARRAY_TASK_STEP", step),
+        ];
+        variables.extend(numbers.map(|(name, number)| (name, Some(number.to_string()))));
+        variables.push(("ARRAY_JOB_ID", Some(slot.run.0.to_string())));
+    }
+    let variables =
+        variables.into_iter().filter_map(|(name, value)| Some((format!("SLURM_{name}"), value?))).collect();
+    Some(SlurmPlan { settings, variables, cpus: resources.vcpu, gpus })
+}

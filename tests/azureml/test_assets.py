@@ -1,0 +1,95 @@
+"""Data, models, environments and datastores; who may do what."""
+
+import os
+from pathlib import Path
+
+import pytest
+import requests
+from azure.ai.ml import Input, MLClient, command
+from azure.ai.ml.entities import AccountKeyConfiguration, AmlCompute, AzureBlobDatastore, BuildContext, Data, Environment, Model, Workspace
+from azure.core.exceptions import HttpResponseError, ResourceExistsError
+from conftest import ENVIRONMENT, cli, connect, output, write
+
+import tidegate
+
+
+def test_the_life_of_data(ml: MLClient) -> None:
+    for text in "ab":
+        write("rows/in/x", text)
+        folder = ml.data.create_or_update(Data(name="rows", path="rows", tags={"old": "1"}))
+    file = ml.data.create_or_update(Data(name="one", version="v1", type="uri_file", path=write("one.csv", "c")))
+    assert [it.version for it in ml.data.list("rows")] == ["2", "1"]
+    with pytest.raises(ResourceExistsError):
+        ml.data.create_or_update(Data(name="rows", version="1", path="rows"))
+    inputs = {"a": Input(path="azureml:rows:1"), "b": Input(path=folder.path + "in"), "c": Input(type="uri_file", path=file.path)}
+    job = command(command="cat ${{inputs.a}}/in/x ${{inputs.b}}/x ${{inputs.c}}", inputs=inputs, environment=ENVIRONMENT)
+    assert output(ml.jobs.create_or_update(job, compute="cpu").name).strip() == "abc"
+    folder.tags = {"new": "2"}
+    assert ml.data.create_or_update(folder).tags == {"new": "2"}
+    ml.data.archive("rows", "2")
+    assert ml.data.get("rows", label="latest").version == "1"
+    ml.data.archive("one")
+    assert [it.name for it in ml.data.list()] == ["rows"]
+
+
+def test_a_model_comes_back_as_it_was_sent(ml: MLClient) -> None:
+    write("net/a b/ü%41+&<.txt", "odd")
+    write("net/empty", "")
+    # The client sends this in blocks, and fetches it in ranges.
+    Path("net/weights").write_bytes(os.urandom(65 << 20))
+    model = ml.models.create_or_update(Model(name="net", path="net", description="first"))
+    model.stage = "Production"
+    assert ml.models.create_or_update(model).description == "first"
+    assert cli("model", "show", "net")["stage"] == "Production"
+    ml.models.download("net", "1", "back")
+    sent, back = ({it.relative_to(at): it.read_bytes() for it in Path(at).rglob("*") if it.is_file()} for at in ("net", "back/net/net"))
+    assert sent == back
+    ml.models.create_or_update(Model(name="net", path=write("m.pkl", "file")))
+    ml.models.download("net", "2", "back")
+    assert Path("back/net/m.pkl").read_text() == "file"
+
+
+def test_environments_and_datastores(ml: MLClient) -> None:
+    conda = write("conda.yml", "dependencies: [python=3.12]")
+    ml.environments.create_or_update(Environment(name="train", image="python:3.12", conda_file=conda))
+    write("context/Dockerfile", "FROM scratch")
+    assert ml.environments.create_or_update(Environment(name="train", build=BuildContext(path="context"))).version == "2"
+    ml.environments.archive("train", "2")
+    assert ml.environments.get("train", label="latest").conda_file == {"dependencies": ["python=3.12"]}
+
+    key = AccountKeyConfiguration(account_key="c2VjcmV0")
+    ml.create_or_update(AzureBlobDatastore(name="lake", account_name="a", container_name="c", credentials=key))
+    assert ml.datastores.get("lake").account_name == "a" and "c2VjcmV0" not in str(cli("datastore", "show", "lake"))
+    with pytest.raises(HttpResponseError, match="no route returns the credentials"):
+        ml.datastores.get("lake", include_secrets=True)
+    ml.datastores.delete("lake")
+    assert {it.name for it in ml.datastores.list()} == {ml.datastores.get_default().name, "workspaceartifactstore"}
+
+
+def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
+    ml.workspaces.begin_create(Workspace(name="lab")).result()
+    assert "lab" in [it.name for it in ml.workspaces.list()]
+    reader, writer = (cli("user", "create", f"a-{it}", "--role", it, "--workspace", "lab")["token"] for it in ("reader", "contributor"))
+    connect("lab", writer).data.create_or_update(Data(name="theirs", type="uri_file", path=write("x", "x")))
+    assert any("a-contributor" in str(it) and "theirs" in str(it) for it in cli("audit", "--workspace", "lab")["items"])
+    for refused in (
+        lambda: connect("lab", reader).jobs.create_or_update(command(command="true", environment=ENVIRONMENT)),
+        lambda: connect("lab", writer).compute.begin_create_or_update(AmlCompute(name="mine")),
+        lambda: list(connect("default", writer).jobs.list()),
+    ):
+        with pytest.raises(HttpResponseError, match="AuthorizationFailed"):
+            refused()
+
+    store = connect("lab", reader).datastores.get_default(include_secrets=True)
+    url, sas = f"https://{store.account_name.rstrip('#')}{store.container_name}", store.credentials.sas_token
+    assert "LocalUpload" in requests.get(f"{url}?{sas}").text
+    assert requests.put(f"{url}/LocalUpload/y?{sas}", data="y").status_code == 403
+    for other in (url, f"{url}?{sas[:-4]}", f"{url.replace('/lab/', '/default/')}?{sas}"):
+        assert requests.get(other).status_code == 401
+    with pytest.raises(tidegate.UsageError, match="not sent to"):
+        tidegate.AzureCredential().get_token("https://storage.azure.com/.default")
+
+
+def test_what_is_missing_is_named(ml: MLClient) -> None:
+    with pytest.raises(HttpResponseError, match="NotSupported.*GET .*/connections"):
+        list(ml.connections.list())

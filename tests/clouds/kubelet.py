@@ -1,0 +1,203 @@
+"""A stand-in for the kubelet of one machine. It executes the first container of each Pod, with its user, variables and volumes.
+
+Every image is this machine's /usr and /etc. One with `tidegate` in its name has the program too, and one with `missing` cannot be
+pulled. A Pod has the address of its own Service, if there is one. There are no limits, no DNS, no `exec` and no `port-forward`.
+"""
+
+import base64
+import contextlib
+import itertools
+import json
+import os
+import shlex
+import shutil
+import signal
+import ssl
+import subprocess
+import threading
+import time
+from dataclasses import dataclass
+from datetime import datetime
+from http.client import HTTPSConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+HOST = "10.96.0.1"
+FPGA = "example.com/fpga"
+CAPACITY = {"cpu": "16", "memory": "64Gi", "pods": "110", "nvidia.com/gpu": "2", "amd.com/gpu": "2", FPGA: "2"}
+NETWORK = """ip netns add $0; ip link add $0 type veth peer name eth0 address $2 netns $0; ip link set $0 master pods up
+ip -n $0 address add $1/16 dev eth0; ip -n $0 link set eth0 up; ip -n $0 link set lo up"""
+ROOT = """hostname $HOSTNAME; mount -t tmpfs -o mode=755 root root; cd root; mkdir proc dev var; mkdir -m 1777 tmp var/tmp dev/shm
+bind() { mkdir -p ".$2"; mount --bind -o "$3" "$1" ".$2"; }
+for it in /usr /etc /bin /sbin /lib* /sys; do bind $it $it ro; done
+for it in null zero random urandom fd stdin stdout stderr; do cp -a /dev/$it dev; done; mount -t proc proc proc"""
+
+
+@dataclass
+class Sandbox:
+    """What the machine has of a Pod."""
+
+    name: str
+    link: str
+    address: str
+    folder: Path
+    process: subprocess.Popen[bytes] | None = None
+    status: Any = None
+    is_told: bool = False
+
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def send(self, number: int) -> None:
+        if self.process and self.is_running():
+            subprocess.run(["pkill", f"-{number}", "--parent", str(self.process.pid)], check=False)
+
+
+class Kubelet:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.tls = ssl.create_default_context(cafile=folder / "ca.crt")
+        self.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        self.tls.load_cert_chain(folder / "admin.crt", folder / "admin.key")
+        self.sandboxes: dict[str, Sandbox] = {}
+        self.numbers = itertools.count(257)
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        """`None` if the object is gone, or has been replaced."""
+        kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        with contextlib.closing(HTTPSConnection(HOST, 6443, context=self.tls)) as server:
+            server.request(method, f"/api/v1/{path}", body and json.dumps(body), {"Content-Type": kind})
+            answer = server.getresponse()
+            if answer.status >= 300 and answer.status not in (404, 409):
+                raise OSError(f"{method} {path}: {answer.read().decode()}")
+            return json.load(answer) if answer.status < 300 else None
+
+    def register(self) -> None:
+        status = {"capacity": CAPACITY, "addresses": [{"type": "InternalIP", "address": HOST}]}
+        labels = {"kubernetes.io/hostname": "machine", "topology.kubernetes.io/zone": "a"}
+        self.call("POST", "nodes", {"metadata": {"name": "machine", "labels": labels}, "status": status})
+        for number in range(8):
+            spec = {"capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}
+            self.call("POST", "persistentvolumes", {"metadata": {"name": f"volume-{number}"}, "spec": spec})
+        sandboxes = self.sandboxes
+
+        class Logs(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                logs = [it.folder / "log" for it in list(sandboxes.values()) if it.process and f"/{it.name}/" in self.path]
+                self.send_response(200 if logs else 400)
+                self.end_headers()
+                self.wfile.writelines(log.read_bytes() for log in logs)
+
+        server, tls = ThreadingHTTPServer((HOST, 10250), Logs), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.folder / "server.crt", self.folder / "server.key")
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def run(self) -> None:
+        while True:
+            pods = {pod["metadata"]["uid"]: pod for pod in self.call("GET", "pods?fieldSelector=spec.nodeName=machine")["items"]}
+            for gone in [self.sandboxes.pop(uid) for uid in self.sandboxes.keys() - pods.keys()]:
+                gone.send(signal.SIGKILL)
+                if gone.process:
+                    gone.process.wait()
+                subprocess.run(["sh", "-ec", "ip link delete $0; ip netns delete $0", gone.link], check=True)
+                shutil.rmtree(gone.folder / "volumes", ignore_errors=True)
+            for pod in pods.values():
+                self.step(pod, f"namespaces/{pod['metadata']['namespace']}")
+            time.sleep(0.3)
+
+    def step(self, pod: Any, space: str) -> None:
+        meta, container = pod["metadata"], pod["spec"]["containers"][0]
+        it, path = self.sandboxes.get(meta["uid"]) or self.admit(pod, space), f"{space}/pods/{meta['name']}"
+        if "deletionTimestamp" in meta:
+            if not it.is_told:
+                it.send(signal.SIGTERM)
+                it.is_told = True
+            if not it.is_running() or time.time() > datetime.fromisoformat(meta["deletionTimestamp"]).timestamp():
+                self.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": meta["uid"]}})
+            return
+        is_ready, state = False, dict[str, Any]()
+        if "missing" in container["image"]:
+            phase, state["waiting"] = "Pending", {"reason": "ImagePullBackOff", "message": f"cannot pull {container['image']}"}
+        elif it.process and not it.is_running() and pod["spec"]["restartPolicy"] == "Never":
+            phase, reason = ("Failed", "Error") if it.process.returncode else ("Succeeded", "Completed")
+            state["terminated"] = {"exitCode": it.process.returncode, "reason": reason}
+        elif it.is_running() and it.status["containerStatuses"][0]["ready"]:
+            return
+        elif all(volumes := [self.volume(pod, space, volume, it) for volume in pod["spec"].get("volumes", [])]):
+            if not it.is_running():
+                self.start(pod, space, it, dict(filter(None, volumes)))
+            phase, state["running"], is_ready = "Running", {}, self.is_ready(container, it)
+        else:
+            phase, state["waiting"] = "Pending", {"reason": "ContainerCreating"}
+        status = {"phase": phase, "podIP": it.address, "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        status["containerStatuses"] = [{"name": container["name"], "ready": is_ready, "state": state}]
+        if status != it.status:
+            self.call("PATCH", f"{path}/status", {"status": status})
+            it.status = status
+
+    def admit(self, pod: Any, space: str) -> Sandbox:
+        meta, number = pod["metadata"], next(self.numbers)
+        services = [service["spec"] for service in self.call("GET", f"{space}/services")["items"]]
+        own = (it["clusterIP"] for it in services if it.get("selector") == {"statefulset.kubernetes.io/pod-name": meta["name"]})
+        address = next(own, f"10.96.{number // 256}.{number % 256}")
+        it = Sandbox(meta["name"], f"pod{number}", address, self.folder / "pods" / f"{meta['name']}.{number}")
+        (it.folder / "root").mkdir(parents=True)
+        # Neighbours remember the hardware address of a Pod that is replaced.
+        hardware = "02:00:" + bytes(map(int, address.split("."))).hex(":")
+        subprocess.run(["sh", "-ec", NETWORK, it.link, address, hardware], check=True)
+        return self.sandboxes.setdefault(meta["uid"], it)
+
+    def volume(self, pod: Any, space: str, volume: Any, it: Sandbox) -> tuple[str, Path] | None:
+        """Fills a volume, and returns its name and folder. `None` while its Secret is missing."""
+        folder, files = it.folder / "volumes" / volume["name"], {}
+        if "hostPath" in volume:
+            return volume["name"], Path(volume["hostPath"]["path"])
+        if claim := volume.get("persistentVolumeClaim"):
+            folder = self.folder / self.call("GET", f"{space}/persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
+        elif "secret" in volume:
+            secret = self.call("GET", f"{space}/secrets/{volume['secret']['secretName']}") or {}
+            if not secret and not volume["secret"].get("optional"):
+                return None
+            files = {name: base64.b64decode(data).decode() for name, data in secret.get("data", {}).items()}
+        elif "configMap" in volume:
+            files = (self.call("GET", f"{space}/configmaps/{volume['configMap']['name']}") or {}).get("data", {})
+        elif "projected" in volume and not folder.exists():
+            request = {"spec": {"expirationSeconds": 86400}}
+            token = self.call("POST", f"{space}/serviceaccounts/{pod['spec']['serviceAccountName']}/token", request)
+            files = {"token": token["status"]["token"], "ca.crt": (self.folder / "ca.crt").read_text()}
+        folder.mkdir(parents=True, exist_ok=True)
+        folder.chmod(0o777)
+        for name in sorted(files.keys() - os.listdir(folder), reverse=True):
+            (folder / ".new").write_text(files[name])
+            (folder / ".new").rename(folder / name)
+        return volume["name"], folder
+
+    def start(self, pod: Any, space: str, it: Sandbox, volumes: dict[str, Path]) -> None:
+        container, lines = pod["spec"]["containers"][0], [ROOT]
+        rights = pod["spec"].get("securityContext", {}) | container.get("securityContext", {})
+        variables = {"PATH": f"/image:{os.defpath}:/usr/sbin", "HOSTNAME": it.name}
+        variables |= {"KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": "6443"}
+        for service in self.call("GET", f"{space}/services")["items"] if pod["spec"]["enableServiceLinks"] else []:
+            variables[service["metadata"]["name"].upper().replace("-", "_") + "_SERVICE_HOST"] = service["spec"]["clusterIP"]
+        variables |= {entry["name"]: entry.get("value", "") for entry in container.get("env", [])}
+        if "tidegate" in container["image"]:
+            lines.append(shlex.join(["bind", str(self.folder / "image"), "/image", "ro"]))
+        for mount in container.get("volumeMounts", []):
+            mode = "ro" if mount.get("readOnly") else "rw"
+            lines.append(shlex.join(["bind", str(volumes[mount["name"]]), mount["mountPath"], mode]))
+        # As a device plugin does.
+        lines += [f"cp -a /dev/zero dev/fpga{n}" for n in range(int(container["resources"].get("limits", {}).get(FPGA, 0)))]
+        if rights.get("readOnlyRootFilesystem"):
+            lines.append("mount -o remount,bind,ro .")
+        lines.append(f'exec chroot --userspec={rights.get("runAsUser", 0)}:{rights.get("runAsGroup", 0)} . "$@"')
+        unshare = ["ip", "netns", "exec", it.link, "unshare", "--pid", "--fork", "--kill-child", "--mount", "--uts", "--ipc"]
+        command = [*unshare, "sh", "-ec", "\n".join(lines), "sh", *container.get("command", []), *container.get("args", [])]
+        with (it.folder / "log").open("ab") as log:
+            it.process = subprocess.Popen(command, cwd=it.folder, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def is_ready(self, container: Any, it: Sandbox) -> bool:
+        probe = container.get("readinessProbe", {}).get("httpGet")
+        url = probe and f"{probe['scheme']}://{it.address}:{probe['port']}{probe['path']}"
+        return not url or subprocess.run(["curl", "-fskm1", "-o/dev/null", url], check=False).returncode == 0

@@ -1,0 +1,203 @@
+"""Pods as nodes, on Kubernetes' own control plane. The controllers are installed by the commands of the manual."""
+
+import base64
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+NODES = "kubectl -n tidegate-nodes"
+SETTINGS = """poll = 0.25
+schedule_timeout = 5
+sizes.huge = {cpus = 64, memory = "1Gi"}
+sizes.fpga = {cpus = 1, memory = "1Gi", gpus = 2, gpu_resource = "example.com/fpga"}
+"""
+
+
+class Cluster:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]:
+        command = [self.folder / "enter", "bash", "-eo", "pipefail", "-c", script]
+        return subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=400, check=False)
+
+    def sh(self, script: str) -> str:
+        done = self.run(script)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def json(self, line: str) -> Any:
+        return json.loads(self.sh(f"{line} -o json"))
+
+    def until(self, line: str, is_wanted: Callable[[Any], bool]) -> Any:
+        end = time.monotonic() + 180
+        while not ((done := self.run(f"{line} -o json")).stdout and is_wanted(json.loads(done.stdout))):
+            assert time.monotonic() < end, f"{line}: {done.stdout}{done.stderr}"
+            time.sleep(0.2)
+        return json.loads(done.stdout)
+
+    def pool(self, name: str, size: str = "small", **settings: Any) -> None:
+        pool = {"type": "amlcompute", "name": name, "size": size, "max_instances": 3, "idle_time_before_scale_down": 0}
+        (self.folder / "pool.yml").write_text(json.dumps(pool | {"tidegate": {"provider": "kubernetes", **settings}}))
+        self.sh("tidegate pool apply pool.yml")
+
+    def submit(self, name: str, command: str, count: int = 1) -> None:
+        """To the pool of the same name. `hold` waits for `finish`."""
+        hold = f"hold() {{ until [ -e /image/{name}.end ]; do sleep 0.1; done; }}; "
+        (self.folder / "job.yml").write_text(json.dumps({"command": hold + command, "compute": name}))
+        self.sh(f"tidegate submit job.yml --name {name}" + (f" --count {count}" if count > 1 else ""))
+
+    def running(self, pool: str, count: int) -> Any:
+        self.until(f"tidegate pool show {pool}", lambda it: it["nodes"]["running"] == count)
+        return self.json(f"{NODES} get pods")["items"]
+
+    def finish(self, name: str, state: str = "Completed") -> Any:
+        """Lets a run end, and waits until nothing of it is left."""
+        (self.folder / "image" / f"{name}.end").touch()
+        run = self.until(f"tidegate run show {name}", lambda run: run["state"] in ("Completed", "Failed", "Canceled"))
+        assert run["state"] == state, run
+        self.until("tidegate node list", lambda nodes: not nodes["items"])
+        self.until(f"{NODES} get pods,secrets", lambda left: not left["items"])
+        return run
+
+    def kill_leader(self) -> None:
+        leader = self.sh("""tidegate controller list | awk '$3 == "leads" { print substr($1, 2) }'""").strip()
+        self.sh(f"kubectl -n tidegate delete pod controller-{leader} --force")
+        self.until("kubectl -n tidegate get pods", lambda pods: json.dumps(pods).count('"ready": true') == 3)
+
+
+@pytest.fixture(scope="module")
+def it(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("kubernetes") / "cluster"
+    start = [
+        sys.executable,
+        "-B",
+        ROOT / "tests/clouds/kube_cluster.py",
+        folder,
+        os.environ["KUBE_BIN"],
+        os.environ["TIDEGATE_BIN"],
+    ]
+    with subprocess.Popen(start, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            assert server.stdout and server.stdout.readline() == "ready\n"
+            manifests = shutil.copytree(ROOT / "packaging/kubernetes", folder / "packaging/kubernetes")
+            (manifests / "providers.toml").write_text((manifests / "providers.toml").read_text() + SETTINGS)
+            cluster = Cluster(folder)
+            page = (ROOT / "docs/kubernetes.md").read_text()
+            cluster.sh("".join(re.findall(r"`make test-kubernetes` runs it -->\n```sh\n(.*?)```", page, re.DOTALL)))
+            yield cluster
+        finally:
+            server.kill()
+
+
+def test_a_pool_goes_0_3_0_and_outlives_its_leader(it: Cluster) -> None:
+    it.pool("three", image="tidegate")
+    it.submit("three", '[ "$NVIDIA_VISIBLE_DEVICES" = void ] && [ ! -e /var/run/secrets ] && hold', 3)
+    pods = it.running("three", 3)
+    assert [pod["spec"]["containers"][0]["resources"]["limits"] for pod in pods] == [{"cpu": "2", "memory": "4Gi"}] * 3
+    assert "tdg1." not in json.dumps(pods)
+    it.kill_leader()
+    assert [pod["metadata"]["uid"] for pod in it.running("three", 3)] == [pod["metadata"]["uid"] for pod in pods]
+    assert len(it.finish("three")["attempts"]) == 1
+
+
+def test_an_eviction_is_a_notice(it: Cluster) -> None:
+    it.pool("train", image="tidegate")
+    save = "grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit 1"
+    it.submit("train", f"cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; trap '{save}' TERM; echo armed; sleep 600 & wait")
+    name = it.running("train", 1)[0]["metadata"]["name"]
+    it.sh("until tidegate run logs train | grep armed; do sleep 0.1; done")
+    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
+    it.sh(f"echo '{eviction}' | kubectl create --raw /api/v1/namespaces/tidegate-nodes/pods/{name}/eviction -f -")
+    assert len(it.finish("train")["attempts"]) == 2
+
+
+def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(it: Cluster) -> None:
+    it.pool("other", image="tidegate")
+    it.pool("huge", "huge", fallbacks=["other"])
+    it.submit("huge", "true")
+    it.until(f"{NODES} get pods", lambda pods: bool(pods["items"]))
+    it.kill_leader()
+    assert it.finish("huge")["pool"] == "other"
+    assert "Insufficient cpu" in str(it.json("tidegate pool show huge")["last_failure"])
+
+
+def test_a_pod_downloads_the_program_and_has_the_devices_of_its_size(it: Cluster) -> None:
+    it.pool("fpga", "fpga", accelerator={"kind": "fpga", "devices": "/dev/fpga*"})
+    it.submit("fpga", '[ "$TIDEGATE_DEVICES" = /dev/fpga0,/dev/fpga1 ]')
+    it.finish("fpga")
+
+
+@pytest.mark.parametrize(("key", "value", "said"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])
+def test_a_run_is_told_why_no_pod_joins(it: Cluster, key: str, value: str, said: str) -> None:
+    it.pool(key, **{"image": "tidegate", key: value})
+    it.submit(key, "true")
+    it.until(f"tidegate run explain {key}", lambda why: said in str(why))
+    it.sh(f"tidegate run cancel {key}")
+    it.finish(key, "Canceled")
+
+
+def test_a_resource_quota_is_a_quota(it: Cluster) -> None:
+    it.sh(f"{NODES} create quota team --hard=requests.cpu=2500m")
+    it.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
+    it.pool("quota", image="tidegate")
+    it.submit("quota", "hold", 2)
+    it.until("tidegate pool show quota", lambda pool: "exceeded quota: team" in str(pool))
+    assert len(it.running("quota", 1)) == 1
+    assert "pool quota can have 1 of its 3" in it.run("tidegate provider check kubernetes").stdout
+    it.finish("quota")
+    it.sh(f"{NODES} delete quota team")
+
+
+def test_each_right_is_needed(it: Cluster) -> None:
+    rules = it.json(f"{NODES} get role tidegate")["rules"]
+    rights = [rule | {"verbs": [verb]} for rule in rules for verb in rule["verbs"]]
+    for right in rights:
+        it.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': [other for other in rights if other != right]})}'")
+        said = f'cannot {right["verbs"][0]} resource "{right["resources"][0]}"'
+        it.until("tidegate provider check kubernetes", lambda found, said=said: said in str(found))
+    it.sh(f"{NODES} patch role tidegate -p '{json.dumps({'rules': rules})}'")
+    it.until("tidegate provider check kubernetes", lambda found: all(item["result"] == "ok" for item in found["items"]))
+
+
+def test_a_server_outside_reads_kubeconfigs_and_templates(it: Cluster) -> None:
+    token = it.sh("kubectl -n tidegate create token controller").strip()
+    printed = {"name": "PRINTED", "value": json.dumps({"status": {"token": token}})}
+    key = base64.b64encode((it.folder / "admin.key").read_bytes()).decode()
+    # The user, more keys of the cluster, a change of the template, and what the check says.
+    cases: list[tuple[Any, Any, tuple[str, str], str]] = [
+        ({"client-certificate": "admin.crt", "client-key-data": key}, {}, ("", ""), "is accepted"),
+        ({"exec": {"command": "printenv", "args": ["PRINTED"], "env": [printed]}}, {}, ("", ""), "is accepted"),
+        ({"token": "wrong"}, {}, ("", ""), "wrong or have expired"),
+        ({"token": token}, {"certificate-authority": "admin.crt"}, ("", ""), "does not trust"),
+        ({"token": token}, {"insecure-skip-tls-verify": True}, ("", ""), "is not supported"),
+        ({"token": token}, {}, ("env:", "envs:"), 'unknown field "spec.containers[0].envs"'),
+        ({"token": token}, {}, ("spec:", "spec:\n  restartPolicy: Always"), "remove `.spec.restartPolicy`"),
+    ]
+    file = ""
+    for n, (user, cluster, change, _) in enumerate(cases):
+        config = json.loads((it.folder / "kubeconfig").read_text())
+        config["users"][0]["user"] = user
+        config["clusters"][0]["cluster"] |= cluster
+        (it.folder / f"k{n}").touch(0o600)
+        (it.folder / f"k{n}").write_text(json.dumps(config))
+        (it.folder / f"t{n}").write_text((ROOT / "packaging/kubernetes/pod.yaml").read_text().replace(*change))
+        file += f"[providers.p{n}]\nkind = 'kubernetes'\nnamespace = 'tidegate-nodes'\ncredentials.kubeconfig = 'k{n}'\n"
+        file += f"template = 't{n}'\nsizes.s = {{cpus = 1, memory = '1Gi', gpus = 1}}\n"
+    (it.folder / "outside.toml").write_text(file)
+    it.sh(f"""export HOME=$PWD/outside; tidegate up --config outside.toml --http 10.96.0.1:0 -o json >up.json &
+        trap 'kill $!; wait' EXIT; until [ -s up.json ]; do kill -0 $!; sleep 0.1; done
+        for n in $(seq 0 {len(cases) - 1}); do tidegate provider check p$n >said$n 2>&1 || true; done""")
+    for n, (*_, said) in enumerate(cases):
+        found = " ".join((it.folder / f"said{n}").read_text().split())
+        assert said in found and token not in found

@@ -1,0 +1,55 @@
+//! Slurm's scripts. `make soak` checks that a real Slurm prints `slurm/printed.txt` too.
+
+use anyhow::{Context, Result, ensure};
+use tidegate_tests::{CommandResult, TestCluster, has_programs, tidegate_binary};
+
+const SET_UP: &str = r#"
+mkdir bin; ln -s "$(command -v tidegate)" bin/sbatch; PATH=$PWD/bin:$PATH
+echo '{type: amlcompute, name: lab, size: Standard_NC12s_v3, max_instances: 2}' > pool.yml
+tidegate pool apply pool.yml >&2
+cp -r "$TESTS/../examples/slurm" project; cd project
+scripts=$TESTS/stories/distributed/slurm
+"#;
+
+fn on_cluster(lines: &str) -> Result<CommandResult> {
+    let (cluster, program) = (TestCluster::up()?, tidegate_binary()?);
+    let path = format!("{}:{}", program.parent().context("a folder")?.display(), std::env::var("PATH")?);
+    let mut bash = cluster.home().command("bash".as_ref());
+    bash.current_dir(cluster.home().path()).env("PATH", path).env("TESTS", env!("CARGO_MANIFEST_DIR"));
+    CommandResult::run(bash.args(["-ec", &format!("{SET_UP}{lines}")]))
+}
+
+#[test]
+fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
+    if !has_programs("scripts_of_guides_print_what_they_print_under_slurm", &["mpicc"], "and libopenmpi-dev")?
+    {
+        return Ok(());
+    }
+    let said = on_cluster(
+        "fetch() { tidegate run download $1 >&2; }
+         . $scripts/examples.sh serial threads gpu array chain tasks steps mpirun mpi",
+    )?
+    .succeeded()?;
+    ensure!(include_str!("slurm/printed.txt").split("== torchrun").next() == Some(&said.stdout), "{said}");
+    Ok(())
+}
+
+#[test]
+fn srun_carries_streams_and_signals_and_shares_out_cpus() -> Result<()> {
+    let said = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
+        .ended_with(1)?;
+    ensure!(said.stderr.contains("+ exit 9") && said.stderr.contains("the script failed first"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn tasks_of_a_cancelled_run_can_save_their_work() -> Result<()> {
+    let said = on_cluster(
+        r#"mkfifo ../begun; exec 3<>../begun
+        echo "trap 'sleep 1.5 && echo saved; exit' TERM; echo > $PWD/../begun; sleep 1000 & wait" > task.sh
+        run=$(sbatch --parsable -p lab -N2 -o out --wrap 'srun sh task.sh')
+        read -u 3; read -u 3; tidegate cancel $run >&2; tidegate run wait $run >&2 || tidegate logs $run"#,
+    )?;
+    ensure!(said.stdout.matches("saved\n").count() == 2, "{said}");
+    Ok(())
+}

@@ -1,0 +1,28 @@
+#!/bin/bash -l
+#SBATCH --partition=lab --nodes=2 --ntasks=2 --time=2
+# Each line checks one promise of `srun`.
+set -eux
+[ "$(srun sh -c 'echo $TIDEGATE_FENCE' | sort -u | wc -l)" = 2 ]
+[ "$(srun sh -c 'echo ${RANK:-none}' | sort -u)" = none ]
+[ "$(srun seq 50000 | sort -n | uniq -c | grep -c '^ *2 ')" = 50000 ]
+[ "$(yes | srun -n1 head -n 1)" = y ]
+[ "$(srun -K sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000' || echo $?)" = 7 ]
+srun -n 1000 true 2>&1 | grep 'more nodes, CPUs or GPUs'
+srun --multi-prog x 2>&1 | grep 'multi-prog has no counterpart'
+srun missing 2>&1 | grep 'cannot start missing'
+
+# Two steps run at once, and a third has no room before one of them has ended.
+mkfifo begun go
+exec 3<>begun 4<>go
+for _ in 1 2; do srun -n1 sh -c 'echo > begun; read _ < go; touch ended' & read -ru 3; done
+srun -n1 test -e ended &
+srun --overlap -n1 sh -c 'echo > go'
+wait $!
+echo >&4
+wait
+
+srun -n1 -r1 sh -c 'trap "exit 5" USR1; echo > begun; sleep 1000 & wait' &
+read -ru 3
+kill -USR1 $!
+wait $! || [ $? = 5 ]
+exit 9
