@@ -56,7 +56,9 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     let wait_for_tasks = |attempt: u32, on_w2: usize| {
         let tasks =
             |host| fs::read(shared.join(format!("writing-{host}-{attempt}"))).map_or(0, |it| it.len());
-        wait::until_within(PATIENCE, "tasks write on both machines", || {
+        wait::until_every(Duration::from_secs(2), PATIENCE, "tasks write on both machines", || {
+            let run: serde_json::Value = client.tidegate("run show count")?;
+            ensure!(run["state"] != "Failed", "{}", client.run("tidegate run logs count 2>&1")?);
             Ok((tasks("w1") >= 2 && tasks("w2") >= on_w2).then_some(()))
         })
     };

@@ -34,7 +34,7 @@ mod work;
 
 pub use cause::RankEnd;
 pub use output::line_label;
-pub use plan::{ClusterKind, ClusterOptions, RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions};
+pub use plan::{ClusterKind, RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions, RunClusterOptions};
 pub use slurm::{SlurmPlan, run_slurm_part};
 
 use stand_in::StandInRequest;

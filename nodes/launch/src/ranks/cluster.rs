@@ -7,7 +7,7 @@ use tidegate_transport::tls::{ClusterCa, PeerRole};
 use tidegate_wire::Digest;
 use tokio::process::Command;
 
-use super::plan::{ClusterKind, ClusterOptions, RanksPlan};
+use super::plan::{ClusterKind, RanksPlan, RunClusterOptions};
 
 const PROGRAMS: [(&str, &str); 4] = [
     ("tidegate_cluster.py", include_str!("../../programs/tidegate_cluster.py")),
@@ -19,7 +19,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 const VALID_FOR: Duration = Duration::from_secs(5 * 365 * 86_400);
 
 /// The program of this instance. Its secrets are in a private folder, which is deleted with the attempt.
-pub(super) fn command(plan: &RanksPlan, options: &ClusterOptions) -> io::Result<Command> {
+pub(super) fn command(plan: &RanksPlan, options: &RunClusterOptions) -> io::Result<Command> {
     let key = plan.key.clone().unwrap_or_else(|| format!("{:x}", rand::random::<u128>()));
     let secret = |purpose: &str| Digest::of(format!("{purpose} {key}").as_bytes()).hex();
     let ca = ClusterCa::of_secret("run", secret("authority").as_bytes()).map_err(io::Error::other)?;

@@ -45,7 +45,7 @@ pub enum RankStarter {
     /// The command is a batch script on the first instance, whose `srun` starts them.
     Slurm(Box<super::SlurmPlan>),
     /// The command runs once, on the first instance, as a client of a Spark or Dask cluster.
-    Cluster(ClusterOptions),
+    Cluster(RunClusterOptions),
     /// The command runs once, on the first instance, as a client of a Ray cluster.
     Ray(RayOptions),
 }
@@ -70,7 +70,7 @@ pub struct RayOptions {
 
 /// What the job says about its Spark or Dask cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterOptions {
+pub struct RunClusterOptions {
     pub kind: ClusterKind,
     pub conf: BTreeMap<String, String>,
     /// The run's share of each instance; 0 if it has asked for none.

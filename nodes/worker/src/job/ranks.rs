@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_launch::ranks::{ClusterKind, ClusterOptions, RankStarter, RanksPlan, RayOptions};
+use tidegate_launch::ranks::{ClusterKind, RankStarter, RanksPlan, RayOptions, RunClusterOptions};
 use tidegate_scheduler::{message::Assignment, resources::Resources};
 use tidegate_spec::{Distribution, DistributionKind};
 
@@ -50,7 +50,7 @@ pub(super) fn lone_port(assignment: &Assignment) -> u16 {
 
 fn framework(distribution: Option<&Distribution>, share: &Resources) -> RankStarter {
     let cluster = |kind, conf| {
-        RankStarter::Cluster(ClusterOptions { kind, conf, vcpu: share.vcpu, memory_mib: share.memory_mib })
+        RankStarter::Cluster(RunClusterOptions { kind, conf, vcpu: share.vcpu, memory_mib: share.memory_mib })
     };
     match distribution.map(|distribution| &distribution.kind) {
         Some(DistributionKind::Spark { conf }) => cluster(ClusterKind::Spark, conf.clone()),
