@@ -368,6 +368,7 @@ $(TOOLS)/slurm/installed: | $(PYTHON_TOOLS)
 	mkdir -p $(@D)
 	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 && \
 		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/bin bin && \
+		for daemon in $$(find usr/sbin -name '*-wlm'); do mv $$daemon $${daemon%-wlm}; done && \
 		$(PYTHON_BIN)/$(PIP_INSTALL) --no-deps --target python lightning-fabric==2.2.5 lightning-utilities==0.11.9 \
 			fsspec==2024.6.1 packaging==24.1 && touch $@ || echo "Debian's Slurm cannot be fetched; its test is skipped" >&2
 

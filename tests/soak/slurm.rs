@@ -29,6 +29,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
         (tests.join("../examples/slurm"), "theirs"),
         (tests.join("../examples/slurm"), "ours"),
         (tests.join("stories/distributed/slurm/examples.sh"), "examples.sh"),
+        (tests.join("soak/slurm/node.sh"), "node.sh"),
     ] {
         ensure!(Command::new("cp").arg("-a").arg(from).arg(machines.shared().join(to)).status()?.success());
     }
@@ -37,7 +38,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
     lab.client()?.run("chmod 777 /shared/ours; umask 077; head -c 128 /dev/urandom > /shared/munge.key")?;
     let join = lab.worker_join_commands(NODES.len())?;
     for name in NODES {
-        machines.get(name)?.run(&format!("{}\n{join}", include_str!("slurm/node.sh")))?;
+        machines.get(name)?.run(&format!("bash /shared/node.sh; {join}"))?;
     }
     lab.wait_until_ready(&NODES)?;
 
@@ -51,7 +52,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
         let said = machine.output(&format!(
             "{set_up}; . /shared/examples.sh {SCRIPTS}; find -name '*.log' -exec tail {{}} + >&2"
         ))?;
-        if said.stdout != include_bytes!("../stories/distributed/slurm/printed.txt") {
+        if said.stdout != fs::read(tests.join("stories/distributed/slurm/printed.txt"))? {
             wrong += &format!(
                 "{system} has printed:\n{}",
                 String::from_utf8_lossy(&[said.stdout, said.stderr].concat())

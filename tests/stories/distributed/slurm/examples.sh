@@ -2,7 +2,7 @@
 # `fetch JOB` brings the files of a job here.
 set -eu
 mpicc -o sum_ranks sum_ranks.c
-sbatch() { command sbatch --parsable --partition=lab --time=5 "$@"; }
+sbatch() { timeout 300 sbatch --parsable --partition=lab --time=5 "$@"; }
 for name in "$@"; do
   echo "== $name"
   if [ "$name" = chain ]; then
