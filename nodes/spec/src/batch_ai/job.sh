@@ -6,7 +6,7 @@ _shell=$(command -v bash || echo sh)
 
 prepare_node() {
   mkdir -p "$_root/bin" "$_root/job_mounts" "$_root/temp/job"
-  ln -s "$PWD" "$_root/work"
+  ln -s "$PWD" "$_root/cwd"
   if [ -n "${TIDEGATE_MOUNTS-}" ]; then ln -s "$TIDEGATE_MOUNTS" "$_root/mounts"; else mkdir "$_root/mounts"; fi
   if _python=$(command -v python3); then ln -s "$_python" "$_root/bin/python"; fi
   (IFS=,; printf "%s slots=$_slots\n" $_hosts) >"$_root/hostfile"
@@ -30,7 +30,7 @@ lasts() {
 # directory VARIABLE PREFIX BELOW FALLBACK
 directory() {
   _path=$2/$3
-  lasts "$2" || _path=$_root/work/$4
+  lasts "$2" || _path=$_root/cwd/$4
   export "$1=${_path%/}"
   [ -n "${_is_first_time-}" ] || return 0
   lasts "$2" || echo "[tidegate: the prefix of $1 is on no mount, so the run keeps these files in $4/]" >&2

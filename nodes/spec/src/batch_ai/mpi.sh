@@ -12,7 +12,7 @@ mpi() {
 }
 
 mpi_rank() {
-  cd -P "$_root/work" || exit
+  cd -P "$_root/cwd" || exit
   export AZ_BATCHAI_TASK_INDEX="$OMPI_COMM_WORLD_RANK" RANK="$OMPI_COMM_WORLD_RANK" WORLD_SIZE="$OMPI_COMM_WORLD_SIZE" \
     LOCAL_RANK="$OMPI_COMM_WORLD_LOCAL_RANK" LOCAL_WORLD_SIZE="$OMPI_COMM_WORLD_LOCAL_SIZE"
   # Otherwise ranks also try addresses of bridges, which are the same on several hosts.
