@@ -49,7 +49,7 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     let (client, w2, shared) = (lab.client()?, lab.machines().get("w2")?, lab.machines().shared());
     copy(&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/soak/spark"), "job")?;
     client.run(&format!(
-        r"set -e; cd /shared/job; echo the > the.txt; echo of > of.txt; echo 'split = str.split' > zipped.py
+        r"set -e; chmod 1777 /shared; cd /shared/job; echo the > the.txt; echo of > of.txt; echo 'split = str.split' > zipped.py
         tar czf of.tar.gz of.txt; python3 -m zipfile -c zipped.zip zipped.py; rm of.txt zipped.py
         printf %s 'a: b\ü' | tidegate secret set own; tidegate submit count.yml --name count --pool {POOL}"
     ))?;
