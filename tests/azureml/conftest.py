@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,15 @@ import tidegate
 
 #: The server prepares no environments, so runs have the machine's Python.
 ENVIRONMENT = "AzureML-sklearn-1.5@latest"
+
+
+def stay_on_loopback(event: str, arguments: tuple[Any, ...]) -> None:
+    """A wrong answer of the server must not send the SDK to Azure."""
+    if event == "socket.getaddrinfo" and arguments[0] != "127.0.0.1":
+        pytest.fail(f"the SDK would ask {arguments[0]}")
+
+
+sys.addaudithook(stay_on_loopback)
 
 
 def cli(*arguments: str) -> Any:
@@ -43,8 +53,8 @@ def ml(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MLClient]:
     for name in list(os.environ):
         if name.startswith(("TIDEGATE_", "XDG_")) and name != "TIDEGATE_BIN":
             del os.environ[name]
-    os.environ.update(HOME=str(home), no_proxy="127.0.0.1")
-    config = write(f"{home}/server.toml", "http.tls = true\n")
+    os.environ.update(HOME=str(home), no_proxy="*")
+    config = write(f"{home}/server.toml", 'http.tls = true\ndatastores.allow = [{hosts = ["a.blob.invalid"]}]')
     up = [tidegate.program(), "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--config", config]
     with subprocess.Popen(up, stdout=subprocess.PIPE) as server:
         try:

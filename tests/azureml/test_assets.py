@@ -6,7 +6,16 @@ from pathlib import Path
 import pytest
 import requests
 from azure.ai.ml import Input, MLClient, command
-from azure.ai.ml.entities import AccountKeyConfiguration, AmlCompute, AzureBlobDatastore, BuildContext, Data, Environment, Model, Workspace
+from azure.ai.ml.entities import (
+    AccountKeyConfiguration,
+    AmlCompute,
+    AzureBlobDatastore,
+    BuildContext,
+    Data,
+    Environment,
+    Model,
+    Workspace,
+)
 from azure.core.exceptions import HttpResponseError, ResourceExistsError
 from conftest import ENVIRONMENT, cli, connect, output, write
 
@@ -42,7 +51,9 @@ def test_a_model_comes_back_as_it_was_sent(ml: MLClient) -> None:
     assert ml.models.create_or_update(model).description == "first"
     assert cli("model", "show", "net")["stage"] == "Production"
     ml.models.download("net", "1", "back")
-    sent, back = ({it.relative_to(at): it.read_bytes() for it in Path(at).rglob("*") if it.is_file()} for at in ("net", "back/net/net"))
+    sent, back = (
+        {it.relative_to(at): it.read_bytes() for it in Path(at).rglob("*") if it.is_file()} for at in ("net", "back/net/net")
+    )
     assert sent == back
     ml.models.create_or_update(Model(name="net", path=write("m.pkl", "file")))
     ml.models.download("net", "2", "back")
@@ -58,7 +69,7 @@ def test_environments_and_datastores(ml: MLClient) -> None:
     assert ml.environments.get("train", label="latest").conda_file == {"dependencies": ["python=3.12"]}
 
     key = AccountKeyConfiguration(account_key="c2VjcmV0")
-    ml.create_or_update(AzureBlobDatastore(name="lake", account_name="a", container_name="c", credentials=key))
+    ml.create_or_update(AzureBlobDatastore(name="lake", account_name="a", container_name="c", endpoint="invalid", credentials=key))
     assert ml.datastores.get("lake").account_name == "a" and "c2VjcmV0" not in str(cli("datastore", "show", "lake"))
     with pytest.raises(HttpResponseError, match="no route returns the credentials"):
         ml.datastores.get("lake", include_secrets=True)
@@ -69,7 +80,9 @@ def test_environments_and_datastores(ml: MLClient) -> None:
 def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
     ml.workspaces.begin_create(Workspace(name="lab")).result()
     assert "lab" in [it.name for it in ml.workspaces.list()]
-    reader, writer = (cli("user", "create", f"a-{it}", "--role", it, "--workspace", "lab")["token"] for it in ("reader", "contributor"))
+    reader, writer = (
+        cli("user", "create", f"a-{it}", "--role", it, "--workspace", "lab")["token"] for it in ("reader", "contributor")
+    )
     connect("lab", writer).data.create_or_update(Data(name="theirs", type="uri_file", path=write("x", "x")))
     assert any("a-contributor" in str(it) and "theirs" in str(it) for it in cli("audit", "--workspace", "lab")["items"])
     for refused in (

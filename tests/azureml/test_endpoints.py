@@ -5,7 +5,15 @@ from pathlib import Path
 import pytest
 import requests
 from azure.ai.ml import Input, MLClient
-from azure.ai.ml.entities import BatchEndpoint, CodeConfiguration, ManagedOnlineDeployment, ManagedOnlineEndpoint, Model, ModelBatchDeployment, ModelBatchDeploymentSettings
+from azure.ai.ml.entities import (
+    BatchEndpoint,
+    CodeConfiguration,
+    ManagedOnlineDeployment,
+    ManagedOnlineEndpoint,
+    Model,
+    ModelBatchDeployment,
+    ModelBatchDeploymentSettings,
+)
 from azure.core.exceptions import HttpResponseError
 from conftest import ENVIRONMENT, cli, connect, write
 
@@ -28,7 +36,10 @@ def parts(factor: str) -> dict[str, object]:
 def test_the_life_of_an_online_endpoint(ml: MLClient) -> None:
     endpoint = ml.begin_create_or_update(ManagedOnlineEndpoint(name="times")).result()
     where = {"endpoint_name": "times", "instance_type": "Standard_DS3_v2", "instance_count": 1}
-    assert ml.begin_create_or_update(ManagedOnlineDeployment(name="blue", **where, **parts("3"))).result().provisioning_state == "Succeeded"
+    assert (
+        ml.begin_create_or_update(ManagedOnlineDeployment(name="blue", **where, **parts("3"))).result().provisioning_state
+        == "Succeeded"
+    )
     with pytest.raises(HttpResponseError, match="ResourceNotReady"):
         ml.begin_create_or_update(ManagedOnlineDeployment(name="green", **where, **parts("three"))).result()
     assert "ValueError" in ml.online_deployments.get_logs("green", "times", 50)

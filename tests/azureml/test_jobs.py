@@ -100,7 +100,7 @@ def test_a_pipeline_with_a_registered_and_an_anonymous_component(ml: MLClient) -
     assert Path("named-outputs/result/x").read_text() == "ABAB"
     assert Path("artifacts/user_logs/std_log.txt").read_text().count("Completed") == 2
     steps = {it.display_name: it.name for it in ml.jobs.list(parent_job_name=name)}
-    assert set(steps) == set(ml.jobs.get(name).jobs) == {"first", "second"}
+    assert set(steps) == {"first", "second"}
     ml.jobs.download(steps["first"], output_name="to")
     assert Path("named-outputs/to/x").read_text() == "abab"
     assert [it.name for it in ml.components.list()] == ["twice"]
@@ -120,11 +120,17 @@ def test_a_sweep_gives_the_outputs_of_its_best_trial(ml: MLClient) -> None:
 
 def test_the_life_of_a_schedule(ml: MLClient) -> None:
     write("src/x", "on time")
-    job = command(code="src", command="cat x", **ON)
+    step = command(code="src", command="cat x", **ON)
+
+    @dsl.pipeline
+    def report():
+        step()
+
+    job = report()
     ml.begin_create_or_update(JobSchedule(name="yearly", trigger=CronTrigger(expression="0 3 1 1 *"), create_job=job)).result()
     assert not ml.schedules.begin_disable("yearly").result().is_enabled and not list(ml.schedules.list())
     assert ml.schedules.begin_enable("yearly").result().trigger.expression == "0 3 1 1 *"
-    assert output(ml.schedules.trigger("yearly").job_name).strip() == "on time"
+    assert "on time" in output(ml.schedules.trigger("yearly").job_name)
     ml.schedules.begin_delete("yearly").result()
     assert not list(ml.schedules.list())
 

@@ -144,12 +144,6 @@ impl ArmCall {
         Ok(grant)
     }
 
-    /// A URL that answers as a GET route below `/api/v1` does for this user, without a token.
-    pub(crate) fn download_url(&self, target: &str, lifetime: Duration) -> ApiResult<String> {
-        let ticket = self.app.guard.sessions.ticket(&self.grant(true, lifetime)?, &self.scoped(target))?;
-        Ok(format!("{}{}{ticket}/file", self.origin(), sessions::DOWNLOADS))
-    }
-
     fn scoped(&self, target: &str) -> String {
         match (self.workspace.as_str(), target.contains('?')) {
             ("", _) => format!("/api/v1{target}"),

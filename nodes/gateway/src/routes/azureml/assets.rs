@@ -60,7 +60,8 @@ async fn read(call: &ArmCall, kind: AssetKind) -> ApiResult<(Assets, AssetKey)> 
 }
 
 fn container(call: &ArmCall, kind: AssetKind, name: &str, asset: &Asset) -> ApiResult<Value> {
-    let latest = asset.version(LATEST);
+    let latest =
+        asset.versions().iter().rfind(|it| !it.labels.contains_key(ARCHIVED)).or(asset.version(LATEST));
     let keys = latest.map(|latest| keys_of(kind, latest)).transpose()?.unwrap_or_default();
     let properties = json!({
         "latestVersion": latest.map(|latest| &latest.version),

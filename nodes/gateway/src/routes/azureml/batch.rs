@@ -131,6 +131,10 @@ async fn invoke(call: ArmCall) -> ApiResult {
         .as_object()
         .cloned()
         .unwrap_or_default();
+    // Only here does the SDK write types as `UriFolder` and `MLTable`.
+    for kind in inputs.values_mut().filter_map(|input| input.get_mut("type")) {
+        *kind = super::text(kind).replace("Uri", "uri_").replace("Model", "_model").to_lowercase().into();
+    }
     let deployment =
         call.request.headers().get(DEPLOYMENT_HEADER).map(|name| String::from_utf8_lossy(name.as_bytes()));
     let chosen = match &deployment {

@@ -153,7 +153,14 @@ async fn put(call: ArmCall) -> ApiResult {
 }
 
 async fn cancel(call: ArmCall) -> ApiResult {
-    call.send(Method::POST, &format!("{}/cancel", named(&call, "runs")), &Value::Null).await?;
+    let sent = call.send(Method::POST, &format!("{}/cancel", named(&call, "runs")), &Value::Null).await;
+    // A script for Azure ML does not expect that its job ends within a second.
+    if let Err(problem) = sent
+        && (problem.status != 409
+            || !call.get::<RunDetails>(&named(&call, "runs")).await?.summary.state.is_over())
+    {
+        return Err(problem);
+    }
     Ok(operations::accepted(&call, "jobs", call.part("name")).finish())
 }
 
