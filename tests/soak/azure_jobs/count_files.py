@@ -26,25 +26,26 @@ VARIABLES = {"HOME": str(HERE), "PATH": f"{HERE}/bin:{os.environ['PATH']}"}
 ORDER = ["compute", "environment", "data", "model", "component", "job", "schedule", "endpoint", "deployment"]
 #: What a refusal says, and the reason in the table. Any other refusal fails.
 REASONS = {
-    "of a registry|azureml://registries/": "a component or model of Azure's registries",
-    "catalogue|has no `model`": "a model of Azure's catalogue",
+    "of a registry|azureml://registries/|catalogue|has no `model`": "Azure's registries or model catalogue",
+    "resources: expected a map": "a correction: Azure's client refuses the file too",
     "the task `(text|image)": "AutoML for text or images",
     "image for Triton": "Azure's image for Triton",
-    "prompt flow": "a prompt flow",
-    "is of kind|schedules that": "no such kind here",
+    "flow.dag.yaml": "a prompt flow",
+    "is of kind|schedules that": "a kind that Tidegate lacks",
 }
 #: With the real engines, `tests/soak/automl` and `python/tests/test_parallel.py` run these.
 RUN_ELSEWHERE = "job.automl\tA1\tOK|1a_oj_sales_prediction|2a_iris_batch_prediction|mnist-batch-identification"
-#: Stands for `python` and `pip`: the script and all inputs must be there. A later step reads the file.
+#: Stands for `python` and `pip`: the script and all inputs must be there. A later step reads the file, and sweeps need the metrics.
 PROGRAM = """#!/bin/sh
 for word; do
   case $word in *.py | /*/inputs/*) test -e "$word" || exit 1 ;; esac
   if [ "$last" = --output_data ] && [ -d "$word" ]; then echo hello > "$word/hello-world.txt"; fi
   last=$word
 done
+tidegate metric random_metric=1 test-multi_logloss=1
 """
 CONTENT = {"MLmodel": "flavors: {}", "MLTable": "paths: []", "conda.yaml": "dependencies: [python]", "Dockerfile": "FROM scratch"}
-HOSTS = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name", "wasbs://nyctlc@azureopendatastorage"]
+HOSTS = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"]
 
 
 def refusal(*words: object) -> str:
@@ -102,7 +103,16 @@ def stand_ins(keys: Any, folder: Path) -> None:
 
 def prepare() -> None:
     """Makes what the scripts beside the examples make."""
-    for pool in ["cpu-cluster", "cpu-cluster-lg", "batch-cluster", "gpu-cluster", "gpu-v100-cluster", "1"]:
+    for pool in [
+        "cpu-cluster",
+        "cpu-cluster-lg",
+        "cpucluster",
+        "batch-cluster",
+        "batch-cluster-lp",
+        "gpu-cluster",
+        "gpu-v100-cluster",
+        "1",
+    ]:
         tidegate("apply", write(Path(f"{pool}.yml"), f"{{name: '{pool}', type: amlcompute, size: Standard_D4s_v3}}"))
     for name, text in {**CONTENT, "iris.csv": "a", "titanic.csv": "a", "mltable-sample/MLTable": "paths: []"}.items():
         write(Path("sample", name), text)
@@ -153,12 +163,13 @@ def main() -> None:
         stand_ins(yaml.safe_load(file.read_text()), file.parent)
     for program in ["python", "pip"]:
         write(Path("bin", program), PROGRAM).chmod(0o755)
-    for file in ["datasets/iris.csv", "datasets/titanic.csv", "demo/Titanic.csv", "container-name/example-data/titanic.csv", "yellow"]:
+    for file in ["datasets/iris.csv", "datasets/titanic.csv", "demo/Titanic.csv", "container-name/example-data/titanic.csv"]:
         write(Path("web", file))
     web = http.server.HTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory="web"))
     threading.Thread(target=web.serve_forever, daemon=True).start()
     address = f"127.0.0.1:{web.server_port}"
     mirrors = "".join(f"'{host}.blob.core.windows.net/' = 'http://{address}/'\n" for host in HOSTS)
+    mirrors += "'wasbs://nyctlc@azureopendatastorage.blob.core.windows.net/yellow' = './web'"
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     # Adding a datastore connects to nothing, and the server that allows their hosts gets no other file.
     for name, host in [("files", address), ("stores", "*.core.windows.net")]:

@@ -11,7 +11,12 @@ use super::{
 use crate::serving::read_conda_text;
 
 pub(super) const COMPUTE: FieldForm = Map(&[
-    ("properties>", Custom(read_compute, |to, it| to.map(CLUSTER, it))),
+    (
+        "properties>",
+        Custom(read_compute, |to, it| {
+            to.map(if it["type"] == "computeinstance" { INSTANCE } else { CLUSTER }, it)
+        }),
+    ),
     ("tags", LABELS),
     ("identity", IDENTITY),
     LOCATION,
