@@ -152,7 +152,7 @@ def test_a_resource_quota_is_a_quota(it: Cluster) -> None:
     it.until(f"{NODES} get quota team", lambda quota: "used" in quota["status"])
     it.pool("quota", image="tidegate")
     it.submit("quota", "hold", 2)
-    it.until("tidegate pool show quota", lambda pool: "exceeded quota: team" in str(pool))
+    it.until("tidegate run explain quota", lambda why: "exceeded quota: team" in str(why))
     assert len(it.running("quota", 1)) == 1
     assert "pool quota can have 1 of its 3" in it.run("tidegate provider check kubernetes").stdout
     it.finish("quota")

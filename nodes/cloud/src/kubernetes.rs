@@ -58,7 +58,7 @@ impl Kubernetes {
             }
             if pod.is_none() || began.elapsed().as_secs() >= limit {
                 self.delete(name)?;
-                let why = pod.as_ref().map_or("somebody has deleted it", pod::why_unscheduled);
+                let why = pod.as_ref().map_or("it was deleted meanwhile", pod::why_unscheduled);
                 let message = format!("no machine took its Pod within {limit} s (`schedule_timeout`): {why}");
                 return Err(CallFailure { kind: FailureKind::StockOut, message });
             }

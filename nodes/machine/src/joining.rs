@@ -67,14 +67,8 @@ pub fn join(
         if let Some(model) = gpu_model {
             labels.entry(GPU_LABEL.to_owned()).or_insert(model);
         }
-        if let Some(Accelerator { kind, devices, profile, .. }) = accelerator {
-            let which =
-                devices.as_ref().or(profile.as_ref()).map(|it| format!(" ({it})")).unwrap_or_default();
-            let warning = if machine.gpus == 0 { "warning: " } else { "" };
-            note(format!(
-                "{warning}the pool's accelerator is {kind}{which}, and this machine has {}",
-                machine.gpus
-            ));
+        if let Some(accelerator) = accelerator {
+            note(counted(accelerator, machine.gpus));
         }
         let request = MachineRequest {
             request: folder.key_or_new()?.request(&name).map_err(anyhow::Error::from)?,
@@ -118,6 +112,12 @@ pub fn join(
         check_port(folder, &joined, note)?;
     }
     Ok(joined)
+}
+
+fn counted(Accelerator { kind, devices, profile, .. }: &Accelerator, count: u32) -> String {
+    let which = devices.as_ref().or(profile.as_ref()).map(|it| format!(" ({it})")).unwrap_or_default();
+    let warning = if count == 0 { "warning: " } else { "" };
+    format!("{warning}the pool's accelerator is {kind}{which}, and this machine has {count}")
 }
 
 /// What the machine offers. Agents read their size and their health check when they start, so those stay while they run.

@@ -75,7 +75,7 @@ fn an_image_gets_the_devices_and_files_of_the_pools_accelerator() -> Result<()> 
     };
     podman.make_image(IMAGE, "first")?;
     let folder = TestHome::new()?;
-    let runtime = folder.write("runtime", "of the host\n")?.display().to_string();
+    let runtime = folder.write("libfpga", "of the host\n")?.display().to_string();
     let fpga = format!("{{kind: fpga, devices: /dev/fpga*, files: [{runtime}]}}");
     let Some(machine) = MachineWithDevices::join(podman.server(CONFIG)?, &fpga)? else { return Ok(()) };
     let command =
