@@ -22,7 +22,7 @@ new ca -subj /CN=ca
 signed='-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE'
 new server -subj /CN=server $signed -addext subjectAltName=IP:{HOST}
 new admin -subj /O=system:masters/CN=admin $signed
-mkdir image home; strip -o image/tidegate "$0""""
+mkdir image home; strip "$0" -o image/tidegate"""
 API_SERVER = f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address={HOST} --advertise-address={HOST}
 --service-cluster-ip-range=10.96.0.0/24 --authorization-mode=RBAC --client-ca-file=ca.crt --tls-cert-file=server.crt
 --tls-private-key-file=server.key --service-account-key-file=server.crt --service-account-signing-key-file=server.key
