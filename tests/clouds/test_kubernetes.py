@@ -201,3 +201,11 @@ def test_a_server_outside_reads_kubeconfigs_and_templates(it: Cluster) -> None:
     for n, (*_, said) in enumerate(cases):
         found = " ".join((it.folder / f"said{n}").read_text().split())
         assert said in found and token not in found
+
+
+def test_a_controller_that_has_lost_its_volume_waits_to_be_replaced(it: Cluster) -> None:
+    it.sh("""kubectl -n tidegate delete pvc/data-controller-2 pod/controller-2
+        until kubectl -n tidegate logs controller-2 | grep 'this volume is new'; do sleep 0.2; done
+        mkdir bundles; tidegate controller add --replaces 2 --out bundles/c2.join
+        kubectl -n tidegate create secret generic bundles --from-file bundles""")
+    it.until("tidegate controller list", lambda members: [member["id"] for member in members["items"]] == [1, 3, 4])
