@@ -49,13 +49,13 @@ fn a_word_count_is_the_same_after_a_worker_and_a_machine_are_lost() -> Result<()
     let (client, w2, shared) = (lab.client()?, lab.machines().get("w2")?, lab.machines().shared());
     copy(&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/soak/spark"), "job")?;
     client.run(&format!(
-        r"set -e; chmod 1777 /shared; cd /shared/job; echo the > the.txt; echo of > of.txt; echo 'split = str.split' > zipped.py
+        r"mkdir -m 1777 /shared/writing; cd /shared/job; echo the > the.txt; echo of > of.txt; echo 'split = str.split' > zipped.py
         tar czf of.tar.gz of.txt; python3 -m zipfile -c zipped.zip zipped.py; rm of.txt zipped.py
         printf %s 'a: b\ü' | tidegate secret set own; tidegate submit count.yml --name count --pool {POOL}"
     ))?;
     let wait_for_tasks = |attempt: u32, on_w2: usize| {
         let tasks =
-            |host| fs::read(shared.join(format!("writing-{host}-{attempt}"))).map_or(0, |it| it.len());
+            |host| fs::read(shared.join(format!("writing/{host}-{attempt}"))).map_or(0, |it| it.len());
         wait::until_every(Duration::from_secs(2), PATIENCE, "tasks write on both machines", || {
             let run: serde_json::Value = client.tidegate("run show count")?;
             ensure!(run["state"] != "Failed", "{}", client.run("tidegate run logs count 2>&1")?);
@@ -93,7 +93,7 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
     for name in ["w1", "w2"] {
         let codes = lab.machines().get(name)?.run(
             r#"for at in $(ss -Hltnp | awk '/"java"|"python3"/ {print $4}'); do for scheme in http https; do
-            curl -gskm 3 -o /dev/null -w '%{http_code}\n' "$scheme://$at/webhdfs/v1/?op=LISTSTATUS"; done; done; true"#,
+            curl -gskm 3 -o /dev/null -w '%{http_code}\n' "$scheme://$at/webhdfs/v1/?op=LISTSTATUS" || true; done; done"#,
         )?;
         ensure!(
             codes.lines().count() > 6 && codes.lines().all(|code| ["000", "414", "431"].contains(&code)),

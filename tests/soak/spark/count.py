@@ -21,7 +21,7 @@ def words(line: str) -> list[tuple[str, int]]:
 
 def lines(counts: Iterable[tuple[str, int]]) -> Iterator[str]:
     yield from (f"{count} {word}" for word, count in counts)
-    with Path(f"/shared/writing-{socket.gethostname()}-{os.environ['TIDEGATE_ATTEMPT']}").open("a") as marks:
+    with Path(f"/shared/writing/{socket.gethostname()}-{os.environ['TIDEGATE_ATTEMPT']}").open("a") as marks:
         marks.write("x")
     while not Path("/shared/go").exists():
         time.sleep(0.2)
