@@ -109,7 +109,7 @@ fn toolkits_start_their_processes_on_prepared_nodes() -> Result<()> {
                 "commandLineArgs": "$AZ_BATCHAI_TASK_INDEX", "processCount": 3,
             },
             "jobPreparation": {"commandLine": "false; echo $NODE_RANK | tee $MARK $AZ_BATCHAI_SHARED_JOB_TEMP/n$NODE_RANK"},
-            "environmentVariables": [{"name": "MARK", "value": "$AZ_BATCHAI_JOB_TEMP/mark"}],
+            "environmentVariables": [{"name": "MARK", "value": "$AZ_BATCHAI_JOB_TEMP/$mark"}],
             "secrets": [{"name": "KEY", "value": "it's"}],
         })
     };
@@ -126,9 +126,10 @@ fn toolkits_start_their_processes_on_prepared_nodes() -> Result<()> {
     }
     pair.submit("horovod", job("horovodSettings"))?.succeeded()?;
     assert_eq!(pair.lines("horovod", "stdout.txt")?, expected);
-    let line = "echo once; mpirun --hostfile $AZ_BATCHAI_MPI_HOST_FILE printenv NODE_RANK";
+    let line =
+        "echo once; mpirun --hostfile $AZ_BATCHAI_MPI_HOST_FILE printenv NODE_RANK AZ_BATCHAI_NUM_GPUS";
     pair.submit("custom", json!({"customToolkitSettings": {"commandLine": line}}))?.succeeded()?;
-    assert_eq!(pair.lines("custom", "stdout.txt")?, ["0", "1", "once"]);
+    assert_eq!(pair.lines("custom", "stdout.txt")?, ["0", "0", "0", "1", "once"]);
     Ok(())
 }
 

@@ -136,7 +136,10 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
         return Some(BatchAiTranslation::read(node, source, |it, root| {
             // The secrets of two files must not replace each other, and their names must tell nothing about their values.
             let place = std::path::absolute(path).unwrap_or_default();
-            let digest = Sha256::digest(format!("{} {} {}", place.display(), json["name"], it.shown));
+            // So the time of the file stands for the values.
+            let changed = path.metadata().and_then(|file| file.modified()).ok();
+            let digest =
+                Sha256::digest(format!("{} {changed:?} {} {}", place.display(), json["name"], it.shown));
             let owner: Vec<String> = digest[..6].iter().map(|byte| format!("{byte:02x}")).collect();
             it.job(root, &owner.concat(), "workspaces/$TIDEGATE_WORKSPACE/jobs/$TIDEGATE_RUN")
         }));

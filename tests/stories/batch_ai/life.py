@@ -77,6 +77,7 @@ client, operator = connect(os.environ["TOKEN"]), connect(os.environ["OPERATOR"])
 do(client.workspaces, "create", "eastus" if IS_OLD else m.WorkspaceCreateParameters(location="eastus"))
 client.workspaces.update(*AT, {"a": "b"} if IS_OLD else m.WorkspaceUpdateParameters(tags={"a": "b"}))
 assert [(it.name, it.location, it.tags) for it in operator.workspaces.list()] == [(AT[1], "eastus", {"a": "b"})]
+assert [it.name for it in client.workspaces.list_by_resource_group("group")] == [AT[1]]
 refused("AuthorizationFailed", operator.clusters.get, "group", "default", "default")
 assert "Microsoft.BatchAI/workspaces/clusters/write" in [it.name for it in client.operations.list()]
 

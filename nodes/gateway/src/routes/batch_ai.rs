@@ -32,7 +32,7 @@ pub(super) fn routes() -> Vec<Route> {
     }
     let mut routes = in_workspace! {
         GET "" Reader workspaces::show;
-        PUT "" Operator workspaces::put;
+        PUT "" Contributor workspaces::put;
         PATCH "" Operator workspaces::put;
         DELETE "" Operator workspaces::delete;
         GET "/clusters" Reader clusters::list;

@@ -37,6 +37,22 @@ impl BatchAiTranslation {
         }
         let cluster = root.read_map(&CLUSTER)?;
         self.keys = json!({"type": "amlcompute", "name": name});
+        // `az batchai` took these as options too. A request may change a pool that has them.
+        for (key, what) in [
+            (
+                "vmSize",
+                "has no `vmSize`; without `--set size=SIZE` the pool gets the default size, and keeps it",
+            ),
+            (
+                "scaleSettings",
+                "has no `scaleSettings`; `--set min_instances=N --set max_instances=N` replace the defaults",
+            ),
+        ] {
+            self.warn(
+                (cluster.get(key).is_none() && !root.source().name.is_empty()).then(|| root.clone()),
+                what,
+            );
+        }
         if let Some(size) = cluster.text("vmSize")? {
             let other = successor(&size);
             if let Some(other) = &other {

@@ -146,7 +146,19 @@ impl BatchAiTranslation {
         for variable in each(job, "environmentVariables", keys!["name", "value"])? {
             let (name, value) = (variable.required("name")?, variable.required("value")?.text()?);
             if value.contains("$AZ_BATCH") || value.contains("${AZ_BATCH") {
-                lines += &format!("  export {}={}\n", variable_name(&name)?, expanded(&value));
+                let name = variable_name(&name)?;
+                // Any other `$` is text. The variable's own name extends a list such as `PATH`.
+                let mut word = expanded(&value).replace(r"\$(", "$(").replace('$', r"\$");
+                for start in [
+                    "AZ_BATCH".to_owned(),
+                    "{AZ_BATCH".to_owned(),
+                    format!("{{{name}}}"),
+                    format!("{name}:"),
+                    format!("{name}\""),
+                ] {
+                    word = word.replace(&format!(r"\${start}"), &format!("${start}"));
+                }
+                lines += &format!("  export {name}={word}\n");
             } else {
                 self.keys["environment_variables"][name.text()?] = value.into();
             }

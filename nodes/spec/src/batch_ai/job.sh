@@ -68,8 +68,8 @@ task() {
   trap : TERM
   (trap '' TERM; exec tee -a "$AZ_BATCHAI_STDOUTERR_DIR/stdout$1.txt") <"$_root/out$1" & _out=$!
   (trap '' TERM; exec tee -a "$AZ_BATCHAI_STDOUTERR_DIR/stderr$1.txt") <"$_root/err$1" >&2 & _err=$!
-  "$_shell" -c "$3" >"$_root/out$1" 2>"$_root/err$1"
-  _code=$? _tries=100
+  # The shell would print "Terminated" for each task that is stopped.
+  { (exec "$_shell" -c "$3" >"$_root/out$1" 2>"$_root/err$1"); _code=$? _tries=100; } 2>/dev/null
   # A daemon that the task has left keeps the pipes open.
   while { kill -0 $_out || kill -0 $_err; } 2>/dev/null && [ $((_tries -= 1)) -gt 0 ]; do sleep 0.05; done
   return $_code

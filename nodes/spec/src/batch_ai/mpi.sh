@@ -34,6 +34,10 @@ link_root() {
 on_first_node() {
   link_root && host_file $_slots || exit
   trap 'rm -f "$_link"' EXIT
+  # Ranks on other nodes have the variables of the daemon that mpirun starts there.
+  export _agent="$OMPI_MCA_plm_rsh_agent" _before='. "$TMPDIR/batch_ai.sh"; _root=$_link; variables;'
+  echo 'host=$1; shift; exec $_agent "$host" "$_before" "$@"' >"$_root/agent"
+  export OMPI_MCA_plm_rsh_agent="/bin/sh $_root/agent" PRTE_MCA_plm_ssh_agent="/bin/sh $_root/agent"
   _root=$_link
   task '' 0 "$1"
 }

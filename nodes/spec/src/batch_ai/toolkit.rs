@@ -101,7 +101,13 @@ impl BatchAiTranslation {
             let key = if settings.get(&key).is_some() { &key } else { "masterCommandLineArgs" };
             functions += &format!("_{role}={}\n", quoted(&line(settings, "tensorflow", key)?));
         }
-        Ok(ToolkitLaunch { command: format!("tensorflow {workers} {servers}"), functions, preparation: "" })
+        // The last word is for lists of runs.
+        let script = quoted(&settings.required("pythonScriptFilePath")?.text()?);
+        Ok(ToolkitLaunch {
+            command: format!("tensorflow {workers} {servers} {script}"),
+            functions,
+            preparation: "",
+        })
     }
 }
 

@@ -37,7 +37,7 @@ fn toolkits_have_their_launch_lines() {
             json!({"pythonScriptFilePath": "t", "commandLineArgs": null}),
             r#"task -$RANK $RANK 'python "t"'"#,
         ),
-        ("tensorFlow", json!({"pythonScriptFilePath": "t"}), "tensorflow 2 1"),
+        ("tensorFlow", json!({"pythonScriptFilePath": "t"}), "tensorflow 2 1 't'"),
     ] {
         let file = job(json!({format!("{toolkit}Settings"): settings})).to_string();
         let keys = Converted::from_text(&file, "job.json").unwrap().unwrap().keys;
@@ -102,4 +102,18 @@ fn a_retired_size_is_replaced_with_a_warning() {
         let pool = BatchAiTranslation::of_cluster(&json!({"properties": {"vmSize": size}}), "c").unwrap();
         assert_eq!((&pool.keys["size"], pool.notes.is_empty()), (&json!(now), size == now));
     }
+}
+
+#[test]
+fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let name = |value: &str, second: u64| {
+        let keys =
+            json!({"customMpiSettings": {"commandLine": "true"}, "secrets": [{"name": "K", "value": value}]});
+        std::fs::write(file.path(), job(keys).to_string()).unwrap();
+        file.as_file().set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(second)).unwrap();
+        tidegate_spec::BatchAiNeeds::of_file(file.path()).unwrap().secrets.remove(0).0
+    };
+    assert_eq!(name("ann", 1), name("ann", 1));
+    assert_ne!(name("ann", 1), name("bob", 2));
 }

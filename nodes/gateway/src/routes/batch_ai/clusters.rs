@@ -18,7 +18,7 @@ pub(super) const WAS_THERE: &str = "wasPool";
 /// Azure's `limit` where there is none.
 const UNLIMITED: i64 = -1;
 
-async fn pool(call: &ArmCall, name: &str) -> ApiResult<Option<PoolView>> {
+pub(super) async fn pool(call: &ArmCall, name: &str) -> ApiResult<Option<PoolView>> {
     optional(call.get(&format!("/pools/{}", escape(name))).await)
 }
 

@@ -78,9 +78,9 @@ async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResu
         }
     }
     notes.insert(0, result.unwrap_or_else(|| run.state.to_string()));
-    let errors = error.map(|code| json!([{"code": code, "message": notes.join("; "), "details": []}]));
+    let errors = error.map(|code| json!([{"code": code, "message": notes.join("; ").replace("limits.timeout", "maxWallClockTime"), "details": []}]));
     let started = run.started_at.as_ref().or(run.submitted_at.as_ref());
-    let info = json!({"startTime": started, "endTime": run.ended_at, "exitCode": code.or(error.map(|_| 1)), "errors": errors});
+    let info = json!({"startTime": run.started_at, "endTime": run.ended_at, "exitCode": code.or(error.map(|_| 1)), "errors": errors});
     let now = json!({
         "creationTime": run.submitted_at, "provisioningStateTransitionTime": run.submitted_at,
         "jobOutputDirectoryPathSegment": record.segment, "executionState": state,
@@ -153,7 +153,12 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     let request = json!({"name": run, "experiment": experiment, "job": keys});
     let answer =
         needs::send_with(&call, needs, &mut warnings, call.send(Method::POST, "/runs", &request)).await?;
-    let mut view = view(&call, find(&call).await?).await?;
+    let job = find(&call).await?;
+    let (pool, nodes) = (clusters::pool(&call, &job.run.summary.pool).await?, job.run.summary.count);
+    if let Some(pool) = pool.filter(|pool| pool.provider != "static" && pool.max_instances < nodes) {
+        warnings.push(format!("the job waits until cluster {} may have {nodes} nodes", pool.name));
+    }
+    let mut view = view(&call, job).await?;
     let of_admission = answer["warnings"].as_array().cloned().unwrap_or_default();
     view["warnings"] = warnings.into_iter().map(Value::from).chain(of_admission).collect();
     ok(view)

@@ -2,13 +2,15 @@
 
 use super::{PROVIDER, clusters, deleted, file_servers, id, jobs, missing, name, page, records, resource};
 use crate::problem::ApiResult;
-use crate::routes::arm::{ArmCall, ok};
+use crate::routes::arm::{ArmCall, ok, optional};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::{Page, WorkspaceView};
 use tidegate_scheduler::access::AccessRole;
 
 const WORKSPACE: &str = "workspace";
+/// The resource group of a workspace that was not made through this API.
+const GROUP: &str = "tidegate";
 const EXPERIMENT: &str = "experiment";
 
 /// The user's workspaces. A role may be older than its workspace.
@@ -23,10 +25,8 @@ async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> 
 /// `None` if it was deleted. Tidegate's own workspace then stays.
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
     let record = records::all(call, name, WORKSPACE).await?.remove(name).unwrap_or_default();
-    let group = Some(call.part("group"))
-        .filter(|it| !it.is_empty())
-        .or(record["group"].as_str())
-        .unwrap_or("tidegate");
+    let group =
+        Some(call.part("group")).filter(|it| !it.is_empty()).or(record["group"].as_str()).unwrap_or(GROUP);
     let id = format!(
         "/subscriptions/{}/resourceGroups/{group}/{PROVIDER}/workspaces/{name}",
         call.part("subscription")
@@ -45,7 +45,13 @@ pub(super) async fn find(call: &ArmCall) -> ApiResult<Value> {
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     let mut all = Vec::new();
     for name in names(&call).await? {
-        all.extend(view(&call, &name).await?);
+        // Scripts that clean up delete all workspaces of their group.
+        let record = records::all(&call, &name, WORKSPACE).await?.remove(&name).unwrap_or_default();
+        if call.part("group").is_empty()
+            || record["group"].as_str().unwrap_or(GROUP).eq_ignore_ascii_case(call.part("group"))
+        {
+            all.extend(view(&call, &name).await?);
+        }
     }
     page(&call, all)
 }
@@ -55,6 +61,13 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
 }
 
 pub(super) async fn put(call: ArmCall) -> ApiResult {
+    // Most scripts begin by creating their workspace, also if it exists.
+    if let Err(refusal) = call.app.require(&call.caller, AccessRole::Operator, &call.workspace) {
+        let mut known = optional(find(&call).await)?.ok_or(refusal)?;
+        known["warnings"] =
+            json!(["the workspace exists, and only an operator changes its location and tags"]);
+        return ok(known);
+    }
     let mut changes = json!({"tags": call.body["tags"], "group": call.part("group"), "isDeleted": false});
     if call.request.method() == Method::PATCH {
         find(&call).await?;
@@ -129,8 +142,9 @@ async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
         }
     }
     // The core would refuse such a run only after others were deleted.
-    if runs.iter().any(|run| run.owner != call.caller.user()) {
-        call.app.require(&call.caller, AccessRole::Operator, &call.workspace)?;
+    if let Some(run) = runs.iter().find(|run| run.owner != call.caller.user()) {
+        let allowed = call.app.require(&call.caller, AccessRole::Operator, &call.workspace);
+        allowed.map_err(|problem| problem.at(format!("run {} belongs to {}", run.name, run.owner)))?;
     }
     jobs::remove(call, &runs).await?;
     records::remove(call, EXPERIMENT, name).await
