@@ -15,8 +15,8 @@ use serde_json::Value;
 
 use crate::error::{SpecError, SpecProblem};
 use crate::snake_case::snake_case;
-use reader::BodyReader;
-use writer::BodyWriter;
+use reader::FieldReader;
+use writer::FieldWriter;
 
 /// A resource of Azure ML's REST API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn read_rest(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) -> Resu
 
 /// The keys, and a note for each field that they leave out.
 pub(super) fn translate(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) -> (Value, Vec<SpecError>) {
-    let mut reader = BodyReader { resolve, notes: Vec::new(), path: Vec::new() };
+    let mut reader = FieldReader { resolve, notes: Vec::new(), path: Vec::new() };
     if entries(&body["properties"]).next().is_none() {
         return (Value::Null, vec![SpecError::at_key("properties", SpecProblem::MissingKey)]);
     }
@@ -89,7 +89,7 @@ pub(super) fn translate(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) 
 
 /// The body that answers a `GET`, without what only the server knows. It has no credentials, and none of Tidegate's own keys.
 pub fn write_rest(kind: RestKind, keys: &Value, workspace_id: &str) -> Value {
-    BodyWriter { workspace_id, is_step: false }.write(kind.form(), keys)
+    FieldWriter { workspace_id, is_step: false }.write(kind.form(), keys)
 }
 
 impl RestKind {
@@ -148,7 +148,7 @@ enum FieldForm {
     Idle(&'static str),
     /// It is refused, with this advice.
     Refused(&'static str),
-    Custom(fn(&mut BodyReader<'_>, &Value) -> Value, fn(BodyWriter<'_>, &Value) -> Value),
+    Custom(fn(&mut FieldReader<'_>, &Value) -> Value, fn(FieldWriter<'_>, &Value) -> Value),
 }
 
 const WORD: FieldForm = FieldForm::Words(&[]);

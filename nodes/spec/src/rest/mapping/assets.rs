@@ -6,7 +6,7 @@ use super::FieldForm::{
     self, Address, Custom, Each, Idle, Map, Or, ReadOnly, Refused, Same, Unless, With, Words,
 };
 use super::{
-    BodyReader, BodyWriter, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, text_of,
+    FieldReader, FieldWriter, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, text_of,
 };
 use crate::serving::read_conda_text;
 
@@ -150,24 +150,24 @@ const CREDENTIALS: FieldTable = &[
     ("resourceUrl", Idle("the token is for the datastore's own account")),
 ];
 
-fn read_compute(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_compute(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let advice = "no compute is attached; make an `AmlCompute`, or let the machines join a pool";
     from.typed(("computeType", &[("AmlCompute", CLUSTER), ("ComputeInstance", INSTANCE)]), body, advice)
 }
 
-fn read_identities(_: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_identities(_: &mut FieldReader<'_>, body: &Value) -> Value {
     entries(body).map(|(id, _)| json!({"resource_id": id})).collect()
 }
 
-fn write_identities(_: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_identities(_: FieldWriter<'_>, keys: &Value) -> Value {
     keys.as_array().into_iter().flatten().map(|it| (text_of(&it["resource_id"]), json!({}))).collect()
 }
 
-fn read_conda(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_conda(from: &mut FieldReader<'_>, body: &Value) -> Value {
     read_conda_text("", &text_of(body)).unwrap_or_else(|error| from.note(error.problem().clone()))
 }
 
-fn read_store(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_store(from: &mut FieldReader<'_>, body: &Value) -> Value {
     from.typed(
         ("datastoreType", STORES),
         body,
@@ -176,7 +176,7 @@ fn read_store(from: &mut BodyReader<'_>, body: &Value) -> Value {
 }
 
 /// The client fails on a type that Azure lacks, even in a list. So such a store has no account, and its type as a tag.
-fn write_store(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_store(to: FieldWriter<'_>, keys: &Value) -> Value {
     if STORES.iter().any(|(kind, _)| text_of(&keys["type"]).eq_ignore_ascii_case(kind)) {
         return to.map(STORE, keys);
     }
@@ -186,7 +186,7 @@ fn write_store(to: BodyWriter<'_>, keys: &Value) -> Value {
     )
 }
 
-fn credentials_type(_: BodyWriter<'_>, keys: &Value) -> Value {
+fn credentials_type(_: FieldWriter<'_>, keys: &Value) -> Value {
     let types = [("account_key", "AccountKey"), ("sas_token", "Sas"), ("client_secret", "ServicePrincipal")];
     types.iter().find(|(key, _)| keys.get(key).is_some()).map_or("None", |(_, kind)| kind).into()
 }

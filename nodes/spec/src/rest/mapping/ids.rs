@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::{BodyReader, BodyWriter, RestReference};
+use super::{FieldReader, FieldWriter, RestReference};
 use crate::data_path::DataPath;
 use crate::job::compute_name;
 
@@ -43,7 +43,7 @@ fn has_versions(collection: &str) -> bool {
     !["computes", "datastores", "jobs"].contains(&collection)
 }
 
-impl BodyReader<'_> {
+impl FieldReader<'_> {
     pub(super) fn id(&mut self, collection: &str, id: &str) -> Value {
         if !has_versions(collection) {
             return format!("azureml:{}", compute_name(id)).into();
@@ -71,7 +71,7 @@ impl BodyReader<'_> {
     }
 }
 
-impl BodyWriter<'_> {
+impl FieldWriter<'_> {
     pub(super) fn id(self, collection: &str, value: &Value) -> String {
         let (all, text) = (format!("{}/{collection}", self.workspace_id), value.as_str().unwrap_or_default());
         let short = text.strip_prefix("azureml:");

@@ -7,7 +7,7 @@ use super::FieldForm::{
     Words,
 };
 use super::{
-    BodyReader, BodyWriter, FieldRow, FieldTable, LABELS, RESOURCE, SECONDS, WORD, entries, is_same_word,
+    FieldReader, FieldWriter, FieldRow, FieldTable, LABELS, RESOURCE, SECONDS, WORD, entries, is_same_word,
     set, steps, take, text_of,
 };
 use crate::pipeline::{PipelineDocument, is_expression};
@@ -201,7 +201,7 @@ const TRIGGER: FieldTable = &[
     ("schedule", Map(&[("hours minutes", Or("[]", &List)), ("weekDays monthDays", List)])),
 ];
 
-fn read_job(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut job = from.typed(("jobType", TYPES), body, "write it as a command job");
     // The client calls every earlier run that a schedule names a pipeline.
     if job["job"].is_string() {
@@ -220,7 +220,7 @@ fn read_job(from: &mut BodyReader<'_>, body: &Value) -> Value {
     job
 }
 
-fn write_job(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_job(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut keys = if keys.is_object() { keys.clone() } else { json!({"type": "pipeline", "job": keys}) };
     // Azure ML has parallel jobs only as steps.
     let kind = match keys["type"].as_str().filter(|_| !PipelineDocument::is_parallel(&keys)) {
@@ -249,31 +249,31 @@ pub(super) fn sampling(keys: &Value) -> Value {
 }
 
 /// The client fails on a type that Azure ML lacks.
-fn write_distribution(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_distribution(to: FieldWriter<'_>, keys: &Value) -> Value {
     let is_known =
         ["mpi", "pytorch", "tensorflow", "ray"].iter().any(|it| is_same_word(it, &text_of(&keys["type"])));
     if is_known { to.map(DISTRIBUTION, keys) } else { Value::Null }
 }
 
-fn read_input(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_input(from: &mut FieldReader<'_>, body: &Value) -> Value {
     read_port(from, body, [DATA_INPUT, BOUND_INPUT])
 }
 
-fn read_output(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_output(from: &mut FieldReader<'_>, body: &Value) -> Value {
     read_port(from, body, [DATA_OUTPUT, BOUND_OUTPUT])
 }
 
-fn read_port(from: &mut BodyReader<'_>, body: &Value, [data, bound]: [FieldTable; 2]) -> Value {
+fn read_port(from: &mut FieldReader<'_>, body: &Value, [data, bound]: [FieldTable; 2]) -> Value {
     let Some(value) = body.get("value") else { return from.map(data, body) };
     let keys = from.map(bound, body);
     if entries(&keys).count() > 1 && value.as_str().is_some_and(is_expression) { keys } else { value.clone() }
 }
 
-fn write_input(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_input(to: FieldWriter<'_>, keys: &Value) -> Value {
     write_port(to, keys.get("value").unwrap_or(keys), [DATA_INPUT, BOUND_INPUT])
 }
 
-fn write_output(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_output(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut body = write_port(to, keys, [DATA_OUTPUT, BOUND_OUTPUT]);
     for other in if to.is_step { ["asset_name", "asset_version"] } else { ["name", "version"] } {
         take(&mut body, other);
@@ -281,7 +281,7 @@ fn write_output(to: BodyWriter<'_>, keys: &Value) -> Value {
     body
 }
 
-fn write_port(to: BodyWriter<'_>, keys: &Value, [data, bound]: [FieldTable; 2]) -> Value {
+fn write_port(to: FieldWriter<'_>, keys: &Value, [data, bound]: [FieldTable; 2]) -> Value {
     match keys["path"].as_str() {
         _ if !keys.is_object() => to.map(bound, &json!({"path": keys})),
         Some(path) if is_expression(path) => to.map(bound, keys),
@@ -289,7 +289,7 @@ fn write_port(to: BodyWriter<'_>, keys: &Value, [data, bound]: [FieldTable; 2]) 
     }
 }
 
-fn entry_type(_: BodyWriter<'_>, entry: &Value) -> Value {
+fn entry_type(_: FieldWriter<'_>, entry: &Value) -> Value {
     json!(if entry["class_name"].is_null() { "SparkJobPythonEntry" } else { "SparkJobScalaEntry" })
 }
 
@@ -333,7 +333,7 @@ fn write_parameter(keys: &Value) -> Value {
     values.map_or_else(|| inside(keys, write_parameter), |values| json!([kind, values]))
 }
 
-fn read_task(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_task(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let types = ["classification", "regression", "forecasting"].map(|name| (name, TASK));
     from.typed(
         ("taskType", &types),
@@ -342,7 +342,7 @@ fn read_task(from: &mut BodyReader<'_>, body: &Value) -> Value {
     )
 }
 
-fn read_auto(_: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_auto(_: &mut FieldReader<'_>, body: &Value) -> Value {
     if is_same_word(&text_of(&body["mode"]), "auto") {
         return json!("auto");
     }
@@ -357,6 +357,6 @@ fn write_auto(field: &str, value: Value, written: &Value) -> Value {
     }
 }
 
-fn read_action(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_action(from: &mut FieldReader<'_>, body: &Value) -> Value {
     from.typed(("actionType", &[("CreateJob", ACTION)]), body, "write that work as a job, and schedule that")
 }

@@ -8,14 +8,14 @@ use crate::error::{SpecError, SpecProblem};
 use crate::snake_case::snake_case;
 use crate::tree::shorten;
 
-pub(super) struct BodyReader<'a> {
+pub(super) struct FieldReader<'a> {
     pub(super) resolve: ResolveRest<'a>,
     pub(super) notes: Vec<SpecError>,
     /// The fields that lead to the one that is being read.
     pub(super) path: Vec<String>,
 }
 
-impl BodyReader<'_> {
+impl FieldReader<'_> {
     /// Null is an absent key. A value of another shape than its form, such as an expression, stays as it is.
     pub(super) fn read(&mut self, form: FieldForm, value: &Value) -> Value {
         match (form, value) {

@@ -8,7 +8,7 @@ use super::FieldForm::{
 use super::assets::IDENTITY;
 use super::jobs::{RESOURCES, SETTINGS};
 use super::{
-    BodyReader, BodyWriter, FieldRow, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, set,
+    FieldReader, FieldWriter, FieldRow, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, set,
     take, text_of,
 };
 use crate::ignored::NO_IDENTITY;
@@ -125,7 +125,7 @@ const CONFIGURATION: FieldTable = &[
 ];
 
 /// A file needs no `type` beside a range.
-fn write_scale(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_scale(to: FieldWriter<'_>, keys: &Value) -> Value {
     let says_type = ["type", "min_instances", "max_instances"].iter().any(|key| keys.get(key).is_some());
     if says_type { to.map(SCALE, keys) } else { Value::Null }
 }
@@ -139,7 +139,7 @@ fn collections(collector: &mut Value) -> impl Iterator<Item = &mut Value> {
 }
 
 /// The client repeats the one rate of a file in each collection.
-fn read_collector(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_collector(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut keys = from.map(COLLECTOR, body);
     let mut rates: Vec<Value> = collections(&mut keys).filter_map(|it| take(it, "sampling_rate")).collect();
     rates.dedup();
@@ -150,24 +150,24 @@ fn read_collector(from: &mut BodyReader<'_>, body: &Value) -> Value {
     keys
 }
 
-fn write_collector(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_collector(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut spread = keys.clone();
     collections(&mut spread).for_each(|it| set(it, "sampling_rate", keys["sampling_rate"].clone()));
     to.map(COLLECTOR, &spread)
 }
 
 /// Each batch of collected requests is a new version, so only the name counts.
-fn read_data(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_data(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let short = text_of(&from.read(Id("data"), body));
     json!({"name": short.trim_start_matches("azureml:").split([':', '@']).next()})
 }
 
-fn read_batch(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_batch(from: &mut FieldReader<'_>, body: &Value) -> Value {
     from.map(if body["deploymentConfiguration"].is_object() { OF_PIPELINE } else { OF_MODEL }, body)
 }
 
 /// A batch deployment is stored as the job that its file makes.
-fn write_batch(to: BodyWriter<'_>, stored: &Value) -> Value {
+fn write_batch(to: FieldWriter<'_>, stored: &Value) -> Value {
     let (job, task) = (&stored["job"], &stored["job"]["task"]);
     let mut keys: Value =
         entries(job).chain(entries(stored)).map(|(key, value)| (key, value.clone())).collect();

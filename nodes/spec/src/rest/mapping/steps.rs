@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::FieldForm::{self, Address, Custom, Each, Id, Map, Or, ReadOnly, Same, Text, Unless, With};
 use super::ids::unpacked;
 use super::jobs::{ENTRY, LIMITS, OUTPUT, POLICY, RUN, sampling};
-use super::{BodyReader, BodyWriter, FieldTable, LABELS, RESOURCE, entries, set, take, text_of, value_of};
+use super::{FieldReader, FieldWriter, FieldTable, LABELS, RESOURCE, entries, set, take, text_of, value_of};
 use crate::pipeline::PipelineDocument;
 use crate::serving::read_conda_text;
 
@@ -77,7 +77,7 @@ fn table(step: &Value) -> FieldTable {
     }
 }
 
-fn read_step(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_step(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut step = from.map(table(body), body);
     if let Some(packed) = body["componentId"].as_str().and_then(unpacked) {
         take(&mut step, "component");
@@ -86,7 +86,7 @@ fn read_step(from: &mut BodyReader<'_>, body: &Value) -> Value {
     step
 }
 
-fn write_step(to: BodyWriter<'_>, keys: &Value) -> Value {
+fn write_step(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut step = keys.clone();
     let packed: Value = PACKED.into_iter().filter_map(|key| Some((key, take(&mut step, key)?))).collect();
     if !PipelineDocument::is_sweep(keys) {
@@ -99,23 +99,23 @@ fn write_step(to: BodyWriter<'_>, keys: &Value) -> Value {
         _ => keys["component"]["type"].as_str().unwrap_or("command"),
     };
     set(&mut step, "type", keys["type"].as_str().unwrap_or(usual).to_lowercase());
-    BodyWriter { is_step: true, ..to }.map(table(keys), &step)
+    FieldWriter { is_step: true, ..to }.map(table(keys), &step)
 }
 
 /// The client reads a component as it reads a file, where an id follows `azureml:`.
-fn reference(to: BodyWriter<'_>, collection: &str, value: &Value) -> Value {
+fn reference(to: FieldWriter<'_>, collection: &str, value: &Value) -> Value {
     format!("azureml:{}", to.id(collection, value).trim_start_matches("azureml:")).into()
 }
 
 /// The client's own hash says nothing about the component.
-fn read_properties(_: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_properties(_: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut all = body.clone();
     take(&mut all, "client_component_hash");
     all
 }
 
 /// Data that is not bound comes as Python prints a `dict`, which is YAML too.
-fn read_table(from: &mut BodyReader<'_>, body: &Value) -> Value {
+fn read_table(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let printed =
         body.as_str().filter(|text| text.starts_with('{')).and_then(|it| read_conda_text("", it).ok());
     from.read(Map(&[("path", Address), ("*", Same)]), &printed.unwrap_or_else(|| json!(body)))

@@ -9,13 +9,13 @@ use crate::rest::automl::capitals;
 use crate::snake_case::snake_case;
 
 #[derive(Clone, Copy)]
-pub(super) struct BodyWriter<'a> {
+pub(super) struct FieldWriter<'a> {
     pub(super) workspace_id: &'a str,
     /// The fields of a step are in snake case.
     pub(super) is_step: bool,
 }
 
-impl BodyWriter<'_> {
+impl FieldWriter<'_> {
     /// Null is an absent field.
     pub(super) fn write(self, form: FieldForm, value: &Value) -> Value {
         match (form, value) {

@@ -208,6 +208,7 @@ fn every_request_is_read_back_into_what_its_file_says() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let by_name =
-        json!({"FineTuning": 6, "ImportData": 1, "SynapseSpark": 2, "TextClassification": 1, "TextNER": 1});
+        json!({"FineTuning": 6, "ImportData": 1, "SynapseSpark": 2, "TextClassification": 1, 
+        "TextClassificationMultilabel": 1, "TextNER": 1});
     assert_eq!((read, compared, json!(refused)), (312, 171, by_name));
 }
