@@ -64,13 +64,7 @@ pub(crate) fn read(
         job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
     (settings.attempts.code_times, job.tidegate.keep_files) =
         (code_times.map(|blob: Digest| blob.into()), None);
-    // These have no effect, and agents of earlier releases would refuse them.
-    job.identity = None;
-    job.services.iter_mut().flatten().for_each(|(_, service)| service.ssh_public_keys = None);
-    // The body never contained `continue`, and a repeated submission must have the same digest as the first.
-    job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
-    // A hold is a state of the run, so it is no part of what identifies the job.
-    job.tidegate.hold = None;
+    leave_out_of_body(&mut job);
     let elements = job.element_count(request.count).map_err(|error| wrong(vec![error]))?;
     mark_array_of_one(&mut job, elements);
     job.experiment_name = request.experiment.or(job.experiment_name);
@@ -105,6 +99,16 @@ pub(crate) fn read(
     let mut secrets = job.secrets();
     secrets.extend(job.environment.secrets());
     Ok(ParsedSubmission { submit, settings, references, secrets })
+}
+
+fn leave_out_of_body(job: &mut CommandJob) {
+    // These have no effect, and agents of earlier releases would refuse them.
+    job.identity = None;
+    job.services.iter_mut().flatten().for_each(|(_, service)| service.ssh_public_keys = None);
+    // The body never contained `continue`, and a repeated submission must have the same digest as the first.
+    job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
+    // A hold is a state of the run, so it is no part of what identifies the job.
+    job.tidegate.hold = None;
 }
 
 fn states_priority(job: &CommandJob) -> bool {

@@ -309,5 +309,4 @@ fn check_distribution(distribution: &Distribution, instances: u32, findings: &mu
 }
 
 #[cfg(test)]
-#[path = "supported_tests.rs"]
 mod tests;

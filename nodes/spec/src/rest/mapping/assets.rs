@@ -6,7 +6,7 @@ use super::FieldForm::{
     self, Address, Custom, Each, Idle, Map, Or, ReadOnly, Refused, Same, Unless, With, Words,
 };
 use super::{
-    FieldReader, FieldWriter, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, text_of,
+    FieldReader, FieldTable, FieldWriter, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, text_of,
 };
 use crate::serving::read_conda_text;
 

@@ -7,7 +7,7 @@ use super::FieldForm::{
     Words,
 };
 use super::{
-    FieldReader, FieldWriter, FieldRow, FieldTable, LABELS, RESOURCE, SECONDS, WORD, entries, is_same_word,
+    FieldReader, FieldRow, FieldTable, FieldWriter, LABELS, RESOURCE, SECONDS, WORD, entries, is_same_word,
     set, steps, take, text_of,
 };
 use crate::pipeline::{PipelineDocument, is_expression};
@@ -203,6 +203,10 @@ const TRIGGER: FieldTable = &[
 
 fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut job = from.typed(("jobType", TYPES), body, "write it as a command job");
+    // Azure adds this output to every job. It is the run's own folders.
+    if text_of(&job["outputs"]["default"]["path"]).contains("/workspaceartifactstore/") {
+        take(&mut job["outputs"], "default");
+    }
     // The client calls every earlier run that a schedule names a pipeline.
     if job["job"].is_string() {
         take(&mut job, "type");

@@ -8,7 +8,7 @@ use super::FieldForm::{
 use super::assets::IDENTITY;
 use super::jobs::{RESOURCES, SETTINGS};
 use super::{
-    FieldReader, FieldWriter, FieldRow, FieldTable, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, set,
+    FieldReader, FieldRow, FieldTable, FieldWriter, LABELS, LOCATION, RESOURCE, SECONDS, WORD, entries, set,
     take, text_of,
 };
 use crate::ignored::NO_IDENTITY;

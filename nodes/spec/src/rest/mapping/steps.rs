@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::FieldForm::{self, Address, Custom, Each, Id, Map, Or, ReadOnly, Same, Text, Unless, With};
 use super::ids::unpacked;
 use super::jobs::{ENTRY, LIMITS, OUTPUT, POLICY, RUN, sampling};
-use super::{FieldReader, FieldWriter, FieldTable, LABELS, RESOURCE, entries, set, take, text_of, value_of};
+use super::{FieldReader, FieldTable, FieldWriter, LABELS, RESOURCE, entries, set, take, text_of, value_of};
 use crate::pipeline::PipelineDocument;
 use crate::serving::read_conda_text;
 

@@ -207,8 +207,7 @@ fn every_request_is_read_back_into_what_its_file_says() {
         wrong.extend(found.iter().map(|it| format!("{}: {it}", row.path)));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let by_name =
-        json!({"FineTuning": 6, "ImportData": 1, "SynapseSpark": 2, "TextClassification": 1, 
+    let by_name = json!({"FineTuning": 6, "ImportData": 1, "SynapseSpark": 2, "TextClassification": 1, 
         "TextClassificationMultilabel": 1, "TextNER": 1});
     assert_eq!((read, compared, json!(refused)), (312, 171, by_name));
 }
