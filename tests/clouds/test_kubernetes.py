@@ -133,9 +133,16 @@ def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(it: Cluster
 
 
 def test_a_pod_downloads_the_program_and_has_the_devices_of_its_size(it: Cluster) -> None:
+    with pytest.raises(AssertionError, match="has 1 of nvidia.com/gpu"):
+        it.pool("fpga", "gpu", accelerator="amd")
     it.pool("fpga", "fpga", accelerator={"kind": "fpga", "devices": "/dev/fpga*"})
     it.submit("fpga", '[ "$TIDEGATE_DEVICES" = /dev/fpga0,/dev/fpga1 ]')
     it.finish("fpga")
+    assert "/dev/fpga*" in it.sh("tidegate pool show fpga")
+
+
+def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(it: Cluster) -> None:
+    assert "serverless-small" in it.sh("mkdir none; cd none; tidegate submit --dry-run --pool serverless --cpus 1 -- true 2>&1")
 
 
 @pytest.mark.parametrize(("key", "value", "said"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])

@@ -64,8 +64,13 @@ pub(crate) fn suitable_sizes<'a>(
         .filter(|size| size.capacity.fits(required_capacity) && (size.capacity.gpu_milli > 0) == wants_gpus)
         .filter(|size| size.name != THIS_MACHINE)
         .collect();
-    // Sizes without a known price come last.
-    let price = |size: &VmSize| (size.hourly_price_micros == 0, size.hourly_price_micros);
+    // Sizes without a known price come last, the smallest first.
+    let price = |size: &VmSize| {
+        (
+            (size.hourly_price_micros == 0).then_some((size.capacity.gpu_milli, size.capacity)),
+            size.hourly_price_micros,
+        )
+    };
     fitting.sort_by(|a, b| (price(a), &a.name).cmp(&(price(b), &b.name)));
     let mut families = BTreeSet::new();
     let (first, others): (Vec<&VmSize>, Vec<&VmSize>) =

@@ -146,6 +146,11 @@ impl AccountSettings {
         if self.zones.is_empty() { self.subnets.keys().cloned().collect() } else { self.zones.clone() }
     }
 
+    /// The resource as which a Pod of this size requests its `gpus`. `None` for VMs.
+    pub fn gpu_resource(&self, size: &str) -> Option<&str> {
+        self.sizes.get(size).map(PodSize::gpu_resource)
+    }
+
     /// Whether a workspace may rent VMs here.
     pub fn admits(&self, workspace: &str) -> bool {
         self.workspaces.as_ref().is_none_or(|all| all.iter().any(|name| name == workspace))

@@ -23,6 +23,7 @@ pub(crate) const ROOT: &str = "/tidegate";
 const BOOT: &str = "/tidegate-boot";
 /// A webhook may put other containers before that of the agent, so an annotation names it.
 const AGENT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+const NVIDIA_GPU: &str = "nvidia.com/gpu";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// A kubelet would try for ever to start a container that waits for one of these reasons.
 const CANNOT_START: [&str; 4] =
@@ -46,6 +47,10 @@ pub(crate) struct PodSize {
 }
 
 impl PodSize {
+    pub(crate) fn gpu_resource(&self) -> &str {
+        self.gpu_resource.as_deref().unwrap_or(NVIDIA_GPU)
+    }
+
     pub(crate) fn offer(&self, name: &str) -> CloudResult<SizeOffer> {
         let wrong = |what: &str| refused(format!("sizes.{name}: {what}"));
         let memory = self.memory.parse::<MemorySize>().ok().filter(|memory| memory.mib() >= 64);
@@ -65,7 +70,7 @@ impl PodSize {
         let size =
             VmSize { name: name.to_owned(), family: name.to_owned(), capacity, hourly_price_micros: price };
         // A run that asks for a GPU and names no size expects one of NVIDIA.
-        let is_general = self.gpu_resource.as_ref().is_none_or(|name| name == "nvidia.com/gpu");
+        let is_general = self.gpu_resource() == NVIDIA_GPU;
         Ok(SizeOffer { size, low_priority_price: price, is_general })
     }
 }
@@ -145,7 +150,7 @@ fn container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> 
     match size.gpus {
         // CUDA's images ask NVIDIA's runtime for all GPUs of the machine.
         0 => env.push(json!({"name": env_vars::NVIDIA_VISIBLE_DEVICES, "value": "void"})),
-        gpus => amounts[size.gpu_resource.as_deref().unwrap_or("nvidia.com/gpu")] = gpus.into(),
+        gpus => amounts[size.gpu_resource()] = gpus.into(),
     }
     Ok(json!({
         "command": ["sh", format!("{BOOT}/boot"), grace.to_string()],

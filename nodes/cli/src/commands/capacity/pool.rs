@@ -285,6 +285,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("provider", has_machines(pool).then(|| "static: the nodes are machines that joined".to_owned())),
         ("provider", rental.map(|_| pool.provider.clone())),
         ("size", Some(sizes(pool))),
+        ("accelerator", pool.tidegate.get("accelerator").map(ToString::to_string)),
         ("family", of_vms(pool.family.clone())),
         ("tier", of_vms(pool.tier.clone())),
         ("image", rental.map(|rental| rental.image.clone())),
@@ -343,7 +344,6 @@ fn preemption(pool: &PoolView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use serde_json::json;
 
     #[test]

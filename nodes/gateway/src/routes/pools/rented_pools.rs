@@ -39,6 +39,7 @@ pub(super) async fn command(
     let own = provider_settings(&account, spec, rented)?;
     let offers = providers::ask(app, name, CloudAccount::offers).await?;
     let size = find_size(&offers, spec, name)?.priced(spec.tier().into(), account.extras(&own));
+    check_pod_devices(&account, rented, &size)?;
     let (of, pool) = (workspace.clone(), spec.name.clone());
     let known = move |core: &Core| {
         let (id, pool) = core.state().find_pool(core.state().workspace(&of)?, &pool)?;
@@ -73,6 +74,25 @@ pub(super) async fn command(
         image,
     };
     Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
+}
+
+/// A Pod has only the devices that its size requests. One with others would fail its health check, and so would the next.
+fn check_pod_devices(account: &CloudAccount, rented: &RentedPoolSpec, size: &VmSize) -> ApiResult<()> {
+    let Some(resource) = account.settings.gpu_resource(&size.name) else { return Ok(()) };
+    let (count, is_nvidia) = (size.capacity.gpu_milli / 1000, resource.starts_with("nvidia.com/"));
+    let fits = match &rented.accelerator {
+        Some(named) => count > 0 && named.count.is_none() && (named.is_nvidia() || !is_nvidia),
+        None => is_nvidia || resource == "amd.com/gpu",
+    };
+    if fits {
+        return Ok(());
+    }
+    let detail = format!(
+        "a Pod of size {} has {count} of {resource}; name that kind without a `count`, or a size with other `gpus` and \
+         `gpu_resource`",
+        size.name
+    );
+    Err(bad("tidegate.accelerator", detail))
 }
 
 fn provider_settings(
