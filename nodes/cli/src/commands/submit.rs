@@ -240,9 +240,9 @@ impl SubmitArgs {
             earlier_job
         };
         // The client chooses the name, so that a repeated request cannot create a second run.
-        let name = self.name.clone().or_else(|| job.name.clone()).unwrap_or_else(friendly_name);
+        let name = self.name.clone().or_else(|| job.name.clone());
         let request = SubmitRequest {
-            name: Some(name),
+            name: name.or_else(|| sbatch::job_number(&client, &job)).or_else(|| Some(friendly_name())),
             job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
             count,
             experiment: self.experiment.clone(),
@@ -253,7 +253,7 @@ impl SubmitArgs {
             run_warnings::warn(&client, &job);
             return Ok(());
         }
-        let answer = send(&client, request, earlier_job)?;
+        let answer = send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job)
     }

@@ -11,7 +11,13 @@ pub(super) fn slurm_plan(assignment: &Assignment, job: &CommandJob) -> Option<Sl
     let array = job.tidegate.array.as_ref();
     let is_array = array.is_some() || *count > 1 && assignment.gang.is_none();
     // Scripts name folders after it, so each element has its own. Lightning needs a number.
-    let id = if is_array { format!("{}{:07}", slot.run.0, slot.element) } else { slot.run.0.to_string() };
+    let number = assignment.run.parse::<u32>().ok().map(u64::from);
+    let job_id = number.map_or_else(|| slot.run.0.to_string(), |number| number.to_string());
+    let id = match number {
+        _ if !is_array => job_id.clone(),
+        Some(number) => (number + u64::from(slot.element)).to_string(),
+        None => format!("{job_id}{:07}", slot.element),
+    };
     let gpus = u32::try_from(assignment.devices.iter().count()).unwrap_or(0);
     let has_memory = resources.memory_mib > 0
         && !job.environment_variables.keys().any(|name| name.starts_with("SLURM_MEM_PER_"));
@@ -36,7 +42,7 @@ pub(super) fn slurm_plan(assignment: &Assignment, job: &CommandJob) -> Option<Sl
             ("ARRAY_TASK_STEP", step),
         ];
         variables.extend(numbers.map(|(name, number)| (name, Some(number.to_string()))));
-        variables.push(("ARRAY_JOB_ID", Some(slot.run.0.to_string())));
+        variables.push(("ARRAY_JOB_ID", Some(job_id)));
     }
     let variables =
         variables.into_iter().filter_map(|(name, value)| Some((format!("SLURM_{name}"), value?))).collect();

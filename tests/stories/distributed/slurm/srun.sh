@@ -10,6 +10,13 @@ set -eux
 srun -n 1000 true 2>&1 | grep 'more nodes, CPUs or GPUs'
 srun --multi-prog x 2>&1 | grep 'multi-prog has no counterpart'
 srun missing 2>&1 | grep 'cannot start missing'
+limits() { ulimit -s; umask; }
+[ "$(export -f limits; ulimit -Ss 4321; umask 027; srun -n1 -r1 bash -c limits | xargs)" = '4321 0027' ]
+[ "$(srun -n1 -w "$(scontrol show hostnames | tail -n 1)" printenv TIDEGATE_FENCE)" != "$TIDEGATE_FENCE" ]
+[ "$SLURM_JOB_ID $SLURM_JOB_USER" = "$TIDEGATE_RUN $USER" ]
+sbcast /bin/true "$TMPDIR/true"
+srun "$TMPDIR/true"
+seff "$SLURM_JOB_ID"
 
 # Two steps run at once, and a third has no room before one of them has ended.
 mkfifo begun go

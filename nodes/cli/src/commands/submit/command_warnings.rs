@@ -8,6 +8,8 @@ use tidegate_spec::{CommandJob, LocalPathRole, nearest};
 
 /// The beginnings of the lines with which scripts ask other schedulers for resources.
 const DIRECTIVES: [&str; 4] = ["#SBATCH", "#PBS", "#BSUB", "#$ -"];
+/// Variables of which a script expects the value of its node.
+const OF_EVERY_RUN: &str = "PATH HOME USER LANG SHELL PWD OLDPWD TMPDIR HOSTNAME CUDA_VISIBLE_DEVICES _";
 /// Only the first words of a command are taken for scripts.
 const MAX_SCRIPTS: usize = 20;
 
@@ -21,7 +23,12 @@ pub(super) fn command_warnings(
     let mut warnings = unset_variables(job, is_array);
     warnings.extend(words_as_text(words));
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
-    if job.tidegate.slurm.is_some() {
+    if let Some(slurm) = &job.tidegate.slurm {
+        if job.code.is_some() && (slurm.chdir.is_some() || slurm.output.is_some()) {
+            let copy = "the script writes into a copy of this folder, which `tidegate download` fetches; with an absolute \
+                        --chdir it works in place";
+            warnings.push(copy.to_owned());
+        }
         warnings.extend(not_exported(job));
     } else if let Some(code) = code {
         let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
@@ -80,10 +87,13 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
             .next()
     });
     let is_missing = |name: &&str| {
-        let is_set = env_vars::ALL.contains(name)
-            || ["HOSTNAME", "_"].contains(name)
-            || job.environment_variables.contains_key(*name);
-        !is_set && std::env::var_os(name).is_some() && !job.command.contains(&format!("{name}="))
+        let assigns = |line: &str| {
+            let value = line.trim_start().trim_start_matches("export ").strip_prefix(&format!("{name}="));
+            value.is_some_and(|value| !value.contains(*name))
+        };
+        let is_set =
+            OF_EVERY_RUN.split(' ').any(|own| own == *name) || job.environment_variables.contains_key(*name);
+        !is_set && std::env::var_os(name).is_some() && !job.command.lines().any(assigns)
     };
     let warning = |name| {
         format!(

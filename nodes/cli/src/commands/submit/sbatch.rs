@@ -8,7 +8,8 @@ use crate::output::OutputFormat;
 use clap::Args;
 use std::ffi::OsString;
 use std::path::Path;
-use tidegate_spec::{SbatchCall, slurm_options};
+use tidegate_client::Client;
+use tidegate_spec::{CommandJob, SbatchCall, slurm_options};
 
 const NAME: &str = "sbatch";
 const EXAMPLES: &str = "\
@@ -71,5 +72,25 @@ impl SbatchArgs {
             (None, None) => call.convert_text(&standard_input()?, NAME)?,
         };
         submit.submit(Some(JobSource::Script(&script)), format, global)
+    }
+}
+
+/// A free name for the run of a script. Scripts expect a number of 31 bits, which is also their `SLURM_JOB_ID`.
+pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
+    job.tidegate.slurm.as_ref()?;
+    let client = client.clone().without_retries().notifying(drop);
+    let mut numbers =
+        std::iter::repeat_with(|| rand::random_range(100_000_000..1_000_000_000_u32).to_string());
+    // The submission reports a server that does not answer.
+    numbers.find(|name| client.run_status(name).is_err())
+}
+
+/// Slurm would spread the tasks over as many nodes as they need.
+pub(super) fn advise(error: &CliError, job: &CommandJob) {
+    let tasks = job.tidegate.slurm.as_ref().and_then(|slurm| slurm.ntasks);
+    if let (CliError::Refused(_), Some(tasks @ 2..), 1) = (error, tasks, job.instance_count()) {
+        crate::output::note(format_args!(
+            "the {tasks} tasks are on one node; if they do not fit, spread them with --nodes"
+        ));
     }
 }

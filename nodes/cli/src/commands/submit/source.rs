@@ -107,7 +107,7 @@ impl<'a> JobSource<'a> {
 
 fn is_job_file(path: &Path) -> bool {
     let ends_like_one = path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml");
-    ends_like_one || (path.is_file() && read_file(path).is_ok())
+    ends_like_one || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
 }
 
 pub(super) fn standard_input() -> Result<String, CliError> {

@@ -2,6 +2,7 @@
 
 use std::{
     env, fs, io,
+    net::Ipv4Addr,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -9,6 +10,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars::{self, TIDEGATE_RANKS_FOLDER};
+use tidegate_os::search_path::shell_program;
 use tidegate_transport::tls::SealingKey;
 
 use super::{SlurmPlan, environment::Variables};
@@ -27,7 +29,7 @@ pub(in crate::ranks) struct SlurmAllocation {
     pub(super) plan: RanksPlan,
     pub(super) slurm: SlurmPlan,
     pub(super) folder: PathBuf,
-    /// The name of each instance. Those on one host have the same.
+    /// The name of each instance. Those on one machine that joined have the same.
     pub(super) nodes: Vec<String>,
     /// The launcher's process, and what is added to its variables.
     pub(super) launcher: u32,
@@ -51,7 +53,11 @@ impl SlurmAllocation {
         let shown = env::var_os(env_vars::PWD).map_or(work.clone(), PathBuf::from);
         let mut job = SlurmAllocation {
             // Other hosts may not know a host by its name.
-            nodes: if plan.instances() == 1 { vec![host_name()] } else { plan.addresses.clone() },
+            nodes: if plan.instances() == 1 {
+                vec![host_name()]
+            } else {
+                (0..).zip(&plan.addresses).map(node_name).collect()
+            },
             plan,
             slurm: slurm.clone(),
             folder: attempt.join(FOLDER),
@@ -98,8 +104,12 @@ impl SlurmAllocation {
     fn add_programs(&mut self) -> io::Result<()> {
         let programs = self.folder.join("bin");
         fs::create_dir_all(&programs)?;
-        for name in ["srun", "scontrol", "mpirun", "mpiexec"] {
-            fs::write(programs.join(name), include_str!("programs.sh"))?;
+        for name in ["srun", "sbcast", "scontrol", "seff", "sacct", "sstat", "mpirun", "mpiexec"] {
+            // Other shells than bash drop the functions that a script has exported.
+            fs::write(
+                programs.join(name),
+                format!("#!{}\n{}", shell_program(), include_str!("programs.sh")),
+            )?;
             fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755))?;
         }
         // Bash then finds them even after `module load` or `conda activate` has put an MPI first.
@@ -117,6 +127,10 @@ impl SlurmAllocation {
         let number = |number: u32| Some(number.to_string());
         let tasks =
             settings.ntasks.or(settings.ntasks_per_node).and(number(settings.tasks(plan.instances())));
+        let uid = nix::unistd::getuid();
+        let user =
+            env::var(env_vars::USER).ok().or_else(|| Some(nix::unistd::User::from_uid(uid).ok()??.name));
+        let user = user.unwrap_or_else(|| uid.to_string());
         let of_slurm = [
             ("JOB_NODELIST NODELIST", Some(self.nodes.join(","))),
             ("JOB_NUM_NODES NNODES", number(plan.instances())),
@@ -128,13 +142,14 @@ impl SlurmAllocation {
             ("JOB_CPUS_PER_NODE", Some(repeated(&vec![self.cpus(); self.nodes.len()]))),
             ("JOB_GPUS", env::var(env_vars::CUDA_VISIBLE_DEVICES).ok().filter(|_| self.slurm.gpus > 0)),
             ("PROCID LOCALID NODEID GTIDS", number(0)),
-            ("JOB_USER", env::var(env_vars::USER).ok()),
+            ("JOB_USER", Some(user.clone())),
             ("CLUSTER_NAME", Some("tidegate".to_owned())),
             ("SUBMIT_DIR", Some(self.paths[0].clone())),
             ("TMPDIR", Some(env::temp_dir().display().to_string())),
         ];
         let others = [
             ("SLURMD_NODENAME", self.nodes[plan.instance as usize].clone()),
+            (env_vars::USER, user),
             (env_vars::MASTER_ADDR, plan.first_address().to_owned()),
             (env_vars::MASTER_PORT, plan.port.to_string()),
         ];
@@ -159,6 +174,15 @@ pub(super) fn repeated(counts: &[u32]) -> String {
         if same.len() == 1 { same[0].to_string() } else { format!("{}(x{})", same[0], same.len()) }
     };
     counts.chunk_by(u32::eq).map(text).collect::<Vec<_>>().join(",")
+}
+
+/// All loopback addresses lead to this host, so local instances can have one each.
+fn node_name((instance, address): (u32, &String)) -> String {
+    if address == "127.0.0.1" {
+        Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + instance).to_string()
+    } else {
+        address.clone()
+    }
 }
 
 pub(super) fn host_name() -> String {

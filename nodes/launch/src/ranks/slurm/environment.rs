@@ -2,12 +2,43 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
+use rustix::{
+    fs::Mode,
+    process::{Resource, Rlimit, getrlimit, setrlimit, umask},
+};
 use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars::{LOCAL_RANK, LOCAL_WORLD_SIZE, NODE_RANK, RANK, WORLD_SIZE};
 
 use super::SlurmAllocation;
 
 pub(super) type Variables = BTreeMap<String, String>;
+
+const LIMITS: [Resource; 4] = [Resource::Stack, Resource::Nofile, Resource::Core, Resource::Memlock];
+
+/// What a script has set by `ulimit` and `umask`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct ShellLimits {
+    soft: [Option<u64>; 4],
+    mask: u32,
+}
+
+impl ShellLimits {
+    pub(super) fn read() -> Self {
+        let mask = umask(Mode::empty());
+        umask(mask);
+        Self { soft: LIMITS.map(|resource| getrlimit(resource).current), mask: mask.as_raw_mode() }
+    }
+
+    /// As far as this node's hard limits allow.
+    pub(super) fn adopt(self) -> io::Result<()> {
+        umask(Mode::from_raw_mode(self.mask));
+        for (resource, wanted) in LIMITS.into_iter().zip(self.soft) {
+            let maximum = getrlimit(resource).maximum;
+            setrlimit(resource, Rlimit { current: wanted.into_iter().chain(maximum).min(), maximum })?;
+        }
+        Ok(())
+    }
+}
 
 /// What a script has at its start on one instance.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ use tokio::{
 use super::{
     SlurmAllocation, SlurmError,
     allocation::{named, repeated},
-    environment::ScriptStart,
+    environment::{ScriptStart, ShellLimits},
     files,
     slots::{self, NodeShare},
     step::JobStep,
@@ -58,6 +58,7 @@ struct RunningTask {
 }
 
 pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd, SlurmError> {
+    let limits = ShellLimits::read();
     // Each CPU and each task takes descriptors.
     let most = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).map_err(io::Error::from)?;
@@ -66,7 +67,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
         None => io::stdin().as_fd().try_clone_to_owned()?.into(),
     };
     let (number, shares) = slots::reserve(job, &step)?;
-    let tasks = describe(job, &step, number, &shares)?;
+    let tasks = describe(job, &step, number, &shares, limits)?;
     let mut running =
         tasks.iter().map(|task| RunningTask::new(&step, task)).collect::<Result<Vec<_>, _>>()?;
     let listener = server::bind(job.plan.own_address(), 0).await?;
@@ -97,6 +98,7 @@ fn describe(
     step: &JobStep,
     id: u64,
     shares: &[NodeShare],
+    limits: ShellLimits,
 ) -> io::Result<Vec<StepTask>> {
     let start = ScriptStart::read(job)?;
     let names: Vec<&str> = shares.iter().map(|share| job.nodes[share.instance as usize].as_str()).collect();
@@ -125,6 +127,7 @@ fn describe(
                 variables: step.variables.clone(),
                 start: start.clone(),
                 place: place.chain([("SLURMD_NODENAME".to_owned(), names[node].to_owned())]).collect(),
+                limits,
                 gpus: share.gpus_of(local, step),
                 is_mpi: step.is_mpi == Some(true),
                 is_daemon: step.is_daemon,
@@ -264,7 +267,10 @@ async fn supervise(
                     let lines = text.strip_suffix(b"\n").unwrap_or(&text).split(|byte| *byte == b'\n');
                     text = lines.flat_map(|line| [label.as_bytes(), line, b"\n"].concat()).collect();
                 }
-                tasks[rank].files[usize::from(is_error)].write_all(&text)?;
+                match tasks[rank].files[usize::from(is_error)].write_all(&text) {
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(128 + libc::SIGPIPE),
+                    written => written?,
+                }
             }
             StepEvent::From(rank, FromTask::Ended(end)) => {
                 tasks[rank].to = None;

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     REST, SlurmAllocation, SlurmError,
-    environment::{ScriptStart, Variables},
+    environment::{ScriptStart, ShellLimits, Variables},
 };
 use crate::ranks::{
     RankEnd,
@@ -40,6 +40,7 @@ pub(super) struct StepTask {
     pub(super) start: ScriptStart,
     /// The variables that tell the task its place in the step.
     pub(super) place: Variables,
+    pub(super) limits: ShellLimits,
     pub(super) gpus: Vec<u32>,
     pub(super) is_mpi: bool,
     pub(super) is_daemon: bool,
@@ -49,7 +50,7 @@ pub(super) struct StepTask {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ToTask {
     /// Empty at the end.
-    Input(Vec<u8>),
+    Input(#[serde(with = "serde_bytes")] Vec<u8>),
     Signal(i32),
 }
 
@@ -58,6 +59,7 @@ pub(super) enum ToTask {
 pub(super) enum FromTask {
     Output {
         is_error: bool,
+        #[serde(with = "serde_bytes")]
         text: Vec<u8>,
     },
     /// The task has taken so many pieces of input.
@@ -106,6 +108,7 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
 }
 
 fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
+    task.limits.adopt()?;
     let here = ScriptStart::read(job)?;
     let mut variables = here.adopt_variables(&task.start, task.variables.clone());
     let mut words = task.command.iter().map(|word| here.adopt_text(&task.start, word));
