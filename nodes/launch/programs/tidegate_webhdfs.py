@@ -50,7 +50,7 @@ def local(name: str) -> Path:
     return Path.cwd().joinpath(*path.parts[3:]) if path.parts[1:2] == ("user",) else path
 
 
-def status(path: Path, suffix: str = "") -> dict[str, Any]:
+def status(path: Path, suffix: str) -> dict[str, Any]:
     found = path.stat()
     is_folder, changed = stat.S_ISDIR(found.st_mode), found.st_mtime_ns // 10**6
     fixed = dict(owner="run", group="run", replication=1, blockSize=128 << 20, accessTime=changed, modificationTime=changed)
@@ -98,8 +98,11 @@ class Request(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         name, _, query = self.path.partition("?")
         self.query, self.has_answered = dict(parse_qsl(query)), False
+        name = unquote(name[len(PREFIX) :])
+        # Hadoop cannot take the status of a relative path, unless the answer has the absolute one.
+        self.absolute = name if name.startswith("/user/") else ""
         try:
-            answer = self.operate(self.query["op"], local(unquote(name[len(PREFIX) :])))
+            answer = self.operate(self.query["op"], local(name))
             code = 200
         except (OSError, NotImplementedError) as error:
             if self.has_answered:
@@ -128,12 +131,12 @@ class Request(BaseHTTPRequestHandler):
         if operation in ("GETFILESTATUS", "GETFILELINKSTATUS"):
             if path in self.server.unmade and not os.listdir(path):
                 raise FileNotFoundError(f"nothing was written to {path}")
-            return {"FileStatus": status(path)}
+            return {"FileStatus": status(path, self.absolute)}
         if operation in ("LISTSTATUS", "LISTSTATUS_BATCH"):
-            entries = [] if path.is_dir() else [status(path)]
+            entries = [] if path.is_dir() else [status(path, self.absolute)]
             for entry in sorted(path.iterdir()) if path.is_dir() else []:
                 with contextlib.suppress(FileNotFoundError):  # A task has moved it meanwhile.
-                    entries.append(status(entry, entry.name))
+                    entries.append(status(entry, os.path.join(self.absolute, entry.name)))
             listing = {"FileStatuses": {"FileStatus": entries}}
             return listing if operation == "LISTSTATUS" else {"DirectoryListing": dict(partialListing=listing, remainingEntries=0)}
         if operation == "GET_BLOCK_LOCATIONS":  # Hadoop 3.3

@@ -202,7 +202,12 @@ impl CommandJob {
 
     /// The same for a Spark job.
     pub(crate) fn read_spark(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
-        CommandJob::read(&Field::root(&spark::command_job(root)?, root.source()), folder)
+        let job = CommandJob::read(&Field::root(&spark::command_job(root)?, root.source()), folder)?;
+        // A preparation may make the files.
+        if let Some(folder) = folder.filter(|_| job.tidegate.prepare.is_none()) {
+            spark::check_files(root, folder)?;
+        }
+        Ok(job)
     }
 
     /// Reads a job from a JSON value by the same rules as a file.

@@ -63,6 +63,7 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
         errors.push(job.source_map.error("command", problem));
     }
     errors.extend(zero_bytes(job));
+    errors.extend(crate::job::spark::misfit(job));
     errors.extend(job.template().err());
     errors.extend(job.preparation().err());
     errors.extend(job.variable_errors());

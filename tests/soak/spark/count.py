@@ -35,4 +35,7 @@ for rows in (10, 100):
     numbers = spark.range(rows).selectExpr("id", "concat('à +%', id % 2) as key")
     numbers.write.mode("overwrite").partitionBy("key").parquet(table)
 assert dict(spark.read.parquet(table).groupBy("key").sum().collect()) == {"à +%0": 2450, "à +%1": 2500}
+spark.sparkContext.setCheckpointDir("relative")
+numbers.checkpoint().write.csv("outputs/numbers")
+assert spark.read.csv("outputs/numbers").count() == spark.sparkContext.textFile("outputs/num*/part-*").count() == 100
 print("the driver is done")

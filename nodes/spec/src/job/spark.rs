@@ -1,11 +1,12 @@
 //! Turns a Spark job of Azure ML into a command job: `spark-submit` with the distribution `spark`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{SCHEMA, malformed};
+use super::{CommandJob, DistributionKind, SCHEMA, malformed};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::nearest::nearest;
@@ -45,9 +46,19 @@ pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, S
             _ if OF_CLUSTER.contains(&key) => {
                 return Err(value.contradiction("the run's own cluster decides this; remove the key"));
             }
-            "spark.executor.instances" | "spark.executor.cores" | "spark.driver.cores" => {
-                value.count(1)?.to_string()
+            _ if !key.starts_with("spark.") => {
+                return Err(value.contradiction("Spark ignores a key that does not begin with `spark.`; those of Hadoop begin with `spark.hadoop.`"));
             }
+            "spark.executor.instance" | "spark.executor.core" | "spark.driver.core" => {
+                return Err(value.contradiction(format!("Spark has no such key; did you mean `{key}s`?")));
+            }
+            _ if key.contains(".resource.") && key.ends_with(".amount") => {
+                return Err(value.contradiction("Spark does not allot devices here; set `resources.gpus`, which the tasks of an instance share"));
+            }
+            "spark.executor.instances"
+            | "spark.executor.cores"
+            | "spark.driver.cores"
+            | "spark.task.cpus" => value.count(1)?.to_string(),
             // Spark refuses a smaller heap.
             "spark.executor.memory" | "spark.driver.memory" => format!("{}m", mib(&value, 450)?),
             _ => value.text()?,
@@ -55,6 +66,64 @@ pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, S
         Ok((key.to_owned(), text))
     };
     field.entries()?.into_iter().map(setting).collect()
+}
+
+/// The error for settings that need more than the job's resources, or with which no task could start.
+pub(crate) fn misfit(job: &CommandJob) -> Option<SpecError> {
+    let DistributionKind::Spark { conf } = &job.distribution.as_ref()?.kind else { return None };
+    let number = |key: &str| conf.get(&format!("spark.{key}"))?.trim_end_matches('m').parse::<u64>().ok();
+    let refuse =
+        |key: &str, what: String| Some(job.source_map.error(key, SpecProblem::Contradiction { what }));
+    if number("executor.cores").is_some_and(|cores| number("task.cpus") > Some(cores)) {
+        return refuse(
+            "command",
+            "no task can start: `spark.task.cpus` is more than `spark.executor.cores`".to_owned(),
+        );
+    }
+    let each = number("executor.instances").unwrap_or(1).div_ceil(u64::from(job.instance_count()));
+    let cores = each * number("executor.cores").unwrap_or(1);
+    let heaps = each * number("executor.memory").unwrap_or(512) + number("driver.memory").unwrap_or(1024);
+    let resources = job.resources.as_ref()?;
+    let advice = "raise this or `resources.instance_count`, or ask for less in `conf`";
+    if resources.cpus.is_some_and(|cpus| u64::from(cpus) < cores) {
+        return refuse(
+            "resources.cpus",
+            format!("the executors of an instance have {cores} cores; {advice}"),
+        );
+    }
+    if resources.memory?.mib() < heaps {
+        return refuse(
+            "resources.memory",
+            format!("the driver and the executors of an instance have heaps of {heaps} MiB; {advice}"),
+        );
+    }
+    None
+}
+
+/// Refuses a file that the job's local code lacks.
+pub(super) fn check_files(root: &Field<'_>, folder: &Path) -> Result<(), SpecError> {
+    let job = Fields::of(root)?;
+    let Some(code) = job.text("code")?.map(|code| folder.join(code)).filter(|code| code.is_dir()) else {
+        return Ok(());
+    };
+    let mut files = Vec::from_iter(Fields::of(&job.required("entry")?)?.get("file"));
+    for key in ["py_files", "jars", "files", "archives"] {
+        files.extend(job.read(key, Field::list)?.unwrap_or_default());
+    }
+    for file in files {
+        let written = file.text()?;
+        let path = written.split('#').next().unwrap_or_default();
+        if !path.starts_with('/')
+            && !path.contains([':', '$', '*', '?', '[', '{'])
+            && !code.join(path).exists()
+        {
+            return Err(file.contradiction(format!(
+                "there is no `{path}` in `{}`; the path starts at `code`",
+                code.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// An amount of memory as Spark writes it. All its units are binary.
@@ -175,7 +244,7 @@ fn share(
     let executors = executors.unwrap_or(1).max(1);
     let instances = instances.unwrap_or(executors);
     let defaults = [("spark.executor.cores", "1"), ("spark.executor.memory", "1024m")];
-    if !defaults.iter().any(|(key, _)| conf.contains_key(*key)) {
+    if !defaults.iter().any(|(key, _)| conf.contains_key(*key)) && !conf.contains_key("spark.driver.memory") {
         return Ok(json!({"instance_count": instances}));
     }
     for (key, value) in defaults {

@@ -1,13 +1,15 @@
 //! Spark jobs and steps as command jobs.
 
 use serde_json::{Value, json};
-use tidegate_spec::{CommandJob, Document, SpecError, read_str};
+use tidegate_spec::{CommandJob, Document, SpecError, read_str, supported};
 
 fn job(keys: &str) -> Result<Value, SpecError> {
-    let Document::Command(job) = read_str(&format!("type: spark\ncode: .\n{keys}"), "j.yml", "/")? else {
+    let Document::Command(job) = read_str(&format!("type: spark\ncode: ./absent\n{keys}"), "j.yml", "/")?
+    else {
         panic!("not a job")
     };
     assert_eq!(CommandJob::from_json(&json!(job)).unwrap(), *job);
+    supported(&job)?;
     Ok(json!(job))
 }
 
@@ -37,6 +39,10 @@ fn mistakes_are_refused_at_their_line() {
         ("conf: {spark.executor.memory: 1.5g}", "such as 1500m"),
         ("conf: {spark.executor.instances: 0}", "from 1"),
         ("conf: {spark.authenticate: false}", "remove the key"),
+        ("conf: {executor.cores: 2}", "Spark ignores"),
+        ("conf: {spark.executor.resource.gpu.amount: 1}", "resources.gpus"),
+        ("resources: {memory: 2Gi}\nconf: {spark.executor.memory: 8g}", "heaps of 9216 MiB"),
+        ("resources: {cpus: 1}\nconf: {spark.executor.cores: 2}", "have 2 cores"),
         ("pyfiles: [a.zip]", "py_files"),
         ("files: ['a,b']", "without a comma"),
         ("args: ${{inputs.nope}}", "nope"),
@@ -45,6 +51,13 @@ fn mistakes_are_refused_at_their_line() {
         let said = job(&format!("entry: {{file: a.py}}\n{line}")).unwrap_err().to_string();
         assert!(said.starts_with("j.yml:4:") && said.contains(expected), "{line}: {said}");
     }
+}
+
+#[test]
+fn a_file_that_the_code_lacks_is_refused() {
+    let text = "{type: spark, code: src, entry: {file: lib.rs}, archives: ['job.rs#a', no.zip]}";
+    let said = read_str(text, "j.yml", env!("CARGO_MANIFEST_DIR")).unwrap_err().to_string();
+    assert!(said.contains("archives[1]: there is no `no.zip`"), "{said}");
 }
 
 #[test]

@@ -125,8 +125,18 @@ fn text(typed: &str) -> Value {
 }
 
 pub(super) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), InvalidArgument> {
+    // A Spark job has become a command job, and the keys of its `conf` have dots.
+    let is_spark = value["distribution"]["type"] == "spark";
+    let top = key.split('.').next().unwrap_or_default();
+    if is_spark && ["entry", "args", "py_files", "jars", "files", "archives"].contains(&top) {
+        return Err(InvalidArgument::Expected(
+            "`inputs.NAME` or `command`, of which this key has become a part",
+        ));
+    }
+    let moved = (is_spark && top == "conf").then_some("distribution");
+    let depth = key.find("conf.spark.").map_or(usize::MAX, |at| key[..at].matches('.').count() + 2);
     let mut place = value;
-    let mut parts = key.split('.').peekable();
+    let mut parts = moved.into_iter().chain(key.splitn(depth, '.')).peekable();
     while let Some(part) = parts.next() {
         if part.is_empty() {
             return Err(InvalidArgument::EmptyKeyPart(key.to_owned()));

@@ -117,6 +117,9 @@ fn unknown_environment(
     }
     let advice = match (similar, missing) {
         (Some(similar), _) => format!("did you mean `azureml:{similar}`?"),
+        (None, Some("conda")) if name.contains("spark-") => {
+            "they must include Spark and Java, unless you set `preparation.conda = true` in the server's configuration".to_owned()
+        }
         (None, Some(key)) => format!(
             "`preparation.{key} = true` in the server's configuration has its nodes make such environments; or add this one to \
              `environments` there, or remove `environment` from the job"
