@@ -6,7 +6,7 @@ use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
 use crate::request_memory::RequestMemory;
-use crate::routes::azureml::blob::upload::OpenUploads;
+use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
 use crate::serving::table::Serving;
 use actix_web::web;
 use std::net::SocketAddr;
@@ -37,6 +37,7 @@ pub(crate) struct App {
     pub(crate) memory: RequestMemory,
     pub(crate) serving: Serving,
     pub(crate) uploads: OpenUploads,
+    pub(crate) listings: LastListings,
     pub(crate) openapi: Arc<OpenApi>,
     /// This controller's samples for charts.
     pub(crate) series: Arc<SeriesStore>,
@@ -69,6 +70,7 @@ impl App {
             memory: RequestMemory::default(),
             serving: Serving::default(),
             uploads: OpenUploads::default(),
+            listings: LastListings::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,

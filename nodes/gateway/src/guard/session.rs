@@ -23,8 +23,8 @@ const CODE_LIFETIME: Duration = Duration::from_mins(5);
 /// A user's oldest code makes way for a new one.
 const CODES_OF_USER: usize = 20;
 const KEY_PREFIX: &str = "tgs.";
-/// With this in place of its prefix, a key reads as a JWT for the audience that Azure ML's SDK looks for.
-const JWT_PREFIX: &str = "eyJhbGciOiJIUzI1NiJ9.eyJhdWQiOiJodHRwczovL21sLmF6dXJlLmNvbSJ9.";
+/// Azure ML's SDK reads its token as a JWT. A key may be the signature of one with this header; the claims count for nothing.
+const JWT_HEADER: &str = "eyJhbGciOiJIUzI1NiJ9.";
 const AS_KEY: &[u8] = b"key";
 const AS_TICKET: &[u8] = b"ticket";
 
@@ -70,7 +70,9 @@ impl Sessions {
         let bearer = authorization.and_then(|header| header.split_once(' '));
         let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
         let Some(key) = bearer.and_then(|(_, key)| {
-            [KEY_PREFIX, JWT_PREFIX].iter().find_map(|prefix| key.trim().strip_prefix(prefix))
+            key.trim()
+                .strip_prefix(KEY_PREFIX)
+                .or_else(|| key.trim().strip_prefix(JWT_HEADER)?.rsplit('.').next())
         }) else {
             return Ok(None);
         };

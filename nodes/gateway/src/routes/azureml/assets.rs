@@ -121,14 +121,17 @@ async fn label(
 /// The newest first: the SDK takes the first for `@latest`.
 async fn versions(call: ArmCall, kind: Kinds) -> ApiResult {
     let (assets, key) = read(&call, kind.0).await?;
+    let versions = locate(&assets, &key, LATEST)?.0.versions();
+    // Archiving must not break the jobs that name `@latest`.
+    let takes_any =
+        call.query("listViewType").is_none() && versions.iter().all(|it| it.labels.contains_key(ARCHIVED));
     let is_wanted = |version: &&AssetVersion| {
-        is_listed(&call, version.labels.contains_key(ARCHIVED))
+        (takes_any || is_listed(&call, version.labels.contains_key(ARCHIVED)))
             && call.query("stage").is_none_or(|wanted| stage(version).eq_ignore_ascii_case(wanted))
     };
     let skipped = parameters::cursor(call.cursor())?.unwrap_or(0) as usize;
     let top = parameters::cursor(call.query("$top"))?.map_or(usize::MAX, |top| top as usize);
-    let mut all =
-        locate(&assets, &key, LATEST)?.0.versions().iter().rev().filter(is_wanted).take(top).skip(skipped);
+    let mut all = versions.iter().rev().filter(is_wanted).take(top).skip(skipped);
     let mut items = Vec::new();
     for version in all.by_ref().take(PAGE) {
         items.push(view(&call, kind, version).await?);
@@ -268,6 +271,10 @@ async fn pin_model(call: &ArmCall, keys: &mut Value) -> ApiResult<Option<String>
     if path.starts_with("azureml://datastores/") {
         let (tree, is_file) = stored(call, &path).await?;
         (keys["path"], keys["is_file"]) = (tree.into(), is_file.into());
+    } else if path.starts_with("tree:")
+        && text(&call.body["properties"]["modelUri"]).contains("/paths/Files/")
+    {
+        keys["is_file"] = true.into();
     }
     let folder = path.trim_end_matches('/').trim_end_matches("/paths").rsplit_once('/');
     Ok(folder.filter(|_| keys["is_file"] != true).map(|(_, name)| name.to_owned()))

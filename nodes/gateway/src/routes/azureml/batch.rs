@@ -2,14 +2,14 @@
 
 use super::online::deployment_name;
 use super::{
-    LOCATION, apply, assets, delete_latest, jobs, latest, list_of, named, names, references, resource, route,
-    scope, signed, written,
+    LOCATION, apply, assets, delete_latest, jobs, latest, list_of, names, references, resource, route, scope,
+    signed, text, written,
 };
-use crate::problem::{ApiResult, bad_spec};
-use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
+use crate::problem::{ApiResult, bad_spec, not_found};
+use crate::routes::arm::{ArmCall, escape, ok, unsupported};
 use crate::routes::table::Route;
 use actix_web::http::Method;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tidegate_api::{DEPLOYMENT_HEADER, RunState};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_spec::{BatchDeploymentFile, PipelineDocument, RestKind};
@@ -116,41 +116,78 @@ async fn delete_deployment(call: ArmCall) -> ApiResult {
     delete_latest(&call, DEPLOYMENTS, &deployment_name(&call)).await
 }
 
+/// Submits the deployment's job as a run, since the route of invocations takes only inputs.
 async fn invoke(call: ArmCall) -> ApiResult {
-    let wanted = &call.body["properties"];
-    let mut given = wanted.as_object().into_iter().flatten();
-    if let Some((key, _)) =
-        given.find(|(key, value)| !value.is_null() && !["name", "inputData"].contains(&key.as_str()))
-    {
-        return Err(unsupported(format!(
-            "an invocation has inputs and a job's name, and cannot set `{key:.100}`; the deployment decides the rest"
-        )));
+    let (endpoint, wanted) = (call.part("name"), &call.body["properties"]);
+    let chosen = match call.request.headers().get(DEPLOYMENT_HEADER) {
+        Some(name) => format!("{endpoint}.{}", String::from_utf8_lossy(name.as_bytes())),
+        None => default(&call).await?,
+    };
+    let deployment = chosen.rsplit('.').next().filter(|name| !name.is_empty());
+    let deployment = deployment
+        .ok_or_else(|| not_found(format!("batch endpoint {endpoint} has no default deployment")))?;
+    let mut job = PipelineDocument::from_json(latest(&call, DEPLOYMENTS, &chosen).await?.0["job"].take());
+    let mut inputs = ports(&call, "inputs", &wanted["inputData"]).await?;
+    // The only input of a model's deployment may have any name.
+    if let ([(name, _)], 1) = (&job.open_inputs()[..], inputs.len()) {
+        inputs = inputs.into_iter().map(|(_, input)| ((*name).to_owned(), input)).collect();
     }
-    let as_job = json!({"properties": {"jobType": "Command", "inputs": wanted["inputData"]}});
-    let mut inputs = references::read(&call, RestKind::Job, &as_job).await?.keys["inputs"]
+    job.invoke(endpoint, deployment, inputs).map_err(|error| bad_spec("", &[error]))?;
+    overrule(&mut job.json, wanted, ports(&call, "outputs", &wanted["outputData"]).await?)?;
+    let answer = call.send(Method::POST, "/runs", &json!({"name": wanted["name"], "job": job.json})).await?;
+    ok(job_view(&call, answer["name"].as_str().unwrap_or_default(), RunState::Queued))
+}
+
+/// Inputs or outputs. Only here does the SDK write their types as `UriFolder` and `MLTable`.
+async fn ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<Map<String, Value>> {
+    let as_job = json!({"properties": {"jobType": "Command", key: given}});
+    let mut all = references::read(call, RestKind::Job, &as_job).await?.keys[key]
         .as_object()
         .cloned()
         .unwrap_or_default();
-    // Only here does the SDK write types as `UriFolder` and `MLTable`.
-    for kind in inputs.values_mut().filter_map(|input| input.get_mut("type")) {
-        *kind = super::text(kind).replace("Uri", "uri_").replace("Model", "_model").to_lowercase().into();
+    for kind in all.values_mut().filter_map(|port| port.get_mut("type")) {
+        *kind = text(kind).replace("Uri", "uri_").replace("Model", "_model").to_lowercase().into();
     }
-    let deployment =
-        call.request.headers().get(DEPLOYMENT_HEADER).map(|name| String::from_utf8_lossy(name.as_bytes()));
-    let chosen = match &deployment {
-        Some(name) => format!("{}.{name}", call.part("name")),
-        None => default(&call).await?,
-    };
-    let (mut keys, _) = optional(latest(&call, DEPLOYMENTS, &chosen).await)?.unwrap_or_default();
-    // The only input of a model's deployment may have any name.
-    if let ([(name, _)], 1) =
-        (&PipelineDocument::from_json(keys["job"].take()).open_inputs()[..], inputs.len())
-    {
-        inputs = inputs.into_iter().map(|(_, input)| ((*name).to_owned(), input)).collect();
+    Ok(all)
+}
+
+/// Gives the job the outputs and settings of an invocation.
+fn overrule(job: &mut Value, wanted: &Value, outputs: Map<String, Value>) -> ApiResult<()> {
+    let scores_in = |file: &str| Value::from(format!("${{{{outputs.score}}}}/{file}"));
+    for (name, output) in outputs {
+        let path = text(&output["path"]);
+        match path.rsplit_once('/').filter(|_| PipelineDocument::is_parallel(job)) {
+            Some((folder, file)) if output["type"] == "uri_file" && !file.is_empty() => {
+                job["outputs"]["score"]["path"] = folder.into();
+                job["task"]["append_row_to"] = scores_in(file);
+            }
+            Some(_) => job["outputs"]["score"]["path"] = path.as_str().into(),
+            None => job["outputs"][name] = output,
+        }
     }
-    let invocation = json!({"name": wanted["name"], "deployment": deployment, "inputs": inputs});
-    let answer = call.send(Method::POST, &format!("{}/invoke", named(&call, ENDPOINTS)), &invocation).await?;
-    ok(job_view(&call, answer["name"].as_str().unwrap_or_default(), RunState::Queued))
+    for (key, value) in wanted.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
+        let has_only = |name: &str| {
+            value.as_object().is_some_and(|all| all.iter().all(|(key, it)| key == name || it.is_null()))
+        };
+        match key.as_str() {
+            "name" | "inputData" | "outputData" => {}
+            "miniBatchSize" => job["mini_batch_size"] = value.clone(),
+            "errorThreshold" => job["error_threshold"] = value.clone(),
+            "outputFileName" => job["task"]["append_row_to"] = scores_in(&text(value)),
+            "compute" if has_only("instanceCount") => {
+                job["resources"]["instance_count"] = value["instanceCount"].clone()
+            }
+            "properties" if has_only("experimentName") => {
+                job["experiment_name"] = value["experimentName"].clone()
+            }
+            _ => {
+                return Err(unsupported(format!(
+                    "an invocation cannot set this `{key:.100}`; change the deployment"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn job_view(call: &ArmCall, name: &str, state: RunState) -> Value {
@@ -158,11 +195,15 @@ fn job_view(call: &ArmCall, name: &str, state: RunState) -> Value {
 }
 
 async fn list_jobs(call: ArmCall) -> ApiResult {
-    let tag = match call.part("deployment") {
-        "" => "endpoint".to_owned(),
-        name => escape(&format!("deployment={name}")),
-    };
-    let page = jobs::runs(&call, &format!("&experiment={}&tag={tag}", escape(call.part("name")))).await?;
-    let own = page.items.iter().filter(|run| run.parent.is_none());
-    call.page(own.map(|run| job_view(&call, &run.name, run.state)).collect(), page.next_cursor)
+    let page = jobs::runs(&call, &format!("&tag=endpoint%3D{}", escape(call.part("name")))).await?;
+    let (wanted, mut items) = (call.part("deployment"), Vec::new());
+    for run in page.items.iter().filter(|run| run.parent.is_none()) {
+        if wanted.is_empty()
+            || call.get::<Value>(&format!("/runs/{}", escape(&run.name))).await?["tags"]["deployment"]
+                == wanted
+        {
+            items.push(job_view(&call, &run.name, run.state));
+        }
+    }
+    call.page(items, page.next_cursor)
 }

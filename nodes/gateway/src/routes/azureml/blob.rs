@@ -16,12 +16,14 @@ use actix_web::dev::ServiceRequest;
 use actix_web::http::header;
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpResponse, HttpResponseBuilder};
+use dashmap::DashMap;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::time::Duration;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
-use view::{BlobContent, ListedBlob};
+use view::{FacadeBlob, FacadeContent};
 
 /// The datastore with the logs and outputs of jobs.
 pub(super) const ARTIFACT_STORE: &str = "workspaceartifactstore";
@@ -86,13 +88,29 @@ fn blob_name(call: &ArmCall) -> ApiResult<String> {
     Ok(call.request.match_info().load::<Vec<String>>().map_err(internal)?.pop().unwrap_or_default())
 }
 
+/// The last list of each user, with its download. The SDK fetches each listed file, which would read the whole tree again.
+pub(crate) type LastListings = DashMap<String, (String, BTreeMap<String, FacadeBlob>)>;
+
+fn download_of(call: &ArmCall) -> Option<String> {
+    Some(format!("{}/{}/{}", call.workspace, call.part("container"), call.query("si")?))
+}
+
 /// The prefix names a file or a folder.
 async fn list(call: ArmCall) -> ApiResult {
     let mut xml = String::from("<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults><Blobs>");
-    for ListedBlob { name, size, .. } in view::below(&call, call.query("prefix").unwrap_or_default()).await? {
-        xml += &format!("<Blob><Name Encoded=\"true\">{}</Name><Properties>", escape(&name));
+    let all = view::below(&call, call.query("prefix").unwrap_or_default()).await?;
+    for FacadeBlob { name, size, .. } in &all {
+        xml += &format!("<Blob><Name Encoded=\"true\">{}</Name><Properties>", escape(name));
         xml += &format!(
             "<Content-Length>{size}</Content-Length><BlobType>BlockBlob</BlobType></Properties></Blob>"
+        );
+    }
+    if let Some(download) = download_of(&call) {
+        // Of two files with one name, the first counts.
+        let stored = all.into_iter().rev().filter(|blob| matches!(blob.content, FacadeContent::Stored(_)));
+        call.app.listings.insert(
+            call.caller.user().to_owned(),
+            (download, stored.map(|blob| (blob.name.clone(), blob)).collect()),
         );
     }
     Ok(HttpResponse::Ok()
@@ -101,15 +119,24 @@ async fn list(call: ArmCall) -> ApiResult {
 }
 
 /// The request's blob, and the head of the response.
-async fn find(call: &ArmCall) -> ApiResult<(ListedBlob, HttpResponseBuilder)> {
+async fn find(call: &ArmCall) -> ApiResult<(FacadeBlob, HttpResponseBuilder)> {
     let name = blob_name(call)?;
-    let found = view::below(call, &name).await?.into_iter().find(|blob| blob.name == name);
+    let listed = call
+        .app
+        .listings
+        .get_mut(call.caller.user())
+        .filter(|last| download_of(call).is_some_and(|it| it == last.0))
+        .and_then(|mut last| last.1.remove(&name));
+    let found = match listed {
+        Some(blob) => Some(blob),
+        None => view::below(call, &name).await?.into_iter().find(|blob| blob.name == name),
+    };
     let blob = found.ok_or_else(|| {
         ApiError::new(404, "BlobNotFound", "Not found", format!("there is no file {name:.300}"))
     })?;
     let mut response = HttpResponse::Ok();
     response.content_type("application/octet-stream").insert_header(("x-ms-blob-type", "BlockBlob"));
-    if let BlobContent::Stored(digest) = blob.content {
+    if let FacadeContent::Stored(digest) = blob.content {
         let tag = format!("\"{digest}\"");
         if call.request.headers().get(header::IF_MATCH).is_some_and(|wanted| *wanted != tag) {
             return Err(ApiError::new(
@@ -125,9 +152,20 @@ async fn find(call: &ArmCall) -> ApiResult<(ListedBlob, HttpResponseBuilder)> {
 }
 
 async fn head(call: ArmCall) -> ApiResult {
+    // An upload begins with this request. If only its files were refused, the SDK could wait for them for ever.
+    if blob_name(&call)?.starts_with(upload::FOLDER)
+        && let Err(problem) = call.app.require(&call.caller, Contributor, &call.workspace)
+    {
+        return Err(ApiError::new(
+            403,
+            "UploadNeedsContributorRole",
+            "The user lacks the role",
+            problem.to_string(),
+        ));
+    }
     let (blob, mut response) = find(&call).await?;
     // An upload appears whole in the cluster's store, so the SDK need not send it again.
-    if let (Some((hash, _)), BlobContent::Stored(_)) =
+    if let (Some((hash, _)), FacadeContent::Stored(_)) =
         (blob.name.strip_prefix(upload::FOLDER).and_then(|rest| rest.split_once('/')), blob.content)
     {
         response.insert_header(("x-ms-meta-upload_status", "completed"));
@@ -137,7 +175,7 @@ async fn head(call: ArmCall) -> ApiResult {
 }
 
 async fn get(call: ArmCall) -> ApiResult {
-    let (ListedBlob { size, content, .. }, mut response) = find(&call).await?;
+    let (FacadeBlob { size, content, .. }, mut response) = find(&call).await?;
     let headers = call.request.headers();
     let range = headers.get("x-ms-range").or(headers.get(header::RANGE)).and_then(|range| {
         let (first, last) = range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
@@ -147,7 +185,7 @@ async fn get(call: ArmCall) -> ApiResult {
         ))
     });
     // Other content can only be read from its start. The client takes all of it in the answer to its first request.
-    let is_stored = matches!(content, BlobContent::Stored(_));
+    let is_stored = matches!(content, FacadeContent::Stored(_));
     let (first, end) = range.map_or((0, size), |(first, end)| (first, if is_stored { end } else { size }));
     if range.is_some() {
         if first >= end || (first > 0 && !is_stored) {
@@ -163,7 +201,7 @@ async fn get(call: ArmCall) -> ApiResult {
             .insert_header((header::CONTENT_RANGE, format!("bytes {first}-{}/{size}", end - 1)));
     }
     Ok(match content {
-        BlobContent::Stored(digest) => {
+        FacadeContent::Stored(digest) => {
             let (_, body) = blob_body(&call.app, digest, first)
                 .await?
                 .ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
@@ -176,11 +214,11 @@ async fn get(call: ArmCall) -> ApiResult {
             });
             response.no_chunking(end - first).streaming(body)
         }
-        BlobContent::Remote(query) => {
+        FacadeContent::Remote(query) => {
             let file =
                 call.respond(Method::GET, &format!("/data-files/content?{query}"), &Value::Null).await?;
             response.no_chunking(size).body(file.into_body())
         }
-        BlobContent::Log(bytes) => response.body(bytes),
+        FacadeContent::Log(bytes) => response.body(bytes),
     })
 }

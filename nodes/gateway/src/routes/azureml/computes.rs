@@ -20,6 +20,8 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::PUT, "~/computes/{name}", Operator, put),
         route(Method::DELETE, "~/computes/{name}", Operator, delete),
         route(Method::POST, "~/computes/{name}/listNodes", Reader, nodes),
+        route(Method::POST, "~/computes/{name}/start", Operator, |call| keep_nodes(call, 1)),
+        route(Method::POST, "~/computes/{name}/stop", Operator, |call| keep_nodes(call, 0)),
         arm::route(Method::GET, &located("vmSizes"), Anywhere(Reader), sizes),
         arm::route(Method::GET, &located("usages"), Anywhere(Reader), usages),
     ]
@@ -49,6 +51,17 @@ async fn put(call: ArmCall) -> ApiResult {
 
 async fn delete(call: ArmCall) -> ApiResult {
     call.send(Method::DELETE, &named(&call, "pools"), &Value::Null).await?;
+    Ok(operations::accepted(&call, "computes", call.part("name")).finish())
+}
+
+/// Starts or stops a compute instance, which is a pool of one node.
+async fn keep_nodes(call: ArmCall, count: u32) -> ApiResult {
+    let mut file = call.get::<PoolView>(&named(&call, "pools")).await?.file();
+    if file["max_instances"] != 1 {
+        return Err(arm::unsupported("only a compute of one node starts and stops; change `min_instances`"));
+    }
+    file["min_instances"] = count.into();
+    call.send(Method::PUT, &named(&call, "pools"), &file).await?;
     Ok(operations::accepted(&call, "computes", call.part("name")).finish())
 }
 

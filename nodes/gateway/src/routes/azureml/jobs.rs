@@ -1,6 +1,7 @@
 //! Jobs, which are runs. What can change about a job is kept in the tags of its tracked run, as on Azure ML.
 
-use super::{ARCHIVED, is_listed, named, operations, references, route, signed, written};
+use super::blob::view::content_uri;
+use super::{ARCHIVED, is_listed, named, operations, references, remove, route, signed, written};
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_api::{Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_scheduler::action::Hint;
 use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
 use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
 
@@ -79,8 +81,24 @@ impl AzureJob {
                 .properties
                 .extend(sweep.best.map(|best| ("best_child_run_id".to_owned(), Some(best.name))));
         }
+        let inputs = self.run.job.get_mut("inputs").and_then(Value::as_object_mut);
+        for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
+            if let Some(path) = input["path"].as_str() {
+                // Stored content may have been removed since.
+                let uri = content_uri(call, path, (input["type"] != "uri_file").then_some("data")).await;
+                input["path"] = uri.unwrap_or_else(|_| path.to_owned()).into();
+            }
+        }
+        // For a job with this tag, the SDK downloads the scores.
+        if self.run.summary.parent.is_none()
+            && self.run.tags.contains_key("deployment")
+            && self.run.outputs == ["score"]
+        {
+            self.run.tags.insert("azureml.batchrun".to_owned(), Some(true.to_string()));
+        }
         let summary = &self.run.summary;
         let mut job = written(call, &format!("jobs/{name}"), (RestKind::Job, &self.run.job), self.labels());
+        remove(&mut job["properties"], "provisioningState");
         let page = format!("{}/runs/{}?workspace={}", call.origin(), escape(&name), call.workspace);
         job["properties"]["services"]["Studio"] = json!({"jobServiceType": "Studio", "endpoint": page});
         job["properties"]["experimentName"] = summary.experiment.as_str().into();
@@ -135,18 +153,26 @@ async fn show(call: ArmCall) -> ApiResult {
 }
 
 async fn put(call: ArmCall) -> ApiResult {
+    // The SDK hides why the run history has refused a change, and sends the job here.
+    if call.body["properties"]["isArchived"] == true {
+        set_tags(&call, vec![(ARCHIVED.to_owned(), true.to_string())]).await?;
+        return show(call).await;
+    }
     let job = references::read(&call, RestKind::Job, &call.body).await?;
-    let answer =
-        call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await?;
+    let answer = call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await;
+    let answer = match answer {
+        Err(problem) if problem.status == 409 && AzureJob::find(&call, call.part("name")).await.is_ok() => {
+            return Err(problem.hinted(Hint::plain(
+                "only its owner or an operator changes a job, and only its tags and texts",
+            )));
+        }
+        answer => answer?,
+    };
     let SubmitAnswer { known, mut warnings, .. } = serde_json::from_value(answer).map_err(internal)?;
     let without_effect = CommandJob::from_json(&job.keys).map(|job| ignored(&job)).unwrap_or_default();
     warnings.extend(job.warnings.iter().chain(&without_effect).map(ToString::to_string));
     if !known && !warnings.is_empty() {
         set_tags(&call, vec![(WARNINGS.to_owned(), format!("{:.TAG_LENGTH$}", warnings.join("\n")))]).await?;
-    }
-    // The SDK comes here after the run history has refused to archive a job, and would take a known job for success.
-    if call.body["properties"]["isArchived"] == true {
-        set_tags(&call, vec![(ARCHIVED.to_owned(), true.to_string())]).await?;
     }
     call.app.catch_up().await?;
     show(call).await

@@ -2,7 +2,7 @@
 
 use super::{LOCATION, PROVIDER, route, workspace_id};
 use crate::app::App;
-use crate::guard::RouteNeed::{Anywhere, Open};
+use crate::guard::RouteNeed::{Anywhere, Open, User};
 use crate::problem::ApiResult;
 use crate::routes::arm::{self, ArmCall, ok};
 use crate::routes::table::Route;
@@ -21,7 +21,8 @@ pub(super) fn routes() -> Vec<Route> {
         arm::route(Method::GET, DISCOVERY, Open, discover),
         arm::route(Method::GET, &all(""), Anywhere(Reader), list),
         arm::route(Method::GET, &all("/resourceGroups/{group}"), Anywhere(Reader), list),
-        route(Method::GET, "~", Reader, show),
+        // If this fails, `begin_create` turns to Azure itself. So it needs no role, and only repeats the request.
+        arm::route(Method::GET, &workspace_id("{subscription}", "{group}", "{workspace}"), User, show),
         route(Method::PATCH, "~", Contributor, create),
     ]
 }
@@ -41,11 +42,11 @@ async fn names(call: &ArmCall) -> ApiResult<Vec<String>> {
 }
 
 async fn list(call: ArmCall) -> ApiResult {
-    call.page(names(&call).await?.iter().map(|name| view(&call, name)).collect(), None)
+    call.page(names(&call).await?.iter().map(|name| view(&call.app, &call.request, name)).collect(), None)
 }
 
-async fn show(call: ArmCall) -> ApiResult {
-    ok(view(&call, &call.workspace))
+async fn show(app: web::Data<App>, request: HttpRequest) -> ApiResult {
+    ok(view(&app, &request, request.match_info().query("workspace")))
 }
 
 /// The SDK finds that the workspace exists, so it creates it by an update. From then on lists have it.
@@ -53,13 +54,14 @@ async fn create(call: ArmCall) -> ApiResult {
     if !names(&call).await?.contains(&call.workspace) {
         call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;
     }
-    show(call).await
+    ok(view(&call.app, &call.request, &call.workspace))
 }
 
-fn view(call: &ArmCall, name: &str) -> Value {
-    let group = call.request.match_info().get("group").unwrap_or("tidegate");
+fn view(app: &App, request: &HttpRequest, name: &str) -> Value {
+    let origin = arm::origin(app, request);
+    let group = request.match_info().get("group").unwrap_or("tidegate");
     json!({
-        "id": workspace_id(call.part("subscription"), group, name),
+        "id": workspace_id(request.match_info().query("subscription"), group, name),
         "name": name,
         "type": format!("{PROVIDER}/workspaces"),
         "location": LOCATION,
@@ -68,8 +70,8 @@ fn view(call: &ArmCall, name: &str) -> Value {
             "workspaceId": name,
             "friendlyName": name,
             "provisioningState": "Succeeded",
-            "discoveryUrl": format!("{}{DISCOVERY}", call.origin()),
-            "mlFlowTrackingUri": format!("{}/mlflow/{name}", call.origin()),
+            "discoveryUrl": format!("{origin}{DISCOVERY}"),
+            "mlFlowTrackingUri": format!("{origin}/mlflow/{name}"),
         },
     })
 }

@@ -15,13 +15,13 @@ use crate::routes::azureml::log;
 use tidegate_api::{DataListing, OutputList, OutputView, Page, RunDetails};
 use tidegate_store::Digest;
 
-pub(super) struct ListedBlob {
+pub(crate) struct FacadeBlob {
     pub(super) name: String,
     pub(super) size: u64,
-    pub(super) content: BlobContent,
+    pub(super) content: FacadeContent,
 }
 
-pub(super) enum BlobContent {
+pub(super) enum FacadeContent {
     Stored(Digest),
     /// The query that names it at `/data-files`.
     Remote(String),
@@ -91,7 +91,7 @@ fn query(address: &str, below: &str) -> String {
 }
 
 /// The file with this name in the request's container, or the files in the folder with it.
-pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<ListedBlob>> {
+pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let parts: Vec<&str> = name.split('/').collect();
     let top = |depth: usize| format!("{}/", parts[..depth].join("/"));
     let mut all = match (call.part("container"), &parts[..]) {
@@ -117,7 +117,7 @@ pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<ListedBlo
 }
 
 /// What lies at `name`, if the files at `address` are shown in the folder `top`.
-async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<ListedBlob>> {
+async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let below = name.strip_prefix(top).unwrap_or_default().trim_matches('/');
     let wanted = DataPathQuery { path: address.to_owned(), below: Some(below.to_owned()) };
     let inside = |path: &str, is_file: bool| match below {
@@ -125,12 +125,12 @@ async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<V
         _ if is_file => below.to_owned(),
         _ => format!("{below}/{path}"),
     };
-    let blob = |path: &str, size, content| ListedBlob { name: format!("{top}{path}"), size, content };
+    let blob = |path: &str, size, content| FacadeBlob { name: format!("{top}{path}"), size, content };
     Ok(match optional(files::find(&call.app, &call.caller, &call.workspace, &wanted).await)? {
         None => Vec::new(),
         Some(FoundFiles::Stored(tree, is_file)) => tree
             .files()
-            .map(|(path, digest, size)| blob(&inside(path, is_file), size, BlobContent::Stored(digest)))
+            .map(|(path, digest, size)| blob(&inside(path, is_file), size, FacadeContent::Stored(digest)))
             .collect(),
         Some(FoundFiles::Remote(_)) => {
             let list = async |below| {
@@ -141,28 +141,32 @@ async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<V
                 ))
                 .await
             };
-            let mut listing = optional(list(below).await)?;
+            let mut listing = list(below).await;
             // An output may be a single file, which is shown in a folder.
-            let is_only = listing.is_none() && !top.is_empty();
-            if is_only {
-                listing = optional(list("").await)?
-                    .filter(|it| it.is_file && it.items.iter().all(|file| file.path == below));
+            let mut is_only = false;
+            if listing.is_err()
+                && !top.is_empty()
+                && let Ok(whole) = list("").await
+                && whole.is_file
+                && whole.items.iter().all(|file| file.path == below)
+            {
+                (listing, is_only) = (Ok(whole), true);
             }
-            let DataListing { items, is_file, .. } = listing.unwrap_or_default();
+            let DataListing { items, is_file, .. } = optional(listing)?.unwrap_or_default();
             let files = items
                 .iter()
                 .filter(|entry| !entry.is_folder)
                 .map(|entry| (inside(&entry.path, is_file), entry.size));
             files
                 .map(|(path, size)| {
-                    blob(&path, size, BlobContent::Remote(query(address, if is_only { "" } else { &path })))
+                    blob(&path, size, FacadeContent::Remote(query(address, if is_only { "" } else { &path })))
                 })
                 .collect()
         }
     })
 }
 
-async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<ListedBlob>> {
+async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let (run, mut all) = (escape(run), Vec::new());
     let details: RunDetails = call.get(&format!("/runs/{run}")).await?;
     for node in 0..if details.gang.is_some() { details.summary.count } else { 1 } {
@@ -175,10 +179,10 @@ async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<V
             let bytes = log::whole(call, &details.summary, node).await?;
             let size = bytes.len() as u64;
             if file == name {
-                return Ok(vec![ListedBlob { name: file, size, content: BlobContent::Log(bytes) }]);
+                return Ok(vec![FacadeBlob { name: file, size, content: FacadeContent::Log(bytes) }]);
             }
             // A list needs only the size.
-            all.push(ListedBlob { name: file, size, content: BlobContent::Log(Vec::new()) });
+            all.push(FacadeBlob { name: file, size, content: FacadeContent::Log(Vec::new()) });
         }
     }
     let outputs: OutputList = call.get(&format!("/runs/{run}/outputs")).await?;
