@@ -83,6 +83,10 @@ impl BatchAiTranslation {
         ] {
             self.warn(cluster.get(key), what);
         }
+        self.node_setup(&cluster)
+    }
+
+    fn node_setup(&mut self, cluster: &Fields<'_>) -> Result<(), SpecError> {
         let schema = keys!["setupTask", "mountVolumes", "performanceCountersSettings"];
         let Some(node) = cluster.read("nodeSetup", |it| it.read_map(schema))? else { return Ok(()) };
         self.warn(
