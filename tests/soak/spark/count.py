@@ -1,5 +1,7 @@
 """A word count that uses each way to ship files. Its tasks wait for the test while they write."""
 
+from __future__ import annotations
+
 import os
 import socket
 import sys
