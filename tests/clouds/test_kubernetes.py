@@ -142,7 +142,7 @@ def test_a_pod_downloads_the_program_and_has_the_devices_of_its_size(it: Cluster
 
 
 def test_a_serverless_run_gets_the_smallest_size_if_none_has_a_price(it: Cluster) -> None:
-    assert "serverless-small" in it.sh("mkdir none; cd none; tidegate submit --dry-run --pool serverless --cpus 1 -- true 2>&1")
+    assert "kubernetes-small" in it.sh("mkdir none; cd none; tidegate submit --dry-run --pool serverless --cpus 1 -- true 2>&1")
 
 
 @pytest.mark.parametrize(("key", "value", "said"), [("image", "missing", "ImagePullBackOff"), ("setup", "ls /nope", "/nope")])

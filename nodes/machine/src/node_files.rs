@@ -85,6 +85,10 @@ impl MachineFolder {
             config.address = own.address.clone();
             config.health_check = own.health_check.clone().or(config.health_check);
             Machine::pass_gpu_limits(&mut config.pass_environment);
+            // Agents that are running keep the devices that they know.
+            if known.is_none() || !self.is_running()? {
+                config.pin_devices();
+            }
             config.machine_gpus = (own.gpus > 0).then(|| MachineGpus {
                 count: own.gpus as usize,
                 register: self.gpu_register(),

@@ -54,6 +54,9 @@ pub struct WorkerConfig {
     /// What counts as a GPU, as the pool names it. Default: NVIDIA's GPUs and their slices, or else those of AMD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<tidegate_spec::Accelerator>,
+    /// The files or UUIDs of those devices when the machine joined. The scheduler's numbers stand for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<String>,
     /// The node leaves the cluster after this many seconds without a leader and without a live run.
     #[serde(default = "default_leave_after")]
     pub leave_after: u64,
@@ -194,6 +197,7 @@ impl WorkerConfig {
             capacity: Capacity { vcpu, memory_mib, gpu_milli },
             machine_gpus: None,
             accelerator: None,
+            devices: Vec::new(),
             leave_after: default_leave_after(),
             log_limit_mib: default_log_limit(),
             store_limit_mib: default_store_limit(),

@@ -52,6 +52,7 @@ pub(crate) struct GpuLimits {
     /// Such as `CUDA_VISIBLE_DEVICES`.
     variables: Vec<(&'static str, String)>,
     pub(crate) accelerator: Option<Accelerator>,
+    devices: Vec<String>,
 }
 
 impl GpuLimits {
@@ -64,15 +65,28 @@ impl GpuLimits {
         Self {
             variables: LIMITING.into_iter().filter_map(value).collect(),
             accelerator: config.accelerator.clone(),
+            devices: config.devices.clone(),
         }
     }
 
     /// The devices within these limits. `listing` is what `nvidia-smi -L` prints, if that works.
     pub(crate) fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
         let all = GpuList::of_kind(self.accelerator.as_ref(), listing, root);
-        all.limited(|name| {
+        let all = all.limited(|name| {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
-        })
+        });
+        if self.devices.is_empty() { all } else { all.pinned(&self.devices) }
+    }
+}
+
+impl WorkerConfig {
+    /// Notes which devices of the pool's accelerator the machine has now. Blocks.
+    pub fn pin_devices(&mut self) {
+        self.devices.clear();
+        if self.accelerator.is_some() {
+            let listing = nvidia_listing(self.accelerator.as_ref());
+            self.devices = GpuLimits::of_node(self).list(listing.as_deref(), Path::new("/")).identities();
+        }
     }
 }
 
@@ -122,7 +136,7 @@ impl NodeGpus {
         let found =
             self.limits.list(nvidia_listing(self.limits.accelerator.as_ref()).as_deref(), Path::new("/"));
         // A list that lacks a device is not kept: its numbers would be wrong once that is back.
-        if found.count() < self.present && !found.is_nvidia() {
+        if found.first_missing().is_some() || found.count() < self.present && !found.is_nvidia() {
             found
         } else {
             self.listed.get_or_init(|| found).clone()

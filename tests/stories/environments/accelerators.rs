@@ -106,8 +106,9 @@ impl MachineWithDevices {
         wait::until_value(text, shown, |shown| shown.contains(text)).map(drop)
     }
 
+    /// The file comes back under another name.
     fn lose(&mut self, file: &str, problem: &str) -> Result<()> {
-        CommandResult::run(self.inside()?.args(["rm", file]))?.succeeded()?;
+        CommandResult::run(self.inside()?.args(["mv", file, "/dev/fpga1"]))?.succeeded()?;
         // An agent checks at once when it starts.
         self.start_agents()?;
         self.wait_until_shown(problem)
@@ -138,7 +139,7 @@ fn four_runs_share_two_fpgas() -> Result<()> {
     assert_eq!(it.share("$CARD $TIDEGATE_DEVICES")?, ["card10 /dev/fpga10", "card2 /dev/fpga2"]);
     it.apply(fpga)?;
     assert!(format!("{:#}", it.apply("amd").unwrap_err()).contains("while the pool has nodes"));
-    it.lose("/dev/fpga2", "1 of its 2 devices of the kind fpga")
+    it.lose("/dev/fpga2", "its device /dev/fpga2 is gone")
 }
 
 #[test]

@@ -113,6 +113,12 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
             "the first container executes the agent; remove its `command` and `args`, and use `setup` of a pool",
         ));
     }
+    if !first["resources"]["limits"][size.gpu_resource()].is_null() {
+        return Err(refused(format!(
+            "remove the limit of {}; `gpus` of a size sets it",
+            size.gpu_resource()
+        )));
+    }
     if !order.image.is_empty() {
         first["image"] = json!(order.image);
     }

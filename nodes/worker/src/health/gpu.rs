@@ -52,13 +52,13 @@ impl GpuCheck {
         }
         let by_files = self.limits.list(None, &self.root);
         if !by_files.is_nvidia() {
-            return self.too_few(by_files.count()).or_else(|| self.try_access(&by_files));
+            return self.incomplete(&by_files).or_else(|| self.try_access(&by_files));
         }
         let [program, arguments @ ..] = &self.command[..] else { return None };
         match ask(Command::new(program).args(arguments), LIMIT) {
             Ok(CommandAnswer { succeeded: true, text }) => {
                 let listed = self.limits.list(Some(&text.unwrap_or_default()), &self.root);
-                self.too_few(listed.count())
+                self.incomplete(&listed)
             }
             Ok(CommandAnswer { succeeded: false, text }) => {
                 let said = text.as_ref().and_then(|text| text.lines().next()).unwrap_or("no message");
@@ -92,6 +92,13 @@ impl GpuCheck {
             Some((file, error)) => Some(format!("the GPU {} cannot be opened: {error}", file.display())),
             None => self.too_few(files.len()),
         }
+    }
+
+    fn incomplete(&self, devices: &GpuList) -> Option<String> {
+        let gone = |name: &str| {
+            format!("its device {name} is gone; if that is to stay, stop its agents and join again")
+        };
+        devices.first_missing().map(gone).or_else(|| self.too_few(devices.count()))
     }
 
     fn too_few(&self, found: usize) -> Option<String> {

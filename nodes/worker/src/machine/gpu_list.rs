@@ -27,6 +27,14 @@ struct ListedGpu {
     profile: Option<String>,
     /// Its device file. NVIDIA's driver does not tell it.
     file: Option<PathBuf>,
+    /// It is gone, and only holds its position.
+    is_missing: bool,
+}
+
+impl ListedGpu {
+    fn identity(&self) -> String {
+        self.file.as_ref().map_or_else(|| self.name.clone(), |file| file.display().to_string())
+    }
 }
 
 /// Whose conventions programs follow to choose among the devices.
@@ -84,6 +92,27 @@ impl GpuList {
 
     pub(crate) fn count(&self) -> usize {
         self.gpus.len()
+    }
+
+    pub(crate) fn identities(&self) -> Vec<String> {
+        self.gpus.iter().map(ListedGpu::identity).collect()
+    }
+
+    /// Exactly these devices. Otherwise one that comes or goes would move the others, and two runs would get the same.
+    pub(crate) fn pinned(&self, identities: &[String]) -> Self {
+        let find = |(number, identity): (usize, &String)| match self
+            .gpus
+            .iter()
+            .find(|gpu| gpu.identity() == *identity)
+        {
+            Some(found) => ListedGpu { number, ..found.clone() },
+            None => ListedGpu { name: identity.clone(), is_missing: true, ..numbered(number) },
+        };
+        Self { gpus: identities.iter().enumerate().map(find).collect(), ..*self }
+    }
+
+    pub(crate) fn first_missing(&self) -> Option<&str> {
+        self.gpus.iter().find(|gpu| gpu.is_missing).map(|gpu| gpu.name.as_str())
     }
 
     pub(crate) fn is_amd(&self) -> bool {
