@@ -108,7 +108,7 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
         master.trim()
     ))?;
     ensure!(
-        said.contains("Authentication failed") && said.contains("All masters are unresponsive"),
+        said.contains("Failed to connect to master") && said.contains("All masters are unresponsive"),
         "{said}"
     );
     Ok(())

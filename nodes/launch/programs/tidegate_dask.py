@@ -4,7 +4,7 @@ import importlib.util
 import os
 import sys
 
-from tidegate_cluster import CA, IDENTITY, Instance, fail, in_url
+from tidegate_cluster import CA, IDENTITY, Instance, fail, in_url, say
 
 
 def main() -> None:
@@ -23,6 +23,8 @@ def main() -> None:
         return [sys.executable, "-m", f"distributed.cli.dask_{role}", *place, *more]
 
     if instance.number == 0:
+        if len(instance.addresses) > 1 and any(name.startswith("AZURE_ML_OUTPUT_") for name in os.environ):
+            say("warning: each instance has outputs of its own; give those that tasks write a `path` in a datastore")
         instance.start("scheduler", command("scheduler", f"--port={instance.port}"))
     instance.wait_for_port(instance.port)
     share = [f"--nworkers={instance.cores}", "--nthreads=1", f"--memory-limit={instance.memory_mib // instance.cores}MiB"]
