@@ -158,6 +158,9 @@ pub(crate) struct SubmitArgs {
     /// What is printed before the name of the run.
     #[arg(skip)]
     before_name: &'static str,
+    /// A failed run gives this process the exit code of its command.
+    #[arg(skip)]
+    repeats_exit_code: bool,
 }
 
 impl SubmitArgs {
@@ -363,7 +366,9 @@ impl SubmitArgs {
         if self.wait && format != OutputFormat::Table {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
-        follow::conclude(client, &status)
+        let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
+        let code = code.filter(|code| self.repeats_exit_code && *code > 0);
+        follow::conclude(client, &status).map_err(|error| code.map_or(error, CliError::Command))
     }
 }
 

@@ -61,6 +61,7 @@ impl SbatchArgs {
             wait: take("wait").is_some(),
             dry_run: take("test-only").is_some(),
             before_name: if take("parsable").is_some() { "" } else { "Submitted batch job " },
+            repeats_exit_code: true,
             ..SubmitArgs::default()
         };
         let wrapped = take("wrap");
