@@ -108,7 +108,7 @@ fn strangers_are_refused(lab: &Lab) -> Result<()> {
         master.trim()
     ))?;
     ensure!(
-        said.contains("Failed to connect to master") && said.contains("All masters are unresponsive"),
+        said.contains("while bootstrapping client") && said.contains("All masters are unresponsive"),
         "{said}"
     );
     Ok(())
