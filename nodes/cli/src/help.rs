@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Start", "up down status ui login context"),
-    ("Submit", "submit sweep automl schedule apply convert"),
+    ("Submit", "submit sbatch sweep automl schedule apply convert"),
     ("Runs", "run list show logs download cancel top tensorboard ssh-config metric progress"),
     ("Assets", "environment data datastore component model secret"),
     ("Serve models", "deploy endpoint deployment batch-endpoint batch-deployment"),

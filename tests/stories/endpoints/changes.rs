@@ -27,9 +27,6 @@ fn no_request_fails_through_switches_an_update_a_drain_and_the_loss_of_the_leade
     let key = said(&replicas, "endpoint key e")?.stdout;
     apply(&replicas, "blue", "blue")?;
     apply(&replicas, "green", "green")?;
-    // The client knows three controllers, and an address has only one.
-    assert!(said(&replicas, "endpoint invoke e --data {}")?.stdout.contains("blue"));
-    assert_eq!(said(&replicas, "endpoint show e")?.stdout.matches("http://").count(), 1);
     let callers = others.map(|at| EndpointCaller::new(replicas.caller(at).address(), key.trim()));
     let (is_over, last) = (AtomicBool::new(false), [(); 2].map(|()| Mutex::new(Value::Null)));
     let load = |at: usize| {
@@ -105,4 +102,18 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
     };
     wait::until_value("a new instance", shown, |it| it["failure"].is_object() && it["state"] == "Ready")
         .map(drop)
+}
+
+#[test]
+fn a_client_of_three_controllers_makes_an_address_of_one() -> Result<()> {
+    let mut replicas = Replicas::found(3)?;
+    replicas.start_all()?;
+    let said = |line: &str| replicas.tidegate(0, &Vec::from_iter(line.split(' ')))?.succeeded();
+    let script = replicas.home().write("src/score.py", "def init(): pass\ndef run(text): return 7")?;
+    said(&format!("apply {}", replicas.home().write("pool.yml", "{name: p, type: amlcompute}")?.display()))?;
+    for line in [&format!("deploy {0} --script {0} --name e --pool p", script.display()), "endpoint show e"] {
+        assert_eq!(said(line)?.stdout.matches("://").count(), 1, "{line}");
+    }
+    assert_eq!(said("endpoint invoke e --data {}")?.stdout.trim(), "7");
+    Ok(())
 }

@@ -18,7 +18,7 @@ Examples:
   tidegate convert cluster.json > pool.yml
 
 What has no counterpart is named on standard error, and in comments above the YAML. `submit` and
-`apply` also take these files as they are.";
+`apply` also take jobs and pools as they are.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -66,7 +66,9 @@ impl ConvertArgs {
             }
         };
         notes.extend(found);
-        notes.iter().for_each(|it| note(format_args!("warning: {it}")));
+        for it in &notes {
+            note(format_args!("{}: {it}", if it.is_unsupported() { "will be refused" } else { "warning" }));
+        }
         if format == OutputFormat::Json {
             return format.print(&keys, |_| String::new());
         }

@@ -252,9 +252,7 @@ impl SubmitArgs {
             workspace: client.workspace(),
         };
         if self.dry_run {
-            dry_run::run(format, &client, &request)?;
-            run_warnings::warn(&client, &job);
-            return Ok(());
+            return dry_run::run(format, &client, &request).map(|()| run_warnings::warn(&client, &job));
         }
         let answer = send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));

@@ -16,7 +16,7 @@ pub(crate) enum RanksCommand {
     Slurm {
         /// `script`, `srun`, `task` or `ssh`
         part: String,
-        /// Its arguments
+        /// The arguments of that part
         words: Vec<String>,
     },
     /// Stand in for a rank that mpirun starts
