@@ -364,9 +364,13 @@ impl SubmitArgs {
         if self.wait && format != OutputFormat::Table {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
+        self.conclude(client, &status)
+    }
+
+    fn conclude(&self, client: &Client, status: &tidegate_api::RunStatus) -> Result<(), CliError> {
         let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
         let code = code.filter(|code| self.repeats_exit_code && *code > 0);
-        follow::conclude(client, &status).map_err(|error| code.map_or(error, CliError::Command))
+        follow::conclude(client, status).map_err(|error| code.map_or(error, CliError::Command))
     }
 }
 
