@@ -8,9 +8,9 @@ from ._modes import finish
 from .client import Client
 from .errors import UsageError
 
-#: The SDK reads the audience of a token as that of a JWT. This is `{"alg":"HS256"}.{"aud":"https://ml.azure.com"}.`, and the
+#: The SDK reads a token as a JWT. This is `{"alg":"HS256"}.{"aud":"https://ml.azure.com","tid":"tidegate"}.`, and the
 #: server takes it in place of the prefix of a session key.
-JWT_PREFIX = "eyJhbGciOiJIUzI1NiJ9.eyJhdWQiOiJodHRwczovL21sLmF6dXJlLmNvbSJ9."
+JWT_PREFIX = "eyJhbGciOiJIUzI1NiJ9.eyJhdWQiOiJodHRwczovL21sLmF6dXJlLmNvbSIsInRpZCI6InRpZGVnYXRlIn0."
 AUDIENCES = ("https://management.azure.com/", "https://management.core.windows.net/", "https://ml.azure.com/")
 #: A session lasts 12 hours, and so does at most an upload that it begins.
 RENEW_SECONDS = 3600
