@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,7 @@ def write(path: str, text: str) -> str:
     return path
 
 
+@cache
 def connect(workspace: str = "default", token: str | None = None) -> MLClient:
     return MLClient(tidegate.AzureCredential(token=token), "any", "any", workspace, enable_telemetry=False)
 
@@ -54,7 +56,9 @@ def ml(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MLClient]:
         if name.startswith(("TIDEGATE_", "XDG_")) and name != "TIDEGATE_BIN":
             del os.environ[name]
     os.environ.update(HOME=str(home), no_proxy="*")
-    config = write(f"{home}/server.toml", 'http.tls = true\ndatastores.allow = [{hosts = ["a.blob.invalid"]}]')
+    config = write(
+        f"{home}/server.toml", f'http.tls = true\ndatastores.allow = [{{hosts = ["a.blob.invalid"], folders = ["{home.parent}"]}}]'
+    )
     up = [tidegate.program(), "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--config", config]
     with subprocess.Popen(up, stdout=subprocess.PIPE) as server:
         try:

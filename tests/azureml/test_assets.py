@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 import requests
-from azure.ai.ml import Input, MLClient, command
+from azure.ai.ml import Input, MLClient, Output, command
 from azure.ai.ml.entities import (
     AccountKeyConfiguration,
     AmlCompute,
@@ -32,7 +32,10 @@ def test_the_life_of_data(ml: MLClient) -> None:
         ml.data.create_or_update(Data(name="rows", version="1", path="rows"))
     inputs = {"a": Input(path="azureml:rows:1"), "b": Input(path=folder.path + "in"), "c": Input(type="uri_file", path=file.path)}
     job = command(command="cat ${{inputs.a}}/in/x ${{inputs.b}}/x ${{inputs.c}}", inputs=inputs, environment=ENVIRONMENT)
-    assert output(ml.jobs.create_or_update(job, compute="cpu").name).strip() == "abc"
+    job = ml.jobs.create_or_update(job, compute="cpu")
+    assert output(job.name).strip() == "abc"
+    job.name = "again"
+    assert output(ml.jobs.create_or_update(job).name).strip() == "abc"
     folder.tags = {"new": "2"}
     assert ml.data.create_or_update(folder).tags == {"new": "2"}
     ml.data.archive("rows", "2")
@@ -68,6 +71,9 @@ def test_environments_and_datastores(ml: MLClient) -> None:
     ml.environments.archive("train", "2")
     assert ml.environments.get("train", label="latest").conda_file == {"dependencies": ["python=3.12"]}
 
+    ml.environments.archive("train", "1")
+    assert ml.environments.get("train", label="latest").version == "2"
+
     key = AccountKeyConfiguration(account_key="c2VjcmV0")
     ml.create_or_update(AzureBlobDatastore(name="lake", account_name="a", container_name="c", endpoint="invalid", credentials=key))
     assert ml.datastores.get("lake").account_name == "a" and "c2VjcmV0" not in str(cli("datastore", "show", "lake"))
@@ -89,10 +95,13 @@ def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
         lambda: connect("lab", reader).jobs.create_or_update(command(command="true", environment=ENVIRONMENT)),
         lambda: connect("lab", writer).compute.begin_create_or_update(AmlCompute(name="mine")),
         lambda: list(connect("default", writer).jobs.list()),
+        lambda: connect("lab", reader).workspaces.begin_create(Workspace(name="mine")),
     ):
         with pytest.raises(HttpResponseError, match="AuthorizationFailed"):
             refused()
 
+    with pytest.raises(HttpResponseError, match="UploadNeedsContributorRole"):
+        connect("lab", reader).data.create_or_update(Data(name="mine", path="."))
     store = connect("lab", reader).datastores.get_default(include_secrets=True)
     url, sas = f"https://{store.account_name.rstrip('#')}{store.container_name}", store.credentials.sas_token
     assert "LocalUpload" in requests.get(f"{url}?{sas}").text
@@ -106,3 +115,20 @@ def test_roles_and_audit_are_those_of_the_cluster(ml: MLClient) -> None:
 def test_what_is_missing_is_named(ml: MLClient) -> None:
     with pytest.raises(HttpResponseError, match="NotSupported.*GET .*/connections"):
         list(ml.connections.list())
+
+
+def test_the_server_moves_the_files_of_another_datastore(ml: MLClient) -> None:
+    Path("disk").mkdir()
+    cli("datastore", "apply", write("disk.yml", f"{{name: disk, type: folder, path: {Path.cwd()}/disk}}"))
+    job = command(
+        # More than the client asks for at first.
+        command="cp ${{inputs.x}} ${{outputs.file}}; head -c 34000000 /dev/zero >${{outputs.folder}}/long",
+        inputs={"x": Input(type="uri_file", path=write("x", "moved"), datastore="disk")},
+        outputs={it: Output(type=f"uri_{it}", path=f"azureml://datastores/disk/paths/{it}") for it in ("file", "folder")},
+        environment=ENVIRONMENT,
+    )
+    cli("run", "wait", name := ml.jobs.create_or_update(job, compute="cpu").name)
+    ml.jobs.download(name, all=True)
+    assert Path("named-outputs/file/file").read_text() == next(Path("disk").glob("LocalUpload/*/x")).read_text() == "moved"
+    assert Path("named-outputs/folder/long").stat().st_size == 34000000
+    ml.datastores.delete("disk")

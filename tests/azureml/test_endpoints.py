@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 import requests
-from azure.ai.ml import Input, MLClient
+from azure.ai.ml import Input, MLClient, Output
 from azure.ai.ml.entities import (
     BatchEndpoint,
     CodeConfiguration,
@@ -71,10 +71,17 @@ def test_the_life_of_a_batch_endpoint(ml: MLClient) -> None:
     ml.batch_deployments.begin_create_or_update(deployment).result()
     write("rows/a", "4")
     write("rows/b", "5")
-    job = ml.batch_endpoints.invoke("bulk", input=Input(path="rows"))
+    job = ml.batch_endpoints.invoke(
+        "bulk",
+        input=Input(path="rows"),
+        experiment_name="scores",
+        outputs={"score": Output(type="uri_file", path="azureml://datastores/workspaceblobstore/paths/scored/all.csv")},
+        params_override=[{"mini_batch_size": "2"}],
+    )
     cli("run", "wait", job.name)
     assert [(it.name, it.status) for it in ml.batch_endpoints.list_jobs("bulk")] == [(job.name, "Completed")]
-    ml.jobs.download(next(iter(ml.jobs.list(parent_job_name=job.name))).name, output_name="score")
-    assert Path("named-outputs/score/predictions.csv").read_text().split() == ["8", "10"]
+    ml.jobs.download(job.name, output_name="score")
+    assert "all.csv" in str(cli("data", "ls", "azureml://datastores/workspaceblobstore/paths/scored"))
+    assert Path("named-outputs/score/all.csv").read_text().split() == ["8", "10"]
     ml.batch_endpoints.begin_delete("bulk").result()
     assert not list(ml.batch_endpoints.list())

@@ -21,11 +21,13 @@ def test_the_life_of_a_compute(ml: MLClient) -> None:
     assert (made.size, made.tier, made.max_instances) == ("Standard_D2s_v3", "low_priority", 4)
     pool = "{type: amlcompute, name: spot, size: Standard_D2s_v3, tier: low_priority, tidegate: {order: strict}}"
     cli("apply", write("pool.yml", pool))
-    made.min_instances = 1
+    made.min_instances = made.max_instances = 1
     assert ml.compute.begin_update(made).result().min_instances == 1
     assert cli("pool", "show", "spot")["order"] == "strict"
     while not list(ml.compute.list_nodes("spot")):
         pass
+    ml.compute.begin_stop("spot").result()
+    assert ml.compute.get("spot").min_instances == 0
     assert {"cpu", "spot"} <= {it.name for it in ml.compute.list()}
     assert made.size in [it.name for it in ml.compute.list_sizes()]
     ml.compute.begin_delete("spot").result()

@@ -89,13 +89,6 @@ impl AzureJob {
                 input["path"] = uri.unwrap_or_else(|_| path.to_owned()).into();
             }
         }
-        // For a job with this tag, the SDK downloads the scores.
-        if self.run.summary.parent.is_none()
-            && self.run.tags.contains_key("deployment")
-            && self.run.outputs == ["score"]
-        {
-            self.run.tags.insert("azureml.batchrun".to_owned(), Some(true.to_string()));
-        }
         let summary = &self.run.summary;
         let mut job = written(call, &format!("jobs/{name}"), (RestKind::Job, &self.run.job), self.labels());
         remove(&mut job["properties"], "provisioningState");
