@@ -12,6 +12,7 @@ mod job;
 mod toolkit;
 mod volumes;
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -136,8 +137,8 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
         return Some(BatchAiTranslation::read(node, source, |it, root| {
             // The secrets of two files must not replace each other, and their names must tell nothing about their values.
             let place = std::path::absolute(path).unwrap_or_default();
-            // So the time of the file stands for the values.
-            let changed = path.metadata().and_then(|file| file.modified()).ok();
+            // So the ctime of the file stands for the values: unlike its mtime, no archive sets it.
+            let changed = path.metadata().map(|file| (file.ctime(), file.ctime_nsec())).ok();
             let digest =
                 Sha256::digest(format!("{} {changed:?} {} {}", place.display(), json["name"], it.shown));
             let owner: Vec<String> = digest[..6].iter().map(|byte| format!("{byte:02x}")).collect();

@@ -236,13 +236,10 @@ impl CommandJob {
         let source: Arc<SourceText> = SourceText::new("", "");
         let root = Field::root(node, &source);
         let fields = Fields::of(&root)?;
-        match fields
+        let is_spark = fields
             .text("type")?
-            .map_or(fields.get("entry").is_some(), |kind| kind.eq_ignore_ascii_case("spark"))
-        {
-            true => CommandJob::read_spark(&root, None),
-            false => CommandJob::read(&root, None),
-        }
+            .map_or(fields.get("entry").is_some(), |kind| kind.eq_ignore_ascii_case("spark"));
+        if is_spark { CommandJob::read_spark(&root, None) } else { CommandJob::read(&root, None) }
     }
 
     /// The pool's name: `compute` without `azureml:` or a path before the name. None for `serverless` or without `compute`.

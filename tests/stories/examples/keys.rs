@@ -44,6 +44,9 @@ const FILLED_IN: [(&str, &str); 4] = [
 /// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/mounts.md shows them.
 const OF_DATASTORES: [&str; 2] = ["mounts", "data_timeout"];
 
+/// The translations of Batch AI's and Spark's files write these keys, and have their own examples.
+const TRANSLATED: [(&str, &str); 2] = [("tidegate", "own_mpirun"), ("distribution", "conf")];
+
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
     let probe = JOB_PLACES.iter().find(|(name, _)| *name == place).map_or("PROBE: 1", |(_, probe)| probe);
@@ -81,6 +84,7 @@ fn the_examples_use_every_key_of_jobs() {
             if !refused::is_refused(place, &key)
                 && !used.contains(&key)
                 && !OF_DATASTORES.contains(&key.as_str())
+                && !TRANSLATED.contains(&(place, key.as_str()))
                 && !FILLED_IN.contains(&(place, key.as_str()))
             {
                 missing.push(format!("{place}.{key}"));

@@ -30,6 +30,7 @@ pub(super) fn command_warnings(
             warnings.push(copy.to_owned());
         }
         warnings.extend(not_exported(job));
+        warnings.extend(slurm_client(&job.command));
     } else if let Some(code) = code {
         let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
         warnings.extend(words.take(MAX_SCRIPTS).filter_map(|word| directives(&code.path.join(word), word)));
@@ -139,4 +140,25 @@ pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
          --cpus, --memory, --gpus. An element of an array finds its index in {TIDEGATE_ARRAY_INDEX}",
         found.trim_end_matches([' ', '-'])
     ))
+}
+
+/// A script that submits its successor would fail only at its end, hours later.
+fn slurm_client(script: &str) -> Option<String> {
+    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut words = lines.flat_map(|line| line.split([' ', '\t', ';', '(', '`', '\'', '&', '|']));
+    let found = words.find(|word| ["sbatch", "squeue", "scancel", "sacct", "sinfo"].contains(word))?;
+    Some(format!(
+        "the script names `{found}`, which fails within a run; submit a chain from outside, with `--dependency`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_that_calls_slurm_gets_a_warning() {
+        assert!(slurm_client("next=$(sbatch job.sh)").is_some_and(|it| it.contains("`sbatch`")));
+        assert_eq!(slurm_client("# start it by sbatch\nsrun cat job.sbatch"), None);
+    }
 }
