@@ -168,7 +168,7 @@ fn overrule(job: &mut Value, wanted: &Value, outputs: Map<String, Value>) -> Api
     for (key, value) in wanted.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
         // The SDK adds `isLocal` to any `compute`.
         let has_only = |name: &str| {
-            value.as_object().is_some_and(|all| all.iter().all(|(key, it)| key == name || key == "isLocal"))
+            value.as_object().is_some_and(|all| all.keys().all(|key| key == name || key == "isLocal"))
         };
         match key.as_str() {
             "name" | "inputData" | "outputData" => {}
