@@ -205,7 +205,6 @@ fn wrong_command_lines_are_usage_errors() {
         "tidegate submit",
         "tidegate submit --",
         "tidegate submit a.yml -f b.yml",
-        "tidegate submit a.yml -- true",
         "tidegate submit --like a -- true",
         "tidegate submit a.yml --memory 16",
         "tidegate submit a.yml --cpus 0",
@@ -240,6 +239,13 @@ fn wrong_command_lines_are_usage_errors() {
     ] {
         assert_eq!(parse(line).unwrap_err().exit_code(), 2, "{line}");
     }
+}
+
+/// A script for Slurm takes arguments, so the file decides.
+#[test]
+fn a_job_file_takes_no_command() {
+    let refused = parse("tidegate submit a.yml -- true").unwrap().run().unwrap_err();
+    assert!(refused.code() == 2 && refused.to_string().contains("cannot be used with a command"));
 }
 
 #[test]
