@@ -427,7 +427,7 @@ mod tests {
 
     #[test]
     fn all_errors_of_a_specification_are_reported() {
-        let job = serde_json::json!({"command": "x", "environment": "azureml:e", "name": "a b",
+        let job = serde_json::json!({"command": "x", "environment": "azureml:e", "services": {"s": {"type": "jupyter_lab", "properties": {"a": "b"}}},
             "compute": "local"});
         let job = tidegate_spec::CommandJob::from_json(&job).unwrap();
         let problem = bad_spec("job.", &tidegate_spec::unsupported(&job));
