@@ -1,5 +1,7 @@
 //! What the keys of Batch AI's files become. The stories run them.
 
+use std::os::unix::fs::MetadataExt;
+
 use serde_json::{Value, json};
 use tidegate_spec::{BatchAiTranslation, CommandJob, Converted, read_str};
 
@@ -107,13 +109,17 @@ fn a_retired_size_is_replaced_with_a_warning() {
 #[test]
 fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let name = |value: &str, second: u64| {
+    let write = |value: &str| {
         let keys =
             json!({"customMpiSettings": {"commandLine": "true"}, "secrets": [{"name": "K", "value": value}]});
         std::fs::write(file.path(), job(keys).to_string()).unwrap();
-        file.as_file().set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(second)).unwrap();
-        tidegate_spec::BatchAiNeeds::of_file(file.path()).unwrap().secrets.remove(0).0
+        file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
+        file.as_file().metadata().map(|it| (it.ctime(), it.ctime_nsec())).unwrap()
     };
-    assert_eq!(name("ann", 1), name("ann", 1));
-    assert_ne!(name("ann", 1), name("bob", 2));
+    let name = || tidegate_spec::BatchAiNeeds::of_file(file.path()).unwrap().secrets.remove(0).0;
+    let (written, first) = (write("ann"), name());
+    assert_eq!(name(), first);
+    // Two writes within one tick of the kernel's clock have the same time.
+    while write("bob") == written {}
+    assert_ne!(name(), first);
 }
