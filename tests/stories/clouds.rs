@@ -163,8 +163,10 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
     it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
     it.json("size list --provider sky")?;
     it.pool("other", sizes[1], json!({}))?;
-    it.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
+    it.pool("spot", sizes[0], json!({}))?;
     it.grows_and_shrinks().context("0, 5, 0")?;
+    // Not before: if the throttled calls happen to be listings, the first nodes fail, and their runs would move.
+    it.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
     it.survives_its_leaders().context("leaders")?;
     it.survives_lost_answers().context("lost answers")?;
     it.goes_on_after_an_eviction().context("eviction")?;
