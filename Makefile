@@ -161,7 +161,7 @@ test-portal: test-build ## Lint the portal, check its types and test it in Chrom
 	fi
 
 python-types: python-package ## Write the types of the Python client again, after a change of the REST API
-	cd python && $(PYTHON_BIN)/python write_types.py && $(PYTHON_BIN)/ruff format --no-cache tidegate/types.py
+	cd python && TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(PYTHON_BIN)/python write_types.py && $(PYTHON_BIN)/ruff format --no-cache tidegate/types.py
 
 clients: python-package ## Generate clients for TypeScript, Java and C#, in target/clients (ONLY="language..." selects some)
 	.ci/needs java

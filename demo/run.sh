@@ -101,7 +101,7 @@ right=$(python3 -c 'import json, sys; print(sum(map(int.__eq__, *map(json.loads,
 check "the endpoint knows the cultivar of $right of 30 wines that no trial has seen" test "$right" -ge 27
 
 heading "6. The planner replays these runs: what would more quota buy?"
-question="+8 vcpu of standardDSv5Family"
+question="+8 low-priority vcpu of standardDSv5Family"
 typed "tidegate plan --from-cluster 1h '$question'"
 # The answer and its curve; the assumptions follow them.
 "$tidegate" plan --from-cluster 1h "$question" | awk '!NF { gaps++ } gaps < 2 { print "    " $0 }' || fail "the planner has no answer"

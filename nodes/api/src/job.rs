@@ -435,6 +435,9 @@ struct JobSettings {
     /// `cpus_per_task`, `gpus_per_task`, `output`, `error`, `append`, `chdir` and `arguments`.
     #[schema(required = false, value_type = Object)]
     slurm: serde_json::Value,
+    /// With several ranks of `mpi`: the command executes once, and may start `mpirun` itself.
+    #[schema(required = false)]
+    own_mpirun: bool,
     /// The most elements of an array run that run at once.
     #[schema(required = false, minimum = 1)]
     max_concurrent: u32,
