@@ -103,8 +103,8 @@ check "the endpoint knows the cultivar of $right of 30 wines that no trial has s
 heading "6. The planner replays these runs: what would more quota buy?"
 question="+8 low-priority vcpu of standardDSv5Family"
 typed "tidegate plan --from-cluster 1h '$question'"
-# The answer and its curve; the assumptions follow them.
-"$tidegate" plan --from-cluster 1h "$question" | awk '!NF { gaps++ } gaps < 2 { print "    " $0 }' || fail "the planner has no answer"
+# The answer, its curve, and how long the runs really waited; the assumptions follow them.
+"$tidegate" plan --from-cluster 1h "$question" | awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' || fail "the planner has no answer"
 
 heading "All $checks checks passed in $SECONDS seconds"
 if [ -n "${KEEP:-}" ]; then
