@@ -57,7 +57,7 @@ server=$!
 # Without its context, a command would ask the default address, where the user may have a server.
 check "the server has started" within 60 holds 'bool(x["items"])' context list
 show pool apply demo/pool.yml
-show quota set standardDSv5Family 4 --tier low_priority
+show quota set standardDSv3Family 4 --tier low_priority
 check "the pool has no node before there is work" holds 'not x["items"]' node list --pool spot
 
 heading "2. A pipeline prepares the data, and a sweep tries eight learning rates"
@@ -101,7 +101,7 @@ right=$(python3 -c 'import json, sys; print(sum(map(int.__eq__, *map(json.loads,
 check "the endpoint knows the cultivar of $right of 30 wines that no trial has seen" test "$right" -ge 27
 
 heading "6. The planner replays these runs: what would more quota buy?"
-question="+8 low-priority vcpu of standardDSv5Family"
+question="+8 low-priority vcpu of standardDSv3Family"
 typed "tidegate plan --from-cluster 1h '$question'"
 # The answer, its curve, and how long the runs really waited; the assumptions follow them.
 "$tidegate" plan --from-cluster 1h "$question" | awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' || fail "the planner has no answer"

@@ -50,13 +50,6 @@ pub struct WaitFigures {
     pub p90: f64,
 }
 
-impl ComparedWaits {
-    /// How far the predicted mean is from the true one, as a part of the true one.
-    pub fn mean_error(&self) -> f64 {
-        (self.predicted.mean - self.happened.mean).abs() / self.happened.mean.max(f64::MIN_POSITIVE)
-    }
-}
-
 /// `None` if the workload does not say how long any job had waited, or none of them has started in the simulation.
 pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTest> {
     let waits = |(job, simulated): (&WorkloadJob, &super::cluster::SimulatedJob)| {

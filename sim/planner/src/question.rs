@@ -53,6 +53,7 @@ mod words;
 
 pub use answer::{Answer, Choice, CurvePoint};
 pub use commands::{AnswerFile, QuotaRequest};
+pub use duration::write as exact_span;
 pub use effort::{SearchProgress, SearchWatch};
 pub use figures::{AskedFigure, ChoiceFigures};
 pub use forms::{Ask, FORMS, Form, Question, QuotaChange, list_of_forms};

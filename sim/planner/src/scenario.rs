@@ -3,6 +3,7 @@
 //! Times are in milliseconds. Money is in millionths of a dollar. Each field has a default unless it says otherwise.
 
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::Millis;
 
 mod check;
@@ -110,6 +111,12 @@ impl Scenario {
     pub(super) fn within_quota(&self, pool: &PlannedPool, size: &PricedSize) -> Option<u64> {
         let quotas = self.quotas.iter().filter(|quota| quota.counts(pool, size));
         quotas.map(|quota| (quota.vcpu + quota.borrow) / u64::from(size.capacity.vcpu.max(1))).min()
+    }
+
+    /// Whether a search may choose the nodes of a pool. Machines that are paid for stay as they are, unless there are no
+    /// others. The server's own machine always does.
+    pub(super) fn can_resize(&self, pool: &PlannedPool) -> bool {
+        pool.size != THIS_MACHINE && (!pool.is_paid || self.pools.iter().all(|pool| pool.is_paid))
     }
 
     /// The size with this name.

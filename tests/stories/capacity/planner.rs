@@ -82,6 +82,24 @@ fn a_pool_file_is_judged_before_it_is_applied() -> Result<()> {
     assert!(hours["happened"].as_f64() >= Some(4.0 / 3600.0) && hours["predicted"].is_f64(), "{report}");
     let pool = cluster.json(["pool", "show", "one"])?;
     assert_eq!(pool["max_instances"], 1, "the file was not applied");
+    this_machine_is_paid_for_and_fixed(&cluster)
+}
+
+fn this_machine_is_paid_for_and_fixed(cluster: &TestCluster) -> Result<()> {
+    let file = cluster.job("{type: command, compute: this-machine, command: sleep 1}")?;
+    cluster.tidegate(["submit", &file, "--name", "here"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("here")?, "Completed");
+    let prices = cluster.home().write("prices.yml", "this-machine: {dedicated: 0}")?;
+    let prices = prices.to_str().context("the path is text")?;
+    let plan = ["plan", "--from-cluster", "30d", "--seeds", "1"];
+    for (words, expected) in [
+        (&["p90 wait < 1h"][..], "from the last 30d of"),
+        (&["p90 wait < 1h for pool this-machine"], "nothing has to change"),
+        (&["+2 nodes for pool this-machine", "--prices", prices], "there is only one"),
+    ] {
+        let said = cluster.tidegate([&plan[..], words].concat())?.succeeded()?.stdout;
+        assert!(said.contains(expected) && !said.contains("unknown cost"), "{said}");
+    }
     Ok(())
 }
 

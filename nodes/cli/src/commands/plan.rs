@@ -62,13 +62,13 @@ pub(crate) struct PlanArgs {
     #[command(flatten)]
     nodes: NodeArgs,
     /// Plan for the runs that this cluster had in the last 30d or 12h, on its pools, quotas and policies of today
-    #[arg(long, value_name = "SPAN", value_parser = duration, conflicts_with_all = ["trace", "nodes", "against"])]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["trace", "nodes", "against"])]
     from_cluster: Option<Duration>,
     /// Pool file to judge before `tidegate pool apply`: waits, cost and stopped runs by team, before and after
     #[arg(long, value_name = "FILE", requires = "against")]
     policy: Option<PathBuf>,
     /// Judge the policy by the runs that this cluster had in the last 7d or 12h
-    #[arg(long, value_name = "SPAN", value_parser = duration, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
     against: Option<Duration>,
     /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size, or
     /// `Standard_D4s_v5: {low_priority: 0.02, reserved: 0.12, owned: 0.07}`, in dollars an hour
@@ -97,6 +97,7 @@ impl PlanArgs {
         self.write.iter().try_for_each(|folder| answer_files::check(folder, questions.len()))?;
         let sizes = Sizes::new(self.prices.as_deref())?;
         let mut study = self.study(scenario.as_deref(), (&sizes, &questions), global)?;
+        sizes.check_prices(&study.cases)?;
         let base = study.cases.first().cloned();
         let reference = |policy: &Policy| Some(Case { by: SimulatedBy::Reference(*policy), ..base.clone()? });
         study.cases.extend(self.compare_with.iter().filter_map(reference));

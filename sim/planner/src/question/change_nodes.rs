@@ -8,6 +8,7 @@ use super::sizing::{Sizing, counts, cover_teams, vcpu};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::scenario::Scenario;
 use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_sim_base::Micros;
 
 /// A change helps if it leaves less than this part of the mean wait.
@@ -18,6 +19,10 @@ impl NodeSearch<'_, '_> {
     pub(super) fn more_nodes(&mut self, pool: usize, more: i32) -> Result<Findings, Halt> {
         let sizing = Sizing { pools: vec![pool], ..Sizing::of_nodes(self.scenario, self.survey) };
         let today = &self.scenario.pools[pool];
+        if today.size == THIS_MACHINE {
+            let why = format!("pool {} is the server's own machine, and there is only one", today.name);
+            return Ok(Findings { why_none: Some(why), ..Findings::default() });
+        }
         let with = |more: i32| {
             let nodes = today.max_nodes.checked_add_signed(more);
             nodes
@@ -97,9 +102,10 @@ impl NodeSearch<'_, '_> {
             }
         }
         if is_in_vain {
-            let waits_for = binds(&changed, self.simulations.known(&changed));
-            let why =
-                waits_for.map_or("no job waits".to_owned(), |what| format!("jobs wait most for {what}"));
+            let waits_for = binds(&changed, self.simulations.known(&changed), pools.iter().copied());
+            let why = waits_for.map_or("no job waits for these nodes".to_owned(), |what| {
+                format!("jobs wait most for {what}")
+            });
             findings.why_none = Some(format!("this shortens no wait, since {why}"));
             findings.others.push(changed);
         } else {

@@ -1,11 +1,18 @@
 //! Finds out what more quota buys, and what less costs.
 
 use super::effort::Halt;
+use super::figures::binding;
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
 use super::forms::QuotaChange;
 use super::sizing::{counts, cover_teams, set_nodes, vcpu};
+use super::words::quota_in_words;
+use crate::cluster::Limit;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
+use tidegate_scheduler::resources::Tier;
+
+/// What stands for all families together, as in `tidegate quota set`.
+const ALL: &str = "all";
 
 /// The quota that a question is about.
 pub(super) struct ChangedQuota<'a> {
@@ -21,21 +28,22 @@ pub(super) struct ChangedQuota<'a> {
 impl<'a> ChangedQuota<'a> {
     /// `None` if no pool has such VMs.
     pub(super) fn find(scenario: &'a Scenario, change: &QuotaChange) -> Option<ChangedQuota<'a>> {
+        let is_all = change.family.eq_ignore_ascii_case(ALL);
         let is_family = |family: &String| family.eq_ignore_ascii_case(&change.family);
         let family = |pool: &PlannedPool| scenario.size(&pool.size).map(|size| size.family.clone());
         let is_limited = |pool: &&PlannedPool| {
             let is_team = change.team.is_none() || pool.team == change.team;
-            pool.tier == change.tier && is_team && family(pool).as_ref().is_some_and(is_family)
+            pool.tier == change.tier && is_team && (is_all || family(pool).as_ref().is_some_and(is_family))
         };
         let first = scenario.pools.iter().find(is_limited)?;
         let at = scenario.quotas.iter().position(|quota| {
-            quota.family.as_ref().is_some_and(is_family)
+            quota.family.as_ref().map_or(is_all, is_family)
                 && (quota.tier, &quota.team) == (change.tier, &change.team)
         });
         let mut quota = at.map_or_else(
             || PlannedQuota {
                 region: first.region.clone(),
-                family: family(first),
+                family: family(first).filter(|_| !is_all),
                 tier: change.tier,
                 team: change.team.clone(),
                 vcpu: 0,
@@ -55,23 +63,27 @@ impl<'a> ChangedQuota<'a> {
 
     /// The scenario with this much more or less quota; `None` if there is not so much. Pools may use what is added.
     fn with(&self, change: i64) -> Option<Scenario> {
-        let vcpu_after = self.quota.vcpu.checked_add_signed(change)?;
+        let limit = self.quota.limit().checked_add_signed(change)?;
+        let vcpu_after = self.quota.vcpu.saturating_add_signed(change);
+        // What the nominal quota cannot give is taken from what may be borrowed.
+        let is_beyond = self.quota.vcpu.checked_add_signed(change).is_none();
+        let borrow = if is_beyond { limit } else { self.quota.borrow };
         let mut scenario = self.scenario.clone();
         match self.at {
-            Some(at) => scenario.quotas[at].vcpu = vcpu_after,
+            Some(at) => (scenario.quotas[at].vcpu, scenario.quotas[at].borrow) = (vcpu_after, borrow),
             None if change < 0 => {
                 scenario.quotas.push(PlannedQuota { vcpu: vcpu_after, ..self.quota.clone() });
             }
             None => {}
         }
-        let allowed = vcpu_after + self.quota.borrow;
+        let allowed = vcpu_after + borrow;
         for pool in &self.pools {
             let of_vm = vcpu(self.scenario, &self.scenario.pools[*pool]).max(1);
             let pool = &mut scenario.pools[*pool];
             let most = u32::try_from(allowed / of_vm).unwrap_or(u32::MAX);
             let more = u32::try_from(change.max(0) as u64 / of_vm).unwrap_or(u32::MAX);
             let is_fixed = pool.min_nodes == pool.max_nodes;
-            if change > 0 && pool.max_nodes < most {
+            if change > 0 && pool.max_nodes < most && self.scenario.can_resize(pool) {
                 set_nodes(pool, pool.max_nodes.saturating_add(more).min(most));
             } else if is_fixed && pool.max_nodes > most {
                 // Nodes that are always there must fit into the quota.
@@ -91,8 +103,21 @@ impl<'a> ChangedQuota<'a> {
         pools.map(|pool| u64::from(pool.max_nodes) * vcpu(scenario, pool)).sum()
     }
 
+    /// The other quotas below `limit` that count all of its pools, or the `bound` one; the narrowest first.
+    fn narrower<'s>(&self, changed: &'s Scenario, limit: u64, bound: Option<usize>) -> Vec<&'s PlannedQuota> {
+        let is_narrower = |(at, other): &(usize, &PlannedQuota)| {
+            let is_counted = |pool: &usize| counts(changed, other, &changed.pools[*pool]);
+            let is_shared = self.pools.iter().all(is_counted) || bound.iter().any(is_counted);
+            Some(*at) != self.at && is_shared && other.vcpu + other.borrow < limit
+        };
+        let mut quotas: Vec<_> =
+            changed.quotas.iter().enumerate().filter(is_narrower).map(|(_, other)| other).collect();
+        quotas.sort_by_key(|quota| quota.limit());
+        quotas
+    }
+
     pub(super) fn answer(&self, search: &mut NodeSearch<'_, '_>, change: i64) -> Result<Findings, Halt> {
-        let there = self.quota.vcpu;
+        let there = self.quota.limit();
         let Some(changed) = self.with(change) else {
             let why_none = Some(format!("there are only {there} vCPU, so {} less cannot be", -change));
             return Ok(Findings { why_none, ..Findings::default() });
@@ -100,7 +125,9 @@ impl<'a> ChangedQuota<'a> {
         let sizes = self.pools.iter().map(|pool| vcpu(self.scenario, &self.scenario.pools[*pool]));
         let step = sizes.min().unwrap_or(1).max(1);
         let (after, usable) = (there.saturating_add_signed(change), self.usable(self.scenario));
-        let mut findings = search.changed(changed, &self.pools, change > 0)?;
+        let judged: Vec<usize> =
+            self.pools.iter().copied().filter(|pool| search.survey.pools.contains(pool)).collect();
+        let mut findings = search.changed(changed.clone(), &judged, change > 0)?;
         if there / step == after / step {
             findings.notes.push(format!(
                 "This changes nothing: a VM has {step} vCPU, and the quota allows {} of them before and after.",
@@ -113,15 +140,32 @@ impl<'a> ChangedQuota<'a> {
                  are for as many more nodes."
             ));
         }
-        let is_narrower = |(at, other): &(usize, &PlannedQuota)| {
-            let is_shared =
-                self.pools.iter().all(|pool| counts(self.scenario, other, &self.scenario.pools[*pool]));
-            Some(*at) != self.at && is_shared && other.vcpu + other.borrow < after
-        };
-        for (_, other) in self.scenario.quotas.iter().enumerate().filter(is_narrower) {
-            let family = other.family.as_deref().unwrap_or("all families");
-            let team = other.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
-            findings.notes.push(format!("Another quota binds first: {} vCPU of {family}{team}.", other.vcpu));
+        let bound = binding(search.simulations.known(&changed), judged.into_iter());
+        let bound = bound.filter(|(_, limit)| *limit == Limit::Quota).map(|(pool, _)| pool);
+        let narrower = self.narrower(&changed, after, bound);
+        findings.notes.extend(
+            narrower.iter().map(|other| format!("Another quota binds first: {}.", quota_in_words(other))),
+        );
+        if let (None, Some(_), Some(other)) = (&findings.best, bound, narrower.first()) {
+            let family = other.family.as_deref().unwrap_or(ALL).to_owned();
+            let instead = QuotaChange { vcpu: change, tier: other.tier, family, team: other.team.clone() };
+            findings.why_none = Some(format!(
+                "this shortens no wait, since jobs wait for another quota, {}; ask \"{instead}\"",
+                quota_in_words(other)
+            ));
+        }
+        let is_low_priority = |other: &&PlannedQuota| other.tier == Tier::LowPriority;
+        if let (Tier::Dedicated, None, Some(family)) = (self.quota.tier, &findings.best, &self.quota.family)
+            && self
+                .scenario
+                .quotas
+                .iter()
+                .filter(is_low_priority)
+                .any(|other| other.family.as_ref().is_none_or(|it| it == family))
+        {
+            findings.notes.push(format!(
+                "This is the quota of dedicated VMs. For the other tier ask \"{change:+} low-priority vcpu of {family}\"."
+            ));
         }
         if findings.best.is_some() {
             findings.less = self.with(change - step as i64);

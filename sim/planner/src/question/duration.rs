@@ -30,8 +30,8 @@ pub(super) fn read(text: &str) -> Option<Micros> {
     (1.0..1e10).contains(&seconds).then(|| Micros::seconds(seconds.round() as u64))
 }
 
-/// Writes a time as [`read`] reads it, without parts of a second.
-pub(super) fn write(span: Micros) -> String {
+/// Writes a time as a question has it, without parts of a second.
+pub fn write(span: Micros) -> String {
     let (mut rest, mut text) = (span.0 / 1_000_000, String::new());
     for (unit, seconds) in UNITS {
         if rest >= seconds {

@@ -87,7 +87,7 @@ pub(super) fn choice_figures(
         evictions: band(figures.iter().map(|simulation| simulation.evictions)),
         never_start: first.unfit.values().sum(),
         never_end: first.unended,
-        binds: binds(scenario, figures),
+        binds: binds(scenario, figures, 0..scenario.pools.len()),
     })
 }
 
@@ -130,12 +130,24 @@ fn asked(
     asked
 }
 
-/// The limit of the pool whose jobs wait longest in all.
-pub(super) fn binds(scenario: &Scenario, figures: &[SimulationFigures]) -> Option<String> {
+/// The one of these pools whose jobs wait longest in all, and its limit.
+pub(super) fn binding(
+    figures: &[SimulationFigures],
+    pools: impl Iterator<Item = usize>,
+) -> Option<(usize, Limit)> {
     let of = |pool: usize| figures.iter().filter_map(move |simulation| simulation.limits.get(&pool));
     let waits = |pool: &usize| of(*pool).flatten().sum::<u64>();
-    let pool = (0..scenario.pools.len()).max_by_key(waits)?;
-    let main = main_limit(of(pool))?;
+    let pool = pools.max_by_key(waits)?;
+    Some((pool, main_limit(of(pool))?))
+}
+
+/// The same in words.
+pub(super) fn binds(
+    scenario: &Scenario,
+    figures: &[SimulationFigures],
+    pools: impl Iterator<Item = usize>,
+) -> Option<String> {
+    let (pool, main) = binding(figures, pools)?;
     let pool = &scenario.pools[pool];
     let names: Vec<&str> =
         [&pool.name].into_iter().chain(&pool.policy.fallbacks).map(String::as_str).collect();

@@ -44,6 +44,20 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
+    /// Judges machines that are paid for, if no job in question uses other nodes.
+    pub(super) fn as_they_are(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
+        let mut findings = Findings { targets: targets.to_vec(), ..Findings::default() };
+        self.simulations.simulate(self.scenario, self.simulations.effort.seeds)?;
+        let demands = TargetSet::of_all(&self.simulations.subject, &self.survey.pools, targets);
+        if self.simulations.confirm(self.scenario, &demands)?.contains(&false) {
+            let why = "the jobs in question run on machines that are paid for, and the planner adds none";
+            findings.why_none = Some(why.to_owned());
+        } else {
+            findings.best = Some(self.scenario.clone());
+        }
+        Ok(findings)
+    }
+
     /// The cheapest nodes that keep these targets.
     pub(super) fn for_targets(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let (costs, waits): (Vec<Target>, Vec<Target>) =

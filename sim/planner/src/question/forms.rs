@@ -36,7 +36,10 @@ pub const FORMS: &[Form] = &[
         example: "nodes",
         answer: "the fewest nodes with which jobs start as soon as with any number of nodes",
     },
-    Form { example: "+8 vcpu of standardDSv3Family", answer: "what more quota of a VM family buys" },
+    Form {
+        example: "+8 vcpu of standardDSv3Family",
+        answer: "what more quota of a VM family buys; also `of all`, and `for team NAME`",
+    },
     Form { example: "-16 vcpu of standardDSv3Family", answer: "what less quota costs" },
     Form { example: "+2 nodes", answer: "what more nodes buy; also `-2 nodes`, and `+2 nodes for pool gpu`" },
     Form {

@@ -1,5 +1,7 @@
 //! Makes an answer of what a search has found: each scenario gets its figures, commands and files.
 
+use std::cmp::Reverse;
+
 use tidegate_scheduler::resources::Resources;
 
 use super::answer::{Answer, Choice, CurvePoint};
@@ -66,7 +68,7 @@ impl Presentation<'_> {
         }
         let shown = [&best, &today].into_iter().flatten().chain(&others);
         notes.extend(unknown_price(shown, findings.why_none.as_ref()));
-        notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, &simulations)));
+        notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, pools, &simulations)));
         notes.extend(effort.notes(self.is_complete));
         notes.extend(best.as_ref().and_then(outgrown));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
@@ -165,7 +167,7 @@ impl Presentation<'_> {
     }
 
     /// What a reader must know of the pools of the answer.
-    fn notes(&self, best: &Scenario, simulations: &Simulations<'_>) -> Vec<String> {
+    fn notes(&self, best: &Scenario, judged: &[usize], simulations: &Simulations<'_>) -> Vec<String> {
         let mut notes = Vec::new();
         let capacity =
             |pool: &PlannedPool| best.size(&pool.size).map_or(Resources::default(), |size| size.capacity);
@@ -206,10 +208,10 @@ impl Presentation<'_> {
             }
         }
         let subject = &simulations.subject;
-        let is_left = |number: &usize| subject.free.pools[*number].is_paid && subject.homes.contains(number);
-        if subject.free.pools.iter().any(|pool| !pool.is_paid)
-            && (0..subject.free.pools.len()).any(|pool| is_left(&pool))
-        {
+        let is_left = |number: &usize| {
+            !subject.free.can_resize(&subject.free.pools[*number]) && subject.homes.contains(number)
+        };
+        if (0..subject.free.pools.len()).any(|pool| is_left(&pool) && !judged.contains(&pool)) {
             notes.push(
                 "Pools of machines that are paid for stay as they are, and their jobs are not judged."
                     .to_owned(),
@@ -254,7 +256,8 @@ fn cheaper_point(curve: &[CurvePoint]) -> Option<String> {
     let answer = curve.iter().find(|point| point.is_answer)?;
     let least = answer.cost_per_month? * SAVES;
     let is_better = |point: &&CurvePoint| {
-        point.wait_seconds <= answer.wait_seconds && point.cost_per_month.is_some_and(|cost| cost < least)
+        point.wait_seconds.round() <= answer.wait_seconds.round()
+            && point.cost_per_month.is_some_and(|cost| cost < least)
     };
     let better = &curve.iter().find(is_better)?.what;
     Some(format!(
@@ -262,7 +265,7 @@ fn cheaper_point(curve: &[CurvePoint]) -> Option<String> {
     ))
 }
 
-/// The answer among its neighbours, the longest wait first.
+/// The answer among its neighbours, the longest wait first. Within a second, the fewest nodes come first.
 fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
     // Neighbours have fewer seeds. Their cost differs from that of the answer as it does with these seeds.
     let to_all_seeds = |choice: &Choice| {
@@ -273,18 +276,18 @@ fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec
     let point = |choice: &Choice, is_answer| CurvePoint {
         what: choice.nodes.clone(),
         cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50 * to_all_seeds(choice))),
-        wait_seconds: headline::wait(choice).1.p50.round(),
+        wait_seconds: headline::wait(choice).1.p50,
         is_answer,
     };
-    let mut points = vec![point(best, true)];
+    let mut choices = vec![best];
     for near in around.iter().filter(|near| near.figures.never_start == 0) {
-        if points.iter().all(|point| point.what != near.nodes) {
-            points.push(point(near, false));
+        if choices.iter().all(|known| known.nodes != near.nodes) {
+            choices.push(near);
         }
     }
-    let cost = |point: &CurvePoint| point.cost_per_month.unwrap_or(0.0);
-    points.sort_by(|one, other| {
-        other.wait_seconds.total_cmp(&one.wait_seconds).then(cost(one).total_cmp(&cost(other)))
+    choices.sort_by_key(|choice| {
+        let nodes: u32 = choice.scenario.pools.iter().map(|pool| pool.max_nodes).sum();
+        (Reverse(headline::wait(choice).1.p50.round() as u64), nodes)
     });
-    points
+    choices.into_iter().map(|choice| point(choice, choice.nodes == best.nodes)).collect()
 }

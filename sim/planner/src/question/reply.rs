@@ -13,7 +13,7 @@ use super::offers::OfferedSize;
 use super::presentation::Presentation;
 use super::simulations::Simulations;
 use super::subject::Subject;
-use super::survey::{Survey, survey};
+use super::survey::{Survey, pools_with_jobs, survey};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::SimulationError;
 use crate::scenario::Scenario;
@@ -202,6 +202,10 @@ impl<'a> QuestionSearch<'a> {
         {
             survey.pools.push(pool);
         }
+        let are_fixed = survey.pools.is_empty() && self.change.is_none();
+        if are_fixed {
+            survey.pools = pools_with_jobs(&simulations.subject, &self.targets);
+        }
         let mut nodes =
             NodeSearch { simulations: &mut simulations, scenario: &layout, survey: &survey, buys: self.buys };
         let found = match (&self.change, &self.question.ask) {
@@ -215,6 +219,7 @@ impl<'a> QuestionSearch<'a> {
                 Ok(Findings { why_none: Some(why.to_owned()), ..Findings::default() })
             }
             (Some(AskedChange::Quota(quota, more)), _) => quota.answer(&mut nodes, *more),
+            (None, _) if are_fixed => nodes.as_they_are(&self.targets),
             (None, Ask::LowPriority) => nodes.low_priority(&self.targets),
             (None, _) if self.targets.is_empty() => nodes.enough(),
             (None, _) => nodes.for_targets(&self.targets),
@@ -265,6 +270,11 @@ fn check<'a>(
         Ask::MoreNodes(more, None) if scenario.pools.len() == 1 => AskedChange::Nodes(0, *more),
         Ask::MoreNodes(..) => return Err(AnswerError::WhichPool { known: list(pools().collect()) }),
         Ask::Quota(change) => {
+            let teams: BTreeSet<&str> =
+                scenario.pools.iter().filter_map(|pool| pool.team.as_deref()).collect();
+            if let Some(team) = change.team.as_deref().filter(|team| !teams.contains(team)) {
+                return Err(unknown("pool-owning team", team, list(teams)));
+            }
             let sizes = scenario.pools.iter().filter(|pool| pool.tier == change.tier);
             let known = list(sizes.filter_map(|pool| Some(&*scenario.size(&pool.size)?.family)).collect());
             let quota = ChangedQuota::find(scenario, change);

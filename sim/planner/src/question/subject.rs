@@ -32,8 +32,7 @@ pub(super) struct Subject<'a> {
 impl<'a> Subject<'a> {
     pub(super) fn new(workload: &'a Workload, scenario: &Scenario, teams: Vec<String>) -> Subject<'a> {
         let mut free = Scenario { quotas: Vec::new(), ..scenario.clone() };
-        let all_paid = scenario.pools.iter().all(|pool| pool.is_paid);
-        for pool in free.pools.iter_mut().filter(|pool| all_paid || !pool.is_paid) {
+        for pool in free.pools.iter_mut().filter(|pool| scenario.can_resize(pool)) {
             if pool.min_nodes == pool.max_nodes {
                 pool.min_nodes = 0;
             }

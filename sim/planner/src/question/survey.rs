@@ -63,15 +63,21 @@ pub(super) fn survey(
     })
 }
 
-/// The pools with jobs in question. Machines that are paid for stay as they are, unless there are no others.
+/// The pools with jobs in question whose nodes can be chosen.
 pub(super) fn pools_in_question(subject: &Subject<'_>, targets: &[Target]) -> Vec<usize> {
+    let mut pools = pools_with_jobs(subject, targets);
+    pools.retain(|pool| subject.free.can_resize(&subject.free.pools[*pool]));
+    pools
+}
+
+/// The pools with jobs in question.
+pub(super) fn pools_with_jobs(subject: &Subject<'_>, targets: &[Target]) -> Vec<usize> {
     let pools = &subject.free.pools;
     let mut asked = vec![false; pools.len()];
     for (number, home) in subject.homes.iter().enumerate() {
         asked[*home] |= !subject.leaves_out(number) && is_asked(subject, number, targets);
     }
-    let all_paid = pools.iter().all(|pool| pool.is_paid);
-    (0..pools.len()).filter(|pool| asked[*pool] && (all_paid || !pools[*pool].is_paid)).collect()
+    (0..pools.len()).filter(|pool| asked[*pool]).collect()
 }
 
 /// The jobs that can never start, by reason.

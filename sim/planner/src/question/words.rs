@@ -6,7 +6,7 @@ use tidegate_scheduler::resources::Tier;
 
 use super::answer::{Answer, Choice};
 use super::commands::ScenarioChange;
-use crate::scenario::PlannedPool;
+use crate::scenario::{PlannedPool, PlannedQuota};
 use crate::summary::{Unit, words::band};
 
 /// If more pools have changed, their nodes are told without their names.
@@ -36,13 +36,21 @@ pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with
         _ => vec![super::headline::nodes(pools)],
     };
     let quotas = change.after.quotas.iter().filter(|quota| !change.before.quotas.contains(quota));
-    parts.extend(quotas.map(|quota| {
-        let family = quota.family.as_deref().unwrap_or("all families");
-        let team = quota.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
-        let tier = if quota.tier == Tier::LowPriority { "low-priority " } else { "" };
-        format!("{} {tier}vCPU of {family}{team}", quota.vcpu)
-    }));
+    parts.extend(quotas.map(quota_in_words));
     parts.join(", ")
+}
+
+/// The limit of a quota, and how much of it is nominal.
+pub(super) fn quota_in_words(quota: &PlannedQuota) -> String {
+    let family = quota.family.as_deref().unwrap_or("all families");
+    let team = quota.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
+    let tier = if quota.tier == Tier::LowPriority { "low-priority " } else { "" };
+    let parts = match (quota.vcpu, quota.borrow) {
+        (_, PlannedQuota::UNLIMITED..) => " (nominal; it may borrow more)".to_owned(),
+        (0, _) | (_, 0) => String::new(),
+        (nominal, borrow) => format!(" ({nominal} nominal + {borrow} to borrow)"),
+    };
+    format!("{} {tier}vCPU of {family}{team}{parts}", quota.limit())
 }
 
 /// What tells a time that a target limits from that of all runs, where there are several pools.

@@ -101,6 +101,9 @@ impl JobsPart {
     /// Each rule that has changed or left out rows, with the first lines.
     pub fn rules(&self) -> Vec<String> {
         let rule = |done: &str, part: &ReasonPart| {
+            if part.lines.is_empty() {
+                return format!("{} {done}: {}", number(part.rows as f64), part.reason);
+            }
             let lines: Vec<String> = part.lines.iter().map(u64::to_string).collect();
             let more = if part.rows > lines.len() as u64 { ", ..." } else { "" };
             let word = if part.rows == 1 { "line" } else { "lines" };

@@ -185,6 +185,6 @@ impl<'a> JudgedPlan<'a> {
         let tier = if quota.tier == Tier::LowPriority { "low-priority " } else { "" };
         let team = quota.team.as_ref().map(|team| format!(" of team {team}")).unwrap_or_default();
         let family = quota.family.as_deref().unwrap_or("all families of the region");
-        Some(format!("the quota{team} of {} {tier}vCPU for {family}", number(quota.vcpu as f64)))
+        Some(format!("the quota{team} of {} {tier}vCPU for {family}", number(quota.limit() as f64)))
     }
 }

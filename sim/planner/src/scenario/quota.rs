@@ -42,6 +42,14 @@ pub struct TeamWeight {
 }
 
 impl PlannedQuota {
+    /// So many vCPU stand for no limit.
+    pub const UNLIMITED: u64 = 1 << 30;
+
+    /// The vCPU with those that may be borrowed; the nominal ones alone if borrowing has no limit.
+    pub(crate) fn limit(&self) -> u64 {
+        if self.borrow < Self::UNLIMITED { self.vcpu + self.borrow } else { self.vcpu }
+    }
+
     /// Whether the VMs of this pool count against the quota.
     pub fn counts(&self, pool: &PlannedPool, size: &PricedSize) -> bool {
         self.region == pool.region

@@ -20,14 +20,6 @@ pub struct ScaledLoad {
 }
 
 impl ScaledLoad {
-    pub fn vcpu_hours_before(&self) -> f64 {
-        self.work_before as f64 / HOUR as f64
-    }
-
-    pub fn vcpu_hours_after(&self) -> f64 {
-        self.work_after as f64 / HOUR as f64
-    }
-
     /// Load after scaling, in percent of the load before.
     pub fn percent(&self) -> f64 {
         if self.work_before == 0 { 100.0 } else { self.work_after as f64 * 100.0 / self.work_before as f64 }

@@ -84,3 +84,17 @@ fn columns_are_a_map_a_list_or_a_text() {
         assert_eq!(read.cases[0].jobs.of_seed(1).unwrap().jobs[0].runs, Micros::seconds(3600), "{columns}");
     }
 }
+
+#[test]
+fn a_price_file_may_name_each_size_of_the_plan() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, prices) = (folder.path().join("plan.yml"), folder.path().join("prices.yml"));
+    let own = "sizes: [{name: box, family: own, cpus: 4, memory: 8Gi}]";
+    std::fs::write(folder.path().join("jobs.csv"), "submit_time,duration,cpus\n0,60,1\n").unwrap();
+    std::fs::write(&file, RIGHT.replace("Standard_D4s_v5", "box") + own).unwrap();
+    std::fs::write(&prices, "box: 2").unwrap();
+    let sizes = Sizes::new(Some(&prices)).unwrap();
+    let cases = read_scenario(&file, &sizes).unwrap().cases;
+    assert_eq!(cases[0].scenario.sizes[0].dedicated, Some(2_000_000));
+    assert!(sizes.check_prices(&cases).is_ok() && sizes.check_prices(&[]).is_err());
+}

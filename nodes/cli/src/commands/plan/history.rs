@@ -16,12 +16,11 @@ use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
+use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;
-/// How many more vCPU an account without a limit may borrow.
-const UNLIMITED: u64 = 1 << 30;
 /// A boot that no pool has seen yet.
 const USUAL_BOOT: Millis = Millis::seconds(60);
 
@@ -60,6 +59,10 @@ impl History {
         let turnaround = Turnaround::of(&runs);
         turnaround.add_to(&mut workload.jobs);
         workload.is_history = true;
+        // There is no file in which a reader could look up a line.
+        for rows in workload.rows.repaired.values_mut().chain(workload.rows.left_out.values_mut()) {
+            rows.first_lines.clear();
+        }
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         one_workspace(&pools.items)?;
@@ -135,7 +138,7 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             low_priority: listed.and_then(|size| size.low_priority).or_else(|| rented(true)),
         });
     }
-    priced
+    priced.into_iter().map(|size| sizes.with_given_price(size)).collect()
 }
 
 /// The nodes of machines that joined have no size with a name of its own.
@@ -163,7 +166,8 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
         region: pool.location.clone(),
         team: pool.team.clone(),
         min_nodes: if has_machines { nodes } else { pool.min_instances },
-        is_paid: has_machines,
+        // The node of this machine still comes and goes, and takes quota only while it is there.
+        is_paid: has_machines || pool.size == THIS_MACHINE,
         idle: seconds(pool.idle_time_before_scale_down),
         order: if pool.order == "strict" { QueueOrder::Strict } else { QueueOrder::Fair },
         policy: PoolPolicy {
@@ -234,14 +238,14 @@ fn planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
 fn planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
     let allowance = quota.allowance?;
     let is_team = quota.team.is_some();
-    let limit = quota.limit.unwrap_or(UNLIMITED);
+    let limit = quota.limit.unwrap_or(PlannedQuota::UNLIMITED);
     Some(PlannedQuota {
         region: quota.region.clone(),
         family: quota.family.clone(),
         tier: if quota.tier == "low_priority" { Tier::LowPriority } else { Tier::Dedicated },
         team: quota.team.clone(),
-        vcpu: if is_team { allowance.nominal } else { limit.min(UNLIMITED) },
-        borrow: if is_team { allowance.borrowing_limit.unwrap_or(UNLIMITED) } else { 0 },
+        vcpu: if is_team { allowance.nominal } else { limit.min(PlannedQuota::UNLIMITED) },
+        borrow: if is_team { allowance.borrowing_limit.unwrap_or(PlannedQuota::UNLIMITED) } else { 0 },
         lend: allowance.lending_limit.filter(|_| is_team),
     })
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
+use tidegate_planner::study::Case;
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_provider::{Catalogue, UnknownVmSize};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
@@ -20,11 +21,23 @@ impl Sizes {
     /// `prices` is a file with a map from sizes to prices.
     pub(super) fn new(prices: Option<&Path>) -> Result<Sizes, CliError> {
         let prices = prices.map(read_prices).transpose()?.unwrap_or_default();
-        let catalogue = Catalogue::builtin();
-        for (name, _) in &prices {
-            catalogue.find(name).map_err(|error| CliError::Usage(format!("--prices: {error}")))?;
+        Ok(Sizes { catalogue: Catalogue::builtin(), prices })
+    }
+
+    /// Refuses a price of the file whose size is neither in the catalogue nor in these cases.
+    pub(super) fn check_prices(&self, cases: &[Case]) -> Result<(), CliError> {
+        for (name, _) in &self.prices {
+            let mut in_use = cases.iter().flat_map(|case| &case.scenario.sizes);
+            if !in_use.any(|size| size.name.eq_ignore_ascii_case(name)) {
+                self.catalogue.find(name).map_err(|error| CliError::Usage(format!("--prices: {error}")))?;
+            }
         }
-        Ok(Sizes { catalogue, prices })
+        Ok(())
+    }
+
+    /// The size with the prices that the price file gives it.
+    pub(super) fn with_given_price(&self, size: PricedSize) -> PricedSize {
+        with_price(size, &self.prices)
     }
 
     /// A size of the scenario or of the catalogue. The scenario's prices come first, then those of the price file.
@@ -44,7 +57,7 @@ impl Sizes {
             },
             None => self.named(name)?,
         };
-        Ok(with_price(size, &spec.prices))
+        Ok(with_price(self.with_given_price(size), &spec.prices))
     }
 
     /// A size of the catalogue.
@@ -83,7 +96,7 @@ impl Sizes {
             dedicated: (size.hourly_price_micros > 0).then_some(size.hourly_price_micros),
             low_priority: self.catalogue.low_priority_price(&size.name).map(|(price, _)| price),
         };
-        with_price(listed, &self.prices)
+        self.with_given_price(listed)
     }
 
     /// The cheapest of these sizes that can hold each instance of each job; `None` if there is none.

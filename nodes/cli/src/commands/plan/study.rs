@@ -13,12 +13,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_client::Client;
+use tidegate_planner::Micros;
 use tidegate_planner::back_test::{BackTest, RecordedNodes, back_test};
 use tidegate_planner::cluster::{CostWindow, SimulationProgress, simulate};
-use tidegate_planner::question::Answer;
-use tidegate_planner::report::{
-    JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, job_rows, words,
-};
+use tidegate_planner::question::{Answer, exact_span};
+use tidegate_planner::report::{JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, job_rows};
 use tidegate_planner::scenario::{Scenario, Seeds};
 use tidegate_planner::study::{
     Case, Jobs, MissingTimeLimits, Simulated, SimulatedBy, StudyWorkload, simulate_cases, steps,
@@ -105,7 +104,8 @@ impl Study {
             Ok::<_, CliError>(Case { name: file.display().to_string(), scenario, ..today.clone() })
         };
         let changed = policy.map(change).transpose()?;
-        let source = format!("the last {} of {}", words::span(span.as_secs_f64()), client.server());
+        let source =
+            format!("the last {} of {}", exact_span(Micros::seconds(span.as_secs())), client.server());
         let title = match &changed {
             Some(changed) => format!("{} against today's pools", changed.name),
             None => "Plan for this cluster".to_owned(),

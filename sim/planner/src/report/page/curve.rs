@@ -35,7 +35,8 @@ fn chart(answer: &Answer, shows: &str) -> Option<String> {
     let costs: Vec<f64> = points.iter().map(|point| point.cost_per_month).collect::<Option<_>>()?;
     let top = Some(costs.iter().copied().fold(0.0, f64::max) * ABOVE).filter(|top| *top > 0.0)?;
     let log = |seconds: f64| libm::log(seconds + 60.0);
-    let (longest, shortest) = (points.first()?.wait_seconds, points.last()?.wait_seconds);
+    let waits = || points.iter().map(|point| point.wait_seconds);
+    let (longest, shortest) = (waits().reduce(f64::max)?, waits().reduce(f64::min)?);
     let width = Some(log(longest) - log(shortest)).filter(|width| *width > 0.0)?;
     let (mut path, mut dots) = (String::new(), String::new());
     for (at, (point, cost)) in points.iter().zip(costs).enumerate() {

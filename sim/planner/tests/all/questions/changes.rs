@@ -49,6 +49,14 @@ fn a_quota_that_does_not_bind_is_not_asked_for() {
 }
 
 #[test]
+fn dedicated_quota_that_does_not_help_points_to_the_other_tier() {
+    let answer = asked("+1 vcpu of standardDSv3Family", |scenario| {
+        scenario.quotas.push(PlannedQuota { tier: Tier::LowPriority, ..scenario.quotas[0].clone() });
+    });
+    assert!(answer.to_string().contains("+1 low-priority vcpu of standardDSv3Family"), "{answer}");
+}
+
+#[test]
 fn too_little_is_called_overloaded_and_not_best() {
     for question in ["-16 vcpu of standardDSv3Family", "-2 nodes"] {
         let answer = asked(question, |_| {});
@@ -115,4 +123,28 @@ fn more_nodes_raise_only_the_quota_that_they_need() {
     let quotas: Vec<u64> =
         answer.best.expect("it helps").scenario.quotas.iter().map(|quota| quota.vcpu).collect();
     assert_eq!(quotas, [56, 8, 56]);
+}
+
+/// What `quota set all 16 --for-team vision` makes.
+fn team_limit(scenario: &mut Scenario) {
+    let team = Some("vision".to_owned());
+    scenario
+        .pools
+        .push(PlannedPool { team: team.clone(), ..PlannedPool::new("vision", "Standard_D8s_v3", 4) });
+    scenario.pools[0].max_nodes = 40;
+    scenario.quotas[0] =
+        PlannedQuota { family: None, team, vcpu: 0, borrow: 16, ..scenario.quotas[0].clone() };
+}
+
+#[test]
+fn the_limit_of_a_team_is_named_and_can_be_asked_about() {
+    for question in ["+8 vcpu of standardDSv3Family", "+8 vcpu of standardDSv3Family for team vision"] {
+        let sentence = asked(question, team_limit).sentence;
+        let end = "16 vCPU of all families for team vision; ask \"+8 vcpu of all for team vision\".";
+        assert!(sentence.ends_with(end), "{sentence}");
+    }
+    let more = asked("+8 vcpu of all for team vision", team_limit).best.expect("it helps").what;
+    assert!(more.ends_with("24 vCPU of all families for team vision (8 nominal + 16 to borrow)"), "{more}");
+    let less = asked("-8 vcpu of all for team vision", team_limit).best.expect("there are 16").what;
+    assert!(less.ends_with(", 8 vCPU of all families for team vision"), "{less}");
 }
