@@ -91,7 +91,7 @@ async fn a_run_that_exceeds_its_memory_fails_by_itself() {
     assignment.resources.memory_mib = 64;
     node.run_assignment(assignment, Some(&body)).await;
     let ended = node.controller.ended(1).await;
-    if !ended.artifacts.confinement.contains("memory") {
+    if !ended.artifacts.confinement.contains("memory are enforced") {
         tidegate_skip::skipped("a_run_that_exceeds_its_memory_fails_by_itself", &ended.artifacts.confinement);
         return;
     }

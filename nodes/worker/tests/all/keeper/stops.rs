@@ -235,10 +235,13 @@ async fn an_idle_slot_is_removed_and_made_again() {
             let groups = roots.iter().flat_map(|root| std::fs::read_dir(root).unwrap().flatten());
             groups.filter(|entry| entry.file_name().to_string_lossy().starts_with("slot-")).count() == 0
         });
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", node.agent.pid)).unwrap().flatten();
-        let name =
-            |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
-        assert!(!tasks.map(name).any(|name| name.starts_with("slot-")));
+        node::until("their threads have ended", || {
+            let tasks = std::fs::read_dir(format!("/proc/{}/task", node.agent.pid)).unwrap().flatten();
+            let name = |task: std::fs::DirEntry| {
+                std::fs::read_to_string(task.path().join("comm")).unwrap_or_default()
+            };
+            !tasks.map(name).any(|name| name.starts_with("slot-"))
+        });
     }
 }
 
