@@ -206,7 +206,6 @@ fn the_core_depends_only_on_listed_crates() {
         "rand",
         "rand_chacha",
         "thiserror",
-        "tracing",
     ]);
     let packages = packages();
     let core =

@@ -25,7 +25,7 @@ const WORDS: [(&str, &str); 22] = [
     (".await", "the core never awaits"),
     ("tokio", "the core uses no runtime"),
     ("actix", "the core uses no runtime"),
-    ("println!", "emit an Effect or a tracing event"),
+    ("println!", "emit an Effect"),
     ("unsafe ", "the core needs no unsafe code"),
 ];
 

@@ -8,6 +8,7 @@ use crate::settings::CloudKind;
 use serde::{Deserialize, Serialize};
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_spec::shell::quoted;
 
 const SCRIPT: &str = include_str!("user_data.sh");
 
@@ -32,11 +33,6 @@ pub struct BootOrder<'a> {
     /// SHA-256 of the program that they serve.
     pub program: &'a str,
     pub pool: &'a RentedSettings,
-}
-
-/// One word for the shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn words(all: &[String]) -> String {

@@ -5,8 +5,8 @@
 
 use crate::controller::Controller;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
+use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_store::tracking::{TrackingRefusal, TrackingRequest, TrackingVerdict};
@@ -58,10 +58,6 @@ impl TrackingQueue {
     }
 }
 
-fn lock(queue: &Mutex<TrackingQueue>) -> MutexGuard<'_, TrackingQueue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Controller {
     /// Changes a tracked item, and returns its id. Then the change is durable on a majority of the controllers, and in this
     /// controller's history. Must be called inside an actix system.
@@ -71,7 +67,7 @@ impl Controller {
             return Err(TrackError::TooLarge(request.len()));
         }
         {
-            let mut queue = lock(&self.0.tracking);
+            let mut queue = locked(&self.0.tracking);
             if queue.bytes > MAX_WAITING {
                 return Err(TrackError::Lagging);
             }
@@ -87,7 +83,7 @@ impl Controller {
 
     async fn send_batches(self) {
         loop {
-            let batch = lock(&self.0.tracking).take();
+            let batch = locked(&self.0.tracking).take();
             if batch.is_empty() {
                 return;
             }

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_disk::SnapshotStore;
+use tidegate_os::locked;
 use tidegate_scheduler::consensus::PeerMessage;
 use tidegate_scheduler::{Input, Member, version};
 use tidegate_transport::bulk::BulkStream;
@@ -170,11 +171,6 @@ fn is_stranger(error: &DialError) -> bool {
     matches!(reason, CloseReason::Untrusted { .. } | CloseReason::Rejected { .. })
 }
 
-/// No code that could panic runs under these locks.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The first message on a link, in both directions.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct ReplicaGreeting {
@@ -213,17 +209,17 @@ impl ReplicaMesh {
         loop {
             match dialer.next().await {
                 DialOutcome::Up(link) => {
-                    lock(&self.strangers).remove(&address);
+                    locked(&self.strangers).remove(&address);
                     self.clone().serve(link.clone()).await;
                     link.close(CloseCode::Done, "the link is not used");
                 }
                 DialOutcome::Failed(DialFailure { error, .. }) if is_stranger(&error) => {
-                    if lock(&self.strangers).insert(address.clone()) {
+                    if locked(&self.strangers).insert(address.clone()) {
                         tracing::warn!("the replica has another secret, count of addresses or time of day");
                     }
                 }
                 DialOutcome::Failed(DialFailure { error, tries, .. }) => {
-                    lock(&self.strangers).remove(&address);
+                    locked(&self.strangers).remove(&address);
                     // A replica that is away for long does not fill the log.
                     if tries.is_power_of_two() {
                         tracing::warn!(tries, %error, "cannot reach the replica; trying again");
@@ -237,7 +233,7 @@ impl ReplicaMesh {
     async fn serve(self: Arc<Self>, link: Link) {
         match self.greet(&link).await {
             Ok(Some(peer)) => {
-                let mut links = lock(&self.links);
+                let mut links = locked(&self.links);
                 let known = links.entry(peer).or_default();
                 known.retain(|link| link.close_reason().is_none());
                 known.push(link.clone());
@@ -257,7 +253,7 @@ impl ReplicaMesh {
 
     /// Returns the number of the peer, unless that is this replica itself.
     async fn greet(self: &Arc<Self>, link: &Link) -> Result<Option<u64>, BoxError> {
-        let (peer, folders) = (link.peer().name.parse::<u64>()?, lock(&self.identity).folders.clone());
+        let (peer, folders) = (link.peer().name.parse::<u64>()?, locked(&self.identity).folders.clone());
         link.send(
             MessageClass::Control,
             &ReplicaGreeting { folders: folders.clone(), supports: version::NEWEST },
@@ -279,7 +275,7 @@ impl ReplicaMesh {
         if !folders.contains_key(&peer) {
             let network = self.clone();
             spawn_blocking(move || {
-                let mut identity = lock(&network.identity);
+                let mut identity = locked(&network.identity);
                 identity.folders.entry(peer).or_insert(folder);
                 identity.save()
             })
@@ -312,7 +308,7 @@ impl ReplicaMesh {
     }
 
     fn link(&self, to: u64) -> Option<Link> {
-        lock(&self.links).get(&to)?.iter().rev().find(|link| link.close_reason().is_none()).cloned()
+        locked(&self.links).get(&to)?.iter().rev().find(|link| link.close_reason().is_none()).cloned()
     }
 
     async fn send_snapshot(&self, to: u64, message: PeerMessage) -> Result<(), BoxError> {
@@ -372,7 +368,7 @@ impl ReplicaLinks for Arc<ReplicaMesh> {
     }
 
     fn strangers(&self) -> Vec<String> {
-        lock(&self.strangers).iter().cloned().collect()
+        locked(&self.strangers).iter().cloned().collect()
     }
 
     fn snapshot(&self, to: u64, message: PeerMessage) {

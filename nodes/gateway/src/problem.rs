@@ -1,5 +1,7 @@
 //! Converts errors of all crates into problem documents (RFC 9457).
 
+use actix_web::body::{BoxBody, MessageBody};
+use actix_web::dev::ResponseHead;
 use actix_web::error::JsonPayloadError;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
@@ -21,6 +23,25 @@ const BLOB_ELSEWHERE: &str = "blob-elsewhere";
 
 /// Result of an HTTP handler.
 pub(crate) type ApiResult<T = HttpResponse> = Result<T, ApiError>;
+
+/// Rewrites a problem document as the JSON of another API. Any other response stays as it is.
+pub(crate) fn rewrite(
+    response: HttpResponse,
+    form: impl FnOnce(&mut ResponseHead, Problem) -> serde_json::Value,
+) -> HttpResponse {
+    if response.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/problem+json") {
+        return response;
+    }
+    response.map_body(|head, body| {
+        let bytes = match body.try_into_bytes() {
+            Ok(bytes) => bytes,
+            Err(stream) => return stream,
+        };
+        let Ok(problem) = serde_json::from_slice(&bytes) else { return BoxBody::new(bytes) };
+        head.headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+        BoxBody::new(form(head, problem).to_string())
+    })
+}
 
 /// A problem document as an error response.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,6 +20,7 @@ use super::{
 mod freezer;
 mod mounts;
 mod none;
+mod oom_kills;
 mod v1;
 mod v2;
 

@@ -3,7 +3,7 @@
 use std::{
     io,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc, Condvar, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::{KeeperState, cgroup::Cgroup, protocol::CgroupLimits, run::RunProcess, slot};
+use tidegate_os::locked;
 
 /// How long all slots together may take to end when the keeper exits.
 const END: Duration = Duration::from_secs(10);
@@ -45,10 +46,6 @@ enum SlotTask {
     Nothing,
     Run(Arc<RunProcess>),
     End,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Slots {

@@ -11,6 +11,12 @@ pub mod search_path;
 pub mod unix_user;
 
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex whose value stays consistent if a holder panics.
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Whether an operation failed because the disk is full, or the user's disk quota is.
 pub fn is_disk_full(error: &io::Error) -> bool {

@@ -24,6 +24,7 @@ use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::foreign::Converted;
 use crate::load::read_source;
+use crate::shell::quoted;
 use crate::source::SourceText;
 use crate::tree::{self, YamlNode, parse_yaml};
 
@@ -199,11 +200,6 @@ fn variable_name(field: &Field<'_>) -> Result<String, SpecError> {
     let name = field.name("a name")?;
     let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
     if is_plain { Ok(name) } else { Err(field.invalid("a name of letters, digits and `_`")) }
-}
-
-/// A word for the shell that stays as it is.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// A word in which the shell replaces variables.

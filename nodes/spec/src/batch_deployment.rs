@@ -188,8 +188,7 @@ fn check_keys<'a>(map: &Field<'a>, known: &[&'static str]) -> Result<Fields<'a>,
     let Some((key, field)) = map.entries()?.into_iter().find(|(key, _)| !known.contains(key)) else {
         return Fields::of(map);
     };
-    let nearest = crate::nearest(key, known.iter().copied()).map(str::to_owned);
-    Err(field.error(SpecProblem::UnknownKey { nearest, known: known.to_vec() }))
+    Err(field.unknown_key(key, known))
 }
 
 impl PipelineDocument {

@@ -55,6 +55,17 @@ impl<'a> Field<'a> {
         refuse(problem, position, &self.key, self.source)
     }
 
+    /// The error for this value's `key`, which is none of the `known` ones.
+    pub(crate) fn unknown_key(&self, key: &str, known: &[&'static str]) -> SpecError {
+        let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
+        refuse(
+            SpecProblem::UnknownKey { nearest, known: known.to_vec() },
+            self.position,
+            &self.key,
+            self.source,
+        )
+    }
+
     pub(crate) fn wrong_type(&self, expected: &str) -> SpecError {
         let hint = match &self.node.value {
             Value::Null => Some("give it a value or leave the key out".to_owned()),
@@ -230,11 +241,7 @@ impl<'a> Field<'a> {
                 if entry.is_boolean {
                     return Err(refuse(boolean_key(key), entry.position, "", self.source));
                 }
-                let problem = SpecProblem::UnknownKey {
-                    nearest: nearest(key, schema.known.iter().copied()).map(str::to_owned),
-                    known: schema.known.to_vec(),
-                };
-                return Err(refuse(problem, entry.position, &dotted(&self.key, key), self.source));
+                return Err(self.child(entry).unknown_key(key, schema.known));
             }
         }
         Ok(Fields { entries, map: self.clone() })
@@ -286,7 +293,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn dotted(parent: &str, key: &str) -> String {
+pub(crate) fn dotted(parent: &str, key: &str) -> String {
     if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") }
 }
 

@@ -46,6 +46,7 @@ mod rest;
 mod schedule;
 mod secret;
 mod serving;
+pub mod shell;
 mod size;
 mod slurm;
 mod snake_case;
@@ -115,9 +116,7 @@ pub use size::{MemorySize, NotAMemorySize};
 pub use slurm::{
     SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script, slurm_options,
 };
-pub use supported::{
-    InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,
-};
+pub use supported::{InputFromAddress, inputs_from_addresses, supported, unsupported, unsupported_pool};
 
 #[cfg(test)]
 mod schema_tests;

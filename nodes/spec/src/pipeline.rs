@@ -28,7 +28,7 @@ pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
 use serde_json::Value;
 
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, Fields, dotted};
 use crate::nearest::nearest;
 use crate::source_map::SourceMap;
 use crate::tree;
@@ -90,15 +90,11 @@ impl PipelineDocument {
     pub fn locate(&self, below: &str, error: SpecError) -> SpecError {
         match error.place() {
             ErrorLocation { file: None, key: Some(key), .. } => {
-                self.error_at(&joined(below, key), error.problem().clone())
+                self.error_at(&dotted(below, key), error.problem().clone())
             }
             _ => error,
         }
     }
-}
-
-fn joined(parent: &str, key: &str) -> String {
-    if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") }
 }
 
 /// The value of a key. Azure ML takes a key without a value as absent.

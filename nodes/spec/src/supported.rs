@@ -105,14 +105,6 @@ fn zero_bytes(job: &CommandJob) -> Option<SpecError> {
     Some(job.source_map.error(&key, SpecProblem::Contradiction { what: what.to_owned() }))
 }
 
-/// Checks that Tidegate can make a pool.
-///
-/// # Errors
-/// The first error of [`unsupported_pool`].
-pub fn supported_pool(pool: &PoolSpec) -> Result<(), SpecError> {
-    first(unsupported_pool(pool))
-}
-
 /// All settings of a pool that Tidegate does not support yet, each as an error at its key.
 pub fn unsupported_pool(pool: &PoolSpec) -> Vec<SpecError> {
     let mut findings = UnsupportedKeys::default();

@@ -24,7 +24,7 @@ use std::{
     fmt, fs, io,
     net::{Ipv4Addr, TcpListener},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use subtle::ConstantTimeEq;
@@ -36,6 +36,7 @@ use tokio::sync::watch;
 
 use self::{attempt_log::AttemptCalls, event_reader::EventReader, relay::ApiRelay};
 use crate::folder::WorkerFolder;
+use tidegate_os::locked;
 
 /// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
@@ -160,8 +161,4 @@ fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAc
     listener.set_nonblocking(true)?;
     let access = PortAccess { url: format!("http://{address}"), key, hook: variables::install_hook(node)? };
     Ok((tokio::net::TcpListener::from_std(listener)?, access))
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,6 +10,7 @@ use tidegate_api::{MODEL_PROPERTY, SubmitRequest};
 use tidegate_os::env_vars::{AZUREML_ENTRY_SCRIPT, AZUREML_MODEL_DIR, TIDEGATE_INSTANCE};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_scheduler::job::Job;
+use tidegate_spec::shell::quoted;
 use tidegate_spec::{DeploymentSpec, EndpointSpec, ProbeSpec, SpecError, read_conda_text};
 use tidegate_store::FolderTree;
 use tidegate_wire::serve::{InstanceSettings, ServerProbe, ServerRoute};
@@ -180,8 +181,4 @@ fn instance_settings(spec: &DeploymentSpec, job: &Value) -> InstanceSettings {
         model_name: place.folder.clone().unwrap_or_else(|| "model".to_owned()),
         model_mount: format!("{mount}/{name}/{version}"),
     }
-}
-
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -8,10 +8,9 @@ pub(crate) use call::{ArmCall, escape, origin};
 
 use super::table::{Dialect, Route};
 use crate::guard::RouteNeed;
-use crate::problem::{ApiError, ApiResult};
-use actix_web::body::{BoxBody, MessageBody};
+use crate::problem::{self, ApiError, ApiResult};
 use actix_web::http::Method;
-use actix_web::http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{FromRequest, Handler, HttpResponse, Responder, web};
 use serde_json::{Value, json};
 use tidegate_api::Problem;
@@ -73,22 +72,13 @@ pub(crate) fn no_route(method: &Method, path: &str) -> ApiError {
 
 /// Rewrites a problem document as `{"error": {"code": ..., "message": ...}}`. Any other response stays as it is.
 pub(crate) fn in_azure_form(response: HttpResponse) -> HttpResponse {
-    if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != "application/problem+json") {
-        return response;
-    }
-    response.map_body(|head, body| {
-        let bytes = match body.try_into_bytes() {
-            Ok(bytes) => bytes,
-            Err(stream) => return stream,
-        };
-        let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) else { return BoxBody::new(bytes) };
-        head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    problem::rewrite(response, |head, problem| {
         // The client of Blob Storage reads the code here, also after HEAD.
         if let Ok(code) = HeaderValue::from_str(code(&problem)) {
             head.headers.insert(HeaderName::from_static("x-ms-error-code"), code);
         }
         let error = json!({"code": code(&problem), "message": problem.to_string(), "details": []});
-        BoxBody::new(json!({"error": error}).to_string())
+        json!({"error": error})
     })
 }
 

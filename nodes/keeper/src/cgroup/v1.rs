@@ -9,10 +9,11 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
 };
 
+use super::oom_kills::OomKills;
 use super::{
     CgroupLimits, Confinement, freezer::Freezer, kill_members, members, mounts::Mounts, remove_tree, set,
 };
@@ -48,8 +49,7 @@ pub(in super::super) struct Cgroup {
     sealed: AtomicBool,
     /// `pids.current`, kept open because it is read at the end of every run.
     count: Option<File>,
-    /// How many processes the kernel had killed for lack of memory at the last check.
-    oom_kills: AtomicU64,
+    oom_kills: OomKills,
 }
 
 impl ControllerFolders {
@@ -116,12 +116,14 @@ impl CgroupRoot {
         let count =
             folders.pids.as_ref().map(|folder| File::open(folder.join("pids.current"))).transpose()?;
         let group = Cgroup {
+            oom_kills: OomKills::open(
+                folders.memory.as_ref().map(|folder| folder.join("memory.oom_control")),
+            )?,
             freezer: self.freezer.as_ref().map(|root| root.below(&format!("slot-{number}"))),
             folders,
             limits: Mutex::default(),
             sealed: AtomicBool::new(false),
             count,
-            oom_kills: AtomicU64::new(0),
         };
         Ok(group)
     }
@@ -225,14 +227,7 @@ impl Cgroup {
     }
 
     pub(super) fn new_oom_kills(&self) -> io::Result<u64> {
-        let Some(folder) = &self.folders.memory else {
-            return Ok(0);
-        };
-        let control = fs::read_to_string(folder.join("memory.oom_control"))?;
-        // Kernels before 4.13 have no such line: the number is unknown.
-        let line = control.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        let total = line.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
-        Ok(total - self.oom_kills.swap(total, Ordering::Relaxed).min(total))
+        self.oom_kills.since_last_call()
     }
 }
 

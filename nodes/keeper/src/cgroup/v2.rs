@@ -7,10 +7,11 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
 };
 
+use super::oom_kills::OomKills;
 use super::{super::spawn::SpawnCommand, CgroupLimits, Confinement, remove_tree, set};
 
 /// The controllers that we use where they are available.
@@ -42,7 +43,7 @@ pub(in super::super) struct Cgroup {
     limits: Mutex<CgroupLimits>,
     /// The cgroup is frozen. After a kill it stays so until the next run.
     frozen: AtomicBool,
-    oom_kills: AtomicU64,
+    oom_kills: OomKills,
 }
 
 /// Where the root may be made: in our own cgroup or beside it, if a controller that we use is available there. (If our
@@ -165,11 +166,11 @@ impl CgroupRoot {
         Ok(Cgroup {
             directory: File::open(&folder)?,
             events: File::open(folder.join("cgroup.events"))?,
+            oom_kills: OomKills::open(self.enforced.memory.then(|| folder.join("memory.events")))?,
             folder,
             enforced: self.enforced.clone(),
             limits: Mutex::default(),
             frozen: AtomicBool::new(false),
-            oom_kills: AtomicU64::new(0),
         })
     }
 }
@@ -249,13 +250,7 @@ impl Cgroup {
     }
 
     pub(super) fn new_oom_kills(&self) -> io::Result<u64> {
-        if !self.enforced.memory {
-            return Ok(0);
-        }
-        let events = fs::read_to_string(self.folder.join("memory.events"))?;
-        let line = events.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        let total = line.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
-        Ok(total - self.oom_kills.swap(total, Ordering::Relaxed).min(total))
+        self.oom_kills.since_last_call()
     }
 }
 

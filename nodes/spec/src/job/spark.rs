@@ -9,7 +9,6 @@ use serde_json::json;
 use super::{CommandJob, DistributionKind, SCHEMA, malformed};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
-use crate::nearest::nearest;
 use crate::tree::{Value, YamlEntry, YamlNode};
 
 /// The keys that a command job lacks.
@@ -147,8 +146,7 @@ pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
     known.retain(|key| !["command", "distribution"].contains(key));
     for (key, field) in root.entries()? {
         if !known.contains(&key) && !SCHEMA.read_only.contains(&key) {
-            let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
-            return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+            return Err(field.unknown_key(key, &known));
         }
     }
     let fields = Fields::of(root)?;

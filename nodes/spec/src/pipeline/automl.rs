@@ -10,10 +10,9 @@ use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::InputValues;
 use super::search_space::number;
 use super::{PipelineDocument, entries_of, not_yet, present};
-use crate::error::{SpecError, SpecProblem};
+use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
 use crate::job::malformed;
-use crate::nearest::nearest;
 use crate::tree::{YamlNode, shorten};
 use learners::TableTask;
 
@@ -128,8 +127,7 @@ impl PlanCompiler<'_> {
                 return Err(not_yet(&field, "an environment by its id", "name it as `environment`"));
             } else if !TABLES.contains(&key) && !["type", "task"].contains(&key) {
                 let known = [&["type", "task"], &TABLES[..], settings::KEYS, OF_SWEEP].concat();
-                let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
-                return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+                return Err(field.unknown_key(key, &known));
             }
         }
         let mut sweep = Value::Object(sweep);

@@ -11,12 +11,12 @@ use super::outputs;
 use super::ports::OutputKinds;
 use super::step::{DEFAULTS, StepOrigin};
 use super::{
-    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, joined,
-    not_yet, order, present, too_deep, too_many_steps,
+    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, not_yet,
+    order, present, too_deep, too_many_steps,
 };
 use crate::data_address::OWN_DATASTORE;
 use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields, MapSchema};
+use crate::fields::{Field, Fields, MapSchema, dotted};
 use crate::job::{CommandJob, check_name, compute_name, malformed};
 use crate::load::FILE_LIMIT;
 use crate::nearest::nearest;
@@ -177,7 +177,7 @@ impl PipelineDocument {
                     "a pipeline has only {} here; set other keys in a step, or for all in `settings.default_step`",
                     known.join(", ")
                 );
-                return Err(self.error_at(&joined(map, key), SpecProblem::Contradiction { what }));
+                return Err(self.error_at(&dotted(map, key), SpecProblem::Contradiction { what }));
             }
         }
         let head = CommandJob::from_json(&head.into()).map_err(|error| self.locate("", error))?;

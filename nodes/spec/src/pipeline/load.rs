@@ -5,12 +5,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::mini_batches::TASK_TYPES;
-use super::{
-    NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, joined, present, too_deep, too_many_steps,
-};
+use super::{NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, present, too_deep, too_many_steps};
 use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, Fields, dotted};
 use crate::job::{CommandJob, EnvironmentRef, experiment_of};
 use crate::kind;
 use crate::load::read_source;
@@ -140,7 +138,7 @@ impl FileLoader<'_> {
             field.error(SpecProblem::LocalPath { what })
         })?;
         let tree = parse_yaml(&source)?;
-        let (root, key) = (Field::root(&tree, &source), joined(place.file_key, &field.key));
+        let (root, key) = (Field::root(&tree, &source), dotted(place.file_key, &field.key));
         self.files.push((key.clone(), SourceMap::of(&root)));
         let folder = path.parent().unwrap_or(Path::new(""));
         self.map(&root, PlaceInFiles { file_key: &key, folder, depth: place.depth + 1 })

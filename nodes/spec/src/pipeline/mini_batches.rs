@@ -8,6 +8,7 @@ use super::{instead, present};
 use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
 use crate::job::DataKind;
+use crate::shell::quoted;
 
 /// The name of the input that gets the Python programs that Tidegate ships, and the text that it has until admission.
 pub const PROGRAMS_INPUT: (&str, &str) = ("tidegate_programs", "tidegate:programs");
@@ -97,10 +98,6 @@ impl MiniBatchTask {
 }
 
 type ShardOptions = Vec<(&'static str, String)>;
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
-}
 
 /// The name in `${{inputs.NAME}}`.
 fn data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecError> {

@@ -4,7 +4,8 @@
 use serde_json::{Value, json};
 
 use super::automl::{TABLES, is_automl};
-use super::{PipelineDocument, is_expression, joined};
+use super::{PipelineDocument, is_expression};
+use crate::fields::dotted;
 use crate::job::CommandJob;
 
 /// The code, the environment or one input of a pipeline, step or component.
@@ -50,7 +51,7 @@ impl PipelineDocument {
 }
 
 fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
-    let key = path.iter().fold(String::new(), |key, name| joined(&key, name));
+    let key = path.iter().fold(String::new(), |key, name| dotted(&key, name));
     let part = |mut keys: Value| {
         keys["command"] = "true".into();
         let job = CommandJob::from_json(&keys).ok()?;

@@ -119,6 +119,7 @@ impl PlannedStep {
     }
 
     /// The address of an output that its node writes to a datastore, and that is not stored with the run.
+    /// That of a sweep has `${{name}}` for the trial.
     pub fn remote_output(&self, name: &str) -> Option<&str> {
         self.job["outputs"][name]["path"].as_str().filter(|path| crate::DataAddress::own_path(path).is_none())
     }

@@ -4,9 +4,9 @@ use indexmap::IndexMap;
 
 use super::compile::PlanCompiler;
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions};
-use super::{entries_of, instead, joined, not_yet, present};
+use super::{entries_of, instead, not_yet, present};
 use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, Fields, dotted};
 use crate::job::DataKind;
 use crate::literal::Literal;
 use crate::nearest::nearest;
@@ -60,7 +60,7 @@ impl PlanCompiler<'_> {
                 continue;
             };
             let mut at = step.clone();
-            at.key = joined(&step.key, &format!("inputs.{name}"));
+            at.key = dotted(&step.key, &format!("inputs.{name}"));
             let value = match (given.get(name), default) {
                 (None | Some(InputValue::Absent), Some(default)) => default,
                 (None | Some(InputValue::Absent), None) if is_optional => InputValue::Absent,
@@ -89,7 +89,7 @@ impl PlanCompiler<'_> {
             for name in given.keys().filter(|name| !values.contains_key(*name)) {
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
-                let key = joined(&step.key, &format!("inputs.{name}"));
+                let key = dotted(&step.key, &format!("inputs.{name}"));
                 let error = SpecError::at_key(&key, SpecProblem::Contradiction { what });
                 // With a slip of the pen, the step would run with the default.
                 if nearest(name, values.keys().map(String::as_str))
@@ -117,7 +117,7 @@ impl PlanCompiler<'_> {
 
 /// Moves the refusal of a step's input to the input of the outermost pipeline that has the value.
 fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
-    let (keys, key) = (step.node.to_json(), joined(&step.key, &format!("inputs.{name}")));
+    let (keys, key) = (step.node.to_json(), dotted(&step.key, &format!("inputs.{name}")));
     let is_outermost = step.key.matches('.').count() == 1 && error.place().key.as_ref() == Some(&key);
     let words = keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
     match words[..] {

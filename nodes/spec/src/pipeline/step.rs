@@ -11,12 +11,12 @@ use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, joined, not_yet,
-    order, outputs, present, too_many_steps,
+    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, not_yet, order,
+    outputs, present, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, Fields, dotted};
 use crate::job::spark::is_spark;
 use crate::job::{CommandJob, DataKind};
 use crate::nearest::nearest;
@@ -70,7 +70,7 @@ impl StepOrigin {
             let rest = key.strip_prefix(of_job.as_str())?;
             (rest.is_empty() || rest.starts_with(['.', '['])).then(|| format!("{in_document}{rest}"))
         });
-        moved.unwrap_or_else(|| if key.is_empty() { self.step.clone() } else { joined(&self.step, key) })
+        moved.unwrap_or_else(|| if key.is_empty() { self.step.clone() } else { dotted(&self.step, key) })
     }
 }
 
@@ -186,8 +186,7 @@ impl PlanCompiler<'_> {
         let known = [&keys[..], STRUCTURE].concat();
         for (key, field) in step.map.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             if !["name", "experiment_name"].contains(&key) {
-                let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
-                return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+                return Err(field.unknown_key(key, &known));
             }
             self.warn(field.error(SpecProblem::NoEffect { why: "it follows from that of the pipeline" }));
         }
@@ -218,7 +217,7 @@ impl PlanCompiler<'_> {
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         draft.inputs = self.bind_inputs(&fields, caller)?;
         draft.outputs = self.declared_outputs(&fields)?;
-        draft.origin.moved.push(("outputs".to_owned(), joined(&component.key, "outputs")));
+        draft.origin.moved.push(("outputs".to_owned(), dotted(&component.key, "outputs")));
         draft.take(&fields, &keys, &ParentValues::default())
     }
 
@@ -349,7 +348,7 @@ impl StepDraft {
                 || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {
                 (Some(Value::Object(earlier)), Value::Object(more)) if !is_whole => {
-                    let moved = more.keys().map(|inner| (joined(key, inner), joined(&field.key, inner)));
+                    let moved = more.keys().map(|inner| (dotted(key, inner), dotted(&field.key, inner)));
                     self.origin.moved.extend(moved);
                     earlier.extend(more);
                 }

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use crate::{
     shared_memory::RunSegments,
     threads::spawn_blocking,
 };
+use tidegate_os::locked;
 
 /// How often an attempt is checked. A file of a checkpoint is stored if it did not change between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -111,7 +112,7 @@ pub(super) async fn watch(
             let checking = move || {
                 // Programs that clean `/tmp` may remove the link of a long run.
                 watched.folder.temporary_link();
-                if let Some(Err(error)) = lock(&segments).as_mut().map(RunSegments::look) {
+                if let Some(Err(error)) = locked(&segments).as_mut().map(RunSegments::look) {
                     tracing::debug!(%error, "cannot look for the shared memory of an attempt");
                 }
                 let found = watched.check();
@@ -151,14 +152,10 @@ pub(super) async fn watch(
     }
     // Nothing waits for this: the attempt has ended.
     drop(spawn_blocking(move || {
-        if let Some(Err(error)) = lock(&segments).take().map(RunSegments::remove) {
+        if let Some(Err(error)) = locked(&segments).take().map(RunSegments::remove) {
             tracing::warn!(%error, "cannot remove the shared memory that an attempt has left");
         }
     }));
-}
-
-fn lock(segments: &Mutex<Option<RunSegments>>) -> MutexGuard<'_, Option<RunSegments>> {
-    segments.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn store(snapshot: &Snapshot, attempt: &AttemptFolder, preparer: &Preparer) -> io::Result<ContentId> {

@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{Read, Write},
     os::unix::fs::OpenOptionsExt,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -12,6 +12,7 @@ use tidegate_remote::Moved;
 
 use super::files::{TransferFolder, TransferPlan, TransferStatus};
 use crate::finish::size;
+use tidegate_os::locked;
 
 /// The first line of progress comes after this time, and further ones after the second.
 const PROGRESS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
@@ -23,10 +24,6 @@ pub(super) struct TransferActivity {
     patience: Mutex<Duration>,
     /// The step under way, and until when it must show a sign of life.
     step: Mutex<Option<(String, Instant)>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl TransferActivity {
@@ -42,12 +39,12 @@ impl TransferActivity {
     }
 
     pub(super) fn status(&self) -> TransferStatus {
-        lock(&self.status).clone()
+        locked(&self.status).clone()
     }
 
     /// A status that is done stays as it is.
     pub(super) fn change(&self, change: impl FnOnce(&mut TransferStatus)) {
-        let mut status = lock(&self.status);
+        let mut status = locked(&self.status);
         if !status.is_done {
             change(&mut status);
             if let Err(error) = self.folder.write_status(&status) {
@@ -86,27 +83,27 @@ impl TransferActivity {
 
     /// How long a store may be silent.
     pub(super) fn patience(&self) -> Duration {
-        *lock(&self.patience)
+        *locked(&self.patience)
     }
 
     pub(super) fn limit_patience(&self, most: Duration) {
         let least = self.patience().min(most);
-        *lock(&self.patience) = least;
+        *locked(&self.patience) = least;
     }
 
     /// Begins a step, which may be silent for `times` as long as a store.
     pub(super) fn begin(&self, what: String, times: u32) {
         // The store's own limit comes first, and has the better message.
         let limit = self.patience() * times + Duration::from_secs(10);
-        *lock(&self.step) = Some((what, Instant::now() + limit));
+        *locked(&self.step) = Some((what, Instant::now() + limit));
     }
 
     pub(super) fn rest(&self) {
-        *lock(&self.step) = None;
+        *locked(&self.step) = None;
     }
 
     pub(super) fn hanging_step(&self) -> Option<String> {
-        lock(&self.step).take_if(|(_, until)| *until < Instant::now()).map(|(what, _)| what)
+        locked(&self.step).take_if(|(_, until)| *until < Instant::now()).map(|(what, _)| what)
     }
 
     /// Begins a step that reports its progress. `total`: what it has to move, if that is known.

@@ -12,7 +12,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -21,6 +21,7 @@ use super::{
     AttemptFolder,
     untouched::{FolderStamps, UntouchedFolder},
 };
+use tidegate_os::locked;
 
 /// At most this many spare folders are kept.
 const MOST: usize = 256;
@@ -103,10 +104,6 @@ impl SpareFolders {
         locked(&self.taken).remove(folder.root().as_os_str());
         locked(&self.read).remove(folder.root());
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn empty(log: &Path) -> io::Result<()> {

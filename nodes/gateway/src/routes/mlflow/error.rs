@@ -4,9 +4,7 @@
 
 use crate::problem::{self, ApiError};
 use actix_web::HttpResponse;
-use actix_web::body::{BoxBody, MessageBody};
 use actix_web::http::StatusCode;
-use actix_web::http::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::json;
 use tidegate_api::Problem;
 use tidegate_controller::TrackError;
@@ -67,24 +65,12 @@ impl From<TrackError> for ApiError {
 
 /// Rewrites a problem document. Any other response stays as it is.
 pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
-    if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != "application/problem+json") {
-        return response;
-    }
-    response.map_body(|head, body| {
-        let bytes = match body.try_into_bytes() {
-            Ok(bytes) => bytes,
-            Err(stream) => return stream,
-        };
-        let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) else { return BoxBody::new(bytes) };
+    problem::rewrite(response, |head, problem| {
         // After 503 some clients repeat a call and others raise. After 429 all repeat it.
         if problem.status == 503 && !problem::may_be_done(&problem) {
             head.status = StatusCode::TOO_MANY_REQUESTS;
         }
-        head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        BoxBody::new(
-            json!({"error_code": code(head.status.as_u16(), problem.word()), "message": message(&problem)})
-                .to_string(),
-        )
+        json!({"error_code": code(head.status.as_u16(), problem.word()), "message": message(&problem)})
     })
 }
 

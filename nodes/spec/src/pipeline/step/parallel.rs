@@ -4,11 +4,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{DEFAULTS, OF_STEP, STRUCTURE, StepDraft, output_kind};
-use crate::error::{SpecError, SpecProblem};
+use crate::error::SpecError;
 use crate::fields::{Field, Fields};
 use crate::job::{DataKind, malformed};
 use crate::literal::Literal;
-use crate::nearest::nearest;
 use crate::pipeline::compile::{COMPONENT_KEYS, OF_PARENT, PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, ParentValues};
 use crate::pipeline::mini_batches::{self, MiniBatchTask, OUTPUTS, SETTINGS, SHARDS};
@@ -32,8 +31,7 @@ impl PlanCompiler<'_> {
         let mut keys = [TASK, SETTINGS, DEFAULTS, OF_STEP].concat();
         let known = [&keys[..], STRUCTURE, if is_job { OF_JOB } else { &[] }].concat();
         if let Some((key, field)) = step.map.entries()?.into_iter().find(|(key, _)| !known.contains(key)) {
-            let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
-            return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+            return Err(field.unknown_key(key, &known));
         }
         for (name, output) in entries_of(step, "outputs")? {
             draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);

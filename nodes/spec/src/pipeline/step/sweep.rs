@@ -6,14 +6,13 @@ use serde_json::{Map, Value, json};
 use super::{OF_STEP, PROGRAM, SHARED, STRUCTURE, StepDraft, is_pipeline, output_kind};
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::double_braces;
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, Fields, dotted};
 use crate::job::{SCHEMA as JOB, malformed};
 use crate::literal::Literal;
-use crate::nearest::nearest;
 use crate::pipeline::compile::{OF_PARENT, PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, expressions};
 use crate::pipeline::sweep::{SEARCH_KEYS, SweepSettings};
-use crate::pipeline::{entries_of, instead, joined, present};
+use crate::pipeline::{entries_of, instead, present};
 use crate::tree::{self, YamlNode, shorten};
 
 /// The keys that only a sweep which is no step has.
@@ -42,7 +41,7 @@ impl PlanCompiler<'_> {
             let value = InputValue::Literal(Literal::deserialize(value).map_err(malformed)?);
             if draft.inputs.insert(name.clone(), value).is_some() {
                 let problem = SpecProblem::NoEffect { why: "the parameter of this name replaces it" };
-                self.warn(SpecError::at_key(&joined(&sweep.map.key, &format!("inputs.{name}")), problem));
+                self.warn(SpecError::at_key(&dotted(&sweep.map.key, &format!("inputs.{name}")), problem));
             }
         }
         refuse_fixed(sweep, &first)?;
@@ -209,10 +208,7 @@ fn refuse_others(map: &Field<'_>, known: Vec<&'static str>) -> Result<(), SpecEr
     let is_set =
         |field: &Field<'_>| !matches!(&field.node.value, tree::Value::Map(entries) if entries.is_empty());
     match map.entries()?.into_iter().find(|(key, field)| !known.contains(key) && is_set(field)) {
-        Some((key, field)) => {
-            let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
-            Err(field.error(SpecProblem::UnknownKey { nearest, known }))
-        }
+        Some((key, field)) => Err(field.unknown_key(key, &known)),
         None => Ok(()),
     }
 }
