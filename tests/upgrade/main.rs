@@ -84,6 +84,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
         model.wait_for_more(BETWEEN)?;
         let away = exchange(&mut replicas, 0, new.clone())?;
         println!("upgraded controller 0 in {away:.3?}");
+        a_follower_refuses_what_an_old_leader_would_misread(&replicas)?;
         model.wait_for_more(BETWEEN)?;
         let away = exchange(&mut replicas, 0, old.clone())?;
         println!("downgraded controller 0 in {away:.3?}");
@@ -127,6 +128,15 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     }
     print_waits(&model);
     replicas.finish()
+}
+
+fn a_follower_refuses_what_an_old_leader_would_misread(replicas: &Replicas) -> Result<()> {
+    let job = json!({"type": "pipeline", "jobs": {"step": {"command": "true", "compute": "busy"}}});
+    let answer = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
+    ensure!(answer.status == 409 && answer.body.contains("not-upgraded"), "{answer:?}");
+    let file = replicas.home().write("environment.yml", "{name: known, image: python}")?;
+    replicas.tidegate(0, &["environment", "apply", &file.display().to_string()])?.succeeded()?;
+    Ok(())
 }
 
 fn print_waits(model: &ClientModel) {

@@ -27,6 +27,12 @@ pub fn is_replaced() -> bool {
     env::current_exe().is_ok_and(|path| path.to_str().is_some_and(|path| path.ends_with(GONE)))
 }
 
+/// Whether another file has taken the place of the program that a process runs.
+pub fn has_successor(pid: i32) -> bool {
+    let path = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
+    path.to_str().and_then(|path| path.strip_suffix(GONE)).is_some_and(|path| Path::new(path).is_file())
+}
+
 /// A path to this program as it runs. It is valid as long as this process lives.
 pub fn running_program() -> PathBuf {
     format!("/proc/{}/exe", process::id()).into()

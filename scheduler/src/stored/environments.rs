@@ -123,7 +123,7 @@ impl ClientCommand {
 
     /// This change of an asset as machine version 2 logs it, if that version has it. The blobs of an environment are kept all
     /// the same, because its definition names them.
-    pub(crate) fn as_environment_command(&self) -> Option<ClientCommand> {
+    pub fn as_environment_command(&self) -> Option<ClientCommand> {
         if let ClientCommand::Requested(request) = self {
             return Some(request.command.as_environment_command()?.requested_by(Some(request.by.clone())));
         }

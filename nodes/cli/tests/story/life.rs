@@ -82,6 +82,26 @@ fn a_replaced_program_is_reported_when_it_starts_a_node() {
 }
 
 #[test]
+fn local_agents_restart_with_the_replaced_program_and_keep_their_runs() {
+    let home = StoryHome::new();
+    home.install_program();
+    let (mut up, gate) = (home.up(""), home.path().join("gate"));
+    let wait =
+        format!("echo once >> {0}.log; until test -e {0}; do sleep 0.05; done; cat {0}.log", gate.display());
+    home.job("j.yml", &wait, "");
+    home.run("submit j.yml --name j").ok();
+    home.until("run show j -o json", |run| run["state"] == "Running");
+    home.install_program();
+    up.signal("KILL");
+    assert_eq!(up.ended(), -1);
+    drop(up);
+    let again = home.up("");
+    home.until("status -o json", |_| again.log().contains("the agent ended"));
+    fs::write(&gate, "").unwrap();
+    assert_eq!(home.run("run logs -f j").ok(), "once\n");
+}
+
+#[test]
 fn ctrl_c_waits_for_runs_and_releases_all_nodes() {
     let home = StoryHome::new();
     let mut up = home.up("");

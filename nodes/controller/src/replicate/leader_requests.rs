@@ -8,6 +8,7 @@ use crate::messages::CoreMessage;
 use crate::transfer_error::TransferError;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
+use tidegate_scheduler::version::NEWEST;
 use tidegate_scheduler::{Outcome, Refusal, stored};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::BlobData;
@@ -30,8 +31,11 @@ impl Controller {
     pub(crate) async fn ask_leader_with(
         &self,
         key: Option<RequestKey>,
-        command: ClientCommand,
+        mut command: ClientCommand,
     ) -> CommandReply {
+        if !self.leadership().borrow().leading && Box::pin(self.is_too_new(&command)).await {
+            command = command.as_environment_command().ok_or(Refusal::NotUpgraded)?;
+        }
         let keyed: (Option<RequestKey>, &ClientCommand) = (key, &command);
         let request = || PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
         let read = |reply: PeerReply| match reply {
@@ -47,6 +51,16 @@ impl Controller {
             let _in_time = timeout(LEADER_TIMEOUT, self.readable()).await;
         }
         Ok(outcome)
+    }
+
+    /// A leader of the last release cannot refuse such a command itself: it would skip the fields that it does not know.
+    async fn is_too_new(&self, command: &ClientCommand) -> bool {
+        let is_mixed = async || self.read(|core| core.state().version() < NEWEST).await.unwrap_or(false);
+        // This follower may merely lag, so it catches up before it refuses.
+        command.since() == NEWEST
+            && is_mixed().await
+            && timeout(LEADER_TIMEOUT, self.readable()).await.is_ok()
+            && is_mixed().await
     }
 
     /// Has the leader do something that changes no state. Returns `false` if it cannot do so now.

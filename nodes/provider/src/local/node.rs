@@ -127,6 +127,13 @@ impl LocalNode {
         let phase = match context.agent.find(&folder) {
             Ok(Some(agent)) => {
                 tracing::info!(node = %order.node, "found a running agent");
+                // An old agent would fail the jobs of a newer release. Its keeper holds the runs meanwhile.
+                if tidegate_os::program::has_successor(agent.id().pid) {
+                    tracing::info!(node = %order.node, "restarting the agent, whose program was replaced");
+                    if let Err(error) = agent.kill() {
+                        tracing::warn!(%error, node = %order.node, "cannot restart the agent");
+                    }
+                }
                 LocalNodePhase::Running { agent, since: now, deaths }
             }
             Ok(None) if folder.is_prepared() => LocalNodePhase::Resting { due: now, deaths },

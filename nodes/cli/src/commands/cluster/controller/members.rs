@@ -160,7 +160,11 @@ pub(crate) fn warn_of_two(controllers: &[ControllerView]) {
 /// What changes of members wait for, and what cannot be copied.
 fn remarks(controllers: &[ControllerView]) -> Vec<String> {
     let mut lines = Vec::new();
-    for ControllerView { id, role, waiting, missing, .. } in controllers {
+    let newest = controllers.iter().map(|controller| controller.supports).max().unwrap_or(0);
+    for ControllerView { id, role, waiting, missing, supports, .. } in controllers {
+        lines.extend(
+            (1..newest).contains(supports).then(|| format!("Controller c{id} runs an older release")),
+        );
         let delayed = if *role == ControllerRole::Leaving { "is not removed" } else { "does not vote" };
         lines.extend(waiting.iter().map(|why| format!("Controller c{id} {delayed} yet: {why}")));
         let error = missing.iter().flat_map(|missing| &missing.error);
