@@ -22,7 +22,6 @@ use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_store::{Digest, SeriesStore};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use utoipa::openapi::OpenApi;
 
 /// How long a request with an unknown token or role waits for the leader's word on it.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +37,6 @@ pub(crate) struct App {
     pub(crate) serving: Serving,
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
-    pub(crate) openapi: Arc<OpenApi>,
     /// This controller's samples for charts.
     pub(crate) series: Arc<SeriesStore>,
     /// The URL for clients on this machine.
@@ -52,7 +50,6 @@ impl App {
         controller: Controller,
         config: GatewayConfig,
         (listen, secure): (SocketAddr, bool),
-        openapi: OpenApi,
     ) -> App {
         let admission = AdmissionConfig {
             gpu_model: config.gpu_model.clone(),
@@ -71,7 +68,6 @@ impl App {
             serving: Serving::default(),
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
-            openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,
             config,

@@ -3,6 +3,8 @@
 use crate::app::App;
 use crate::problem::{self, ApiResult};
 use actix_web::{HttpResponse, get, web};
+use std::sync::LazyLock;
+use utoipa::openapi::OpenApi;
 
 /// Responds while the process is running. Needs no token.
 #[utoipa::path(tag = "server", security(()), responses((status = 200, description = "The process is running")))]
@@ -41,6 +43,8 @@ pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
     (status = 200, description = "The OpenAPI 3.1 document"),
 ))]
 #[get("/openapi.json")]
-pub(crate) async fn openapi(app: web::Data<App>) -> HttpResponse {
-    HttpResponse::Ok().json(&*app.openapi)
+pub(crate) async fn openapi() -> HttpResponse {
+    // Most servers are never asked for it.
+    static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(crate::routes::describe);
+    HttpResponse::Ok().json(&*DOCUMENT)
 }
