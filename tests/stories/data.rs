@@ -229,5 +229,54 @@ fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
     );
     let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/p-a";
     assert!(printed(&cluster, again)?.contains("it writes its output `o` to a datastore"));
+    each_trial_has_its_own_folder(&cluster, &files)
+}
+
+/// The first trial is the best, the second writes after it, and the third fails.
+fn each_trial_has_its_own_folder(cluster: &TestCluster, files: &std::path::Path) -> Result<()> {
+    let pipeline = "jobs:
+  t:
+    type: sweep
+    trial:
+      command: >-
+        test ${{search_space.k}} != 3 && tidegate metric loss=${{search_space.k}} && echo ${{search_space.k}} |
+        tee ${{outputs.named}}/f ${{outputs.fixed}}/f ${{outputs.file}} ${{outputs.own}}/f ${{outputs.model}}/f
+    outputs:
+      named: {type: uri_folder, name: best, path: 'azureml://datastores/disk/paths/${{name}}'}
+      fixed: {type: uri_folder, path: 'azureml://datastores/disk/paths/fixed/'}
+      file: {type: uri_file, path: 'azureml://datastores/disk/paths/one/f.txt'}
+      own: {type: uri_folder, path: 'azureml://datastores/workspaceblobstore/paths/own'}
+      model: {type: custom_model, name: m}
+    search_space: {k: {type: choice, values: [1, 2, 3]}}
+    sampling_algorithm: grid
+    objective: {goal: minimize, primary_metric: loss}
+    limits: {max_concurrent_trials: 1}
+  use:
+    command: cat ${{inputs.a}}/f ${{inputs.b}}/f ${{inputs.c}}
+    inputs:
+      a: ${{parent.jobs.t.outputs.named}}
+      b: ${{parent.jobs.t.outputs.fixed}}
+      c: ${{parent.jobs.t.outputs.file}}
+";
+    let disk = "azureml://datastores/disk/paths";
+    cluster.home().write("s.yml", pipeline)?;
+    let remote_model = format!("submit s.yml --set jobs.t.outputs.model.path={disk}/m");
+    refused(cluster, &remote_model, "remove `path` or `name`")?;
+    printed(cluster, "submit s.yml --name s --wait")?;
+    assert_eq!(printed(cluster, "run logs s-use")?, "1\n1\n1\n");
+    for file in ["s-t-2/f", "fixed/s-t-2/f", "one/s-t-2/f.txt"] {
+        assert_eq!(fs::read_to_string(files.join(file))?, "2\n");
+    }
+    assert_eq!(printed(cluster, &format!("data cp {OWN}/own/s-t-1/f -"))?, "1\n");
+    assert_eq!(cluster.json(["data", "show", "best"])?["definition"]["path"], format!("{disk}/s-t-1"));
+    let lineage = cluster.json(["model", "show", "m"])?["definition"]["lineage"].take();
+    assert_eq!([&lineage["run"], &lineage["inputs"]["k"]], [&json!("s-t-1"), &json!(1)]);
+    for (run, words) in [("s", "run s-t-3 below a step failed"), ("s-t", "paths/fixed/s-t-1")] {
+        let result = cluster.json(["run", "show", run])?["result"].to_string();
+        assert!(result.contains(words), "{result}");
+    }
+    for run in ["s", "s-t", "s-t-3"] {
+        refused(cluster, &format!("run retry {run}"), "submit the file of s again")?;
+    }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Admits a pipeline: compiles it, admits each of its steps, and stores the plan.
 
 use crate::admission::blocking;
+use crate::data::job_paths::REMOTE_MODEL;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::check_passwords;
@@ -14,7 +15,9 @@ use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Subm
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
-use tidegate_spec::{CompiledPipeline, PipelineDocument, PipelinePlan, PlannedStep, SpecError, SpecProblem};
+use tidegate_spec::{
+    CompiledPipeline, DataAddress, PipelineDocument, PipelinePlan, PlannedStep, SpecError, SpecProblem,
+};
 use tidegate_store::Digest;
 
 /// The keys of a pipeline that its run shows, beside those that a command job has too.
@@ -155,7 +158,11 @@ impl Submissions<'_> {
                 pinned["tidegate"] = settings.clone();
             }
             step.job = pinned;
-            name_remote_outputs(step, &parent.name);
+            if step.sweep.is_some() {
+                separate_trials(&mut step.job);
+            } else {
+                name_remote_outputs(step, &parent.name);
+            }
             let new: Vec<String> = more.into_iter().filter(|warning| !warnings.contains(warning)).collect();
             warnings.extend(new);
         }
@@ -171,6 +178,29 @@ pub fn fill_name(job: &mut Value, name: &str) {
             *text = text.replace("${{name}}", name);
         }
     }
+}
+
+/// Puts `${{name}}` into each path of an output that lacks it, so that no trial replaces the files of another.
+fn separate_trials(trial: &mut Value) {
+    let outputs = trial.get_mut("outputs").and_then(Value::as_object_mut);
+    for output in outputs.into_iter().flat_map(|all| all.values_mut()) {
+        if let Some(address) = output["path"].as_str().filter(|it| !it.contains("${{name}}")) {
+            output["path"] = in_own_folder(address, output["type"] == "uri_file").into();
+        }
+    }
+}
+
+fn in_own_folder(address: &str, is_file: bool) -> String {
+    let address = address.trim_end_matches('/');
+    let (folder, file) = match DataAddress::bucket(address).or_else(|| DataAddress::parse(address)) {
+        // The top of a datastore may be written without `paths`.
+        Some(DataAddress::Datastore { name, path }) if path.is_empty() => {
+            return format!("azureml://datastores/{name}/paths/${{{{name}}}}");
+        }
+        Some(DataAddress::Bucket { path, .. }) if path.is_empty() => (address, ""),
+        _ => address.split_at(address.rfind('/').filter(|_| is_file).unwrap_or(address.len())),
+    };
+    format!("{folder}/${{{{name}}}}{file}")
 }
 
 /// Later steps read these outputs by their addresses, so the addresses are fixed now.
@@ -276,6 +306,10 @@ fn check_names(
         let key = AssetKey::new(&parent.workspace, model.asset_kind(), &model.name);
         let change = AssetChange::Put { version: None, definition: b"{}".to_vec(), blobs: Vec::new() };
         let at = format!("job.{}", compiled.key_of_model(position, index));
+        let is_remote = model.output.as_ref().is_some_and(|output| step.remote_output(output).is_some());
+        if is_remote && key.kind == AssetKind::MODEL {
+            return Err(AdmissionError::new(AdmissionFault::Definition(REMOTE_MODEL.to_owned()), at));
+        }
         try_out(state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))
             .map_err(|refusal| AdmissionError::new(refusal, at))?;
     }

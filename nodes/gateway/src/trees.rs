@@ -10,6 +10,7 @@ pub(crate) mod preview;
 pub(crate) mod publishable;
 pub(crate) mod published;
 mod results;
+pub(crate) mod retry;
 pub(crate) mod reuse;
 pub(crate) mod run_token;
 mod step;
@@ -81,7 +82,12 @@ async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: 
     };
     loop {
         match events.recv().await {
-            Ok(event) if !concerns(&event.what) => {}
+            Ok(event) if !concerns(&event.what) => {
+                // Otherwise each short run of a busy cluster would wake this thread.
+                if !has_parents && events.is_empty() {
+                    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                }
+            }
             Ok(_) | Err(RecvError::Lagged(_)) => break,
             Err(RecvError::Closed) => return false,
         }

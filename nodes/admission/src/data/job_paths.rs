@@ -18,6 +18,9 @@ use tidegate_spec::{
 };
 use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 
+pub(crate) const REMOTE_MODEL: &str =
+    "a registered model keeps its files in the cluster's store; remove `path` or `name`";
+
 /// Whether [`pin`] has anything to do. It is cheap, since every job is asked.
 pub(crate) fn may_have_data(job: &Value) -> bool {
     let entries = |key| job[key].as_object().into_iter().flat_map(Map::iter);
@@ -245,9 +248,7 @@ impl DataPinner<'_> {
                     return Err(wrong("an output cannot go to a web address; name a datastore"));
                 }
                 DataPlace::Remote(_) if is_model && output.name.is_some() => {
-                    return Err(wrong(
-                        "a registered model keeps its files in the cluster's store; remove `path` or `name`",
-                    ));
+                    return Err(wrong(REMOTE_MODEL));
                 }
                 DataPlace::Remote(path) => {
                     if is_array && !self.is_step {

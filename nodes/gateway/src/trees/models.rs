@@ -2,6 +2,7 @@
 
 use super::pipeline::OpenPipeline;
 use super::results::output_of;
+use super::sweep::best_trial;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
 use crate::routes::assets::{added, command, data, models};
@@ -21,8 +22,11 @@ pub(super) async fn register(
     wanted: &ModelToRegister,
 ) -> ApiResult<String> {
     let (app, parent) = (pipeline.app, pipeline.id);
+    let step = app.read(move |core| core.state().trees().step_at(parent, position)).await?;
+    let step = step.ok_or_else(|| internal("the step is gone"))?;
+    // The lineage needs the run that has made the files.
+    let step = best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
     let look = move |core: &Core| {
-        let step = core.state().trees().step_at(parent, position)?;
         let is_reused = core.state().trees().step(step)?.reused_from.is_some();
         Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
     };

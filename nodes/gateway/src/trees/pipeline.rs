@@ -245,13 +245,11 @@ impl<'a> OpenPipeline<'a> {
     }
 }
 
-/// Whether all steps were reused, and the first run that a step has submitted and that has failed.
+/// Whether all steps were reused, and the first run below a step that has failed, such as a trial.
 fn below(state: &State, pipeline: RunId) -> (bool, Option<String>) {
     let steps = || state.trees().children(pipeline);
     let is_reused =
         steps().all(|step| state.trees().step(step).is_some_and(|step| step.reused_from.is_some()));
-    let runs = steps().flat_map(|step| state.descendants(step));
-    // A sweep has said itself which of its trials failed.
-    let mut runs = runs.filter(|run| state.trees().trial(*run).is_none()).filter_map(|run| state.run(run));
+    let mut runs = steps().flat_map(|step| state.descendants(step)).filter_map(|run| state.run(run));
     (is_reused, runs.find(|run| run.ending() == Some(Ending::Failed)).map(|run| run.name.to_string()))
 }

@@ -5,6 +5,7 @@ use super::results::output_of;
 use super::{is_passing, reuse};
 use crate::app::App;
 use crate::problem::{ApiResult, internal, not_found};
+use crate::routes::assets::data::source::remote_output;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_admission::{Submissions, SubmitPurpose};
@@ -136,13 +137,36 @@ async fn sweep_run(
 
 /// The step's job with the addresses of the outputs that it reads. No file is copied.
 async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ApiResult<Value> {
-    let (job, needs_empty) = fill(&pipeline.plan, step, &pipeline.results(step.needs()).await?)?;
+    let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.results(step.needs()).await?)?;
+    for (input, hole) in &step.holes {
+        if let Some(address) = address_of_best(pipeline, &hole.from).await? {
+            job["inputs"][input]["path"] = address.into();
+        }
+    }
     if needs_empty {
         let (app, workspace) = (pipeline.app, &pipeline.submit.workspace);
         let stored = app.controller.blobs().put_many(vec![FolderTree::default().encode()]).await?;
         app.admission.note_upload(&pipeline.owner, Some(workspace), stored).await?;
     }
     Ok(job)
+}
+
+/// Where the best trial has written an output, if it is that of a sweep and goes to a datastore.
+async fn address_of_best(pipeline: &OpenPipeline<'_>, from: &StepOutput) -> ApiResult<Option<String>> {
+    let (step, parent, position) = (&pipeline.plan.steps[from.step], pipeline.id, from.step as u32);
+    let output = from.output.as_ref().filter(|it| step.sweep.is_some() && step.remote_output(it).is_some());
+    let Some(output) = output else { return Ok(None) };
+    let name =
+        move |state: &State| Some(state.run(state.trees().step_at(parent, position)?)?.name.to_string());
+    let sweep = pipeline.app.read(move |core| name(core.state())).await?.unwrap_or_default();
+    let address = format!("azureml://jobs/{sweep}/outputs/{output}");
+    match remote_output(pipeline.app, &pipeline.submit.workspace, &address).await? {
+        Some((_, address)) => Ok(Some(address)),
+        None => Err(not_found(format!(
+            "step {} has no best trial whose output `{output}` could be read; give it an `objective`",
+            step.name
+        ))),
+    }
 }
 
 /// Also returns whether the job reads the empty folder, which may not be stored.

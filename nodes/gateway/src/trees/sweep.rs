@@ -4,14 +4,17 @@ pub(crate) mod facts;
 mod start;
 pub(crate) mod words;
 
-use super::pipeline::{OpenPipeline, send};
+use super::pipeline::{OpenPipeline, plan_of_run, send};
 use super::{is_passing, models};
+use crate::app::App;
 use crate::problem::{ApiResult, internal};
 use crate::routes::pools::costs;
 use facts::{SweepSnapshot, TrialCurves};
 use start::TrialStarter;
 use std::time::Duration;
+use tidegate_scheduler::Core;
 use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, TrialPhase};
 use tidegate_spec::SweepSettings;
@@ -99,6 +102,22 @@ async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSna
     send(app, command).await
 }
 
+/// The trial whose outputs a run has, and its name, if the run is a completed sweep with an objective.
+pub(crate) async fn best_trial(app: &App, id: RunId) -> ApiResult<Option<(RunId, String)>> {
+    let is_completed_parent = move |core: &Core| {
+        core.state().has_steps(id)
+            && core.state().run(id).and_then(|it| it.ending()) == Some(Ending::Completed)
+    };
+    if !app.read(is_completed_parent).await? {
+        return Ok(None);
+    }
+    let plan = plan_of_run(app, id).await?;
+    let Some((sweep, _)) = plan.sweep() else { return Ok(None) };
+    let now = SweepSnapshot::take(app, id).await?;
+    let best = now.best(sweep, &now.values(app, sweep).await?);
+    Ok(best.and_then(|at| Some((now.runs[at as usize]?, now.name(at)))))
+}
+
 /// A sweep has the outputs of its best trial, and registers that trial's models.
 async fn result(
     parent: &OpenPipeline<'_>,
@@ -130,12 +149,19 @@ async fn result(
     };
     let value = words::number(values[best as usize].0);
     why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
+    for trial in &parent.plan.steps {
+        for (output, _) in trial.job["outputs"].as_object().into_iter().flatten() {
+            let address = trial.remote_output(output).map(|it| it.replace("${{name}}", &now.name(best)));
+            why.extend(address.map(|address| format!("the output `{output}` is at {address}")));
+        }
+    }
     let mut ending = Ending::Completed;
     for model in parent.plan.steps.iter().flat_map(|trial| &trial.models) {
         match models::register(parent, best, model).await {
             Err(problem) if !is_passing(&problem) => {
                 ending = Ending::Failed;
-                why.insert(0, format!("model {} was not registered: {}", model.name, problem.detail));
+                let kind = model.asset_kind();
+                why.insert(0, format!("{kind} {} was not registered: {}", model.name, problem.detail));
             }
             done => why.push(done?),
         }

@@ -5,7 +5,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::run_token;
+use crate::trees::{self, run_token};
 use actix_web::{HttpResponse, post, web};
 use serde::Deserialize;
 use tidegate_api::Touched;
@@ -77,5 +77,6 @@ fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery
 }
 
 async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientCommand) -> ApiResult<u64> {
-    Ok(if let Outcome::Touched { elements } = app.ask(caller, key, command).await? { elements } else { 0 })
+    let outcome = trees::retry::ask(app, caller, key, command).await?;
+    Ok(if let Outcome::Touched { elements } = outcome { elements } else { 0 })
 }

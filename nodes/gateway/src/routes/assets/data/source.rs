@@ -4,6 +4,7 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, not_found};
 use crate::routes::assets::models;
+use crate::trees::sweep::best_trial;
 use crate::{history_view, live_view};
 use actix_web::web;
 use std::path::Path;
@@ -76,6 +77,10 @@ pub(crate) async fn remote_output(
     let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
     // The name may also be an id of MLflow's API.
     let Ok(run) = live_view::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
+    let (run, name) = match best_trial(app, run.id).await? {
+        Some((_, trial)) => (live_view::run(app, workspace.to_owned(), trial.clone()).await?, trial),
+        None => (run, name.to_owned()),
+    };
     let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).ok();
     let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output)) else {
         return Ok(None);
@@ -86,7 +91,8 @@ pub(crate) async fn remote_output(
         )));
     }
     let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
-    Ok(Some((name.to_owned(), whole.trim_end_matches('/').replace("${{name}}", name))))
+    let whole = whole.trim_end_matches('/').replace("${{name}}", &name);
+    Ok(Some((name, whole)))
 }
 
 /// Why this controller does not open a store for the caller.
