@@ -185,6 +185,7 @@ impl Original {
         // It stays in standby, and its runs do not delay its end.
         ensure!(new.stop()?.success());
         new.restart()?;
+        ensure!(new.log().contains("next  no run starts in standby"), "{}", new.log());
         says(&new.tidegate(["status"])?, &["--take-over"])?;
         says(&new.tidegate(["run", "explain", "held"])?, &["--take-over"])?;
         ensure!(new.state("held")? == "Queued" && new.agents()?.is_empty());

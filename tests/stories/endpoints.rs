@@ -20,6 +20,9 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     let register =
         |text| said(&format!("model register m {} --alias best", home.write("w.txt", text)?.display()));
     register("one")?;
+    cluster
+        .tidegate(["submit", &cluster.job("command: 'false'")?, "--name", "own", "--wait"])?
+        .ended_with(1)?;
     let deploy =
         format!("deploy m@best --idle-time 1s --script {}", home.write("src/score.py", script)?.display());
     let curl = said(&deploy)?.stdout;
@@ -57,6 +60,9 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     ] {
         assert!(metrics.contains(line), "{line}: {metrics}");
     }
+    assert!(said("run explain last")?.stderr.contains("`tidegate logs own`"), "an instance is not `last`");
+    assert!(said("deployment list")?.stdout.contains("m:2"));
+    assert!(said("model delete m@best")?.stderr.contains("endpoint m still has a deployment of it"));
     said("endpoint delete m")?;
     let left = || Ok(cluster.caller()?.get("/deployments")?.json::<Value>()?["items"].take());
     wait::until_value("all to be gone", left, |all| *all == json!([]))?;

@@ -141,7 +141,7 @@ fn at_the_deadline_of_a_drain_a_run_saves_its_work_and_goes_on_elsewhere() -> Re
         "{node}"
     );
     let listed = cluster.tidegate(["node", "list"])?.succeeded()?;
-    assert!(listed.stdout.contains("drained: new disks; its runs are stopped in "), "{listed}");
+    assert!(listed.stdout.contains("draining: new disks; its runs are stopped in "), "{listed}");
 
     cluster.tidegate(["node", "drain", "small", "--deadline", "400d"])?.ended_with(3)?;
     cluster.tidegate(["node", "drain", "small", "--deadline", "1s"])?.succeeded()?;

@@ -132,7 +132,8 @@ async fn serve(
     if saves_context {
         other_servers::register(&context);
     }
-    server::announce_up(format, &servers, data, &pool, retention)?;
+    // A restored folder has one controller, so this is no standby.
+    server::announce_up(format, &servers, data, &pool, retention, false)?;
     let mut reachable = supervisor.active_slots();
     reachable.retain(|slot| !slot.http.ip().is_loopback());
     if let Some(fingerprint) = fingerprint.filter(|_| !reachable.is_empty()) {

@@ -17,7 +17,7 @@ mod tests {
         for (text, seconds) in [("0s", 0), ("90", 90), ("45m", 2700), ("1h30m", 5400), ("2d", 172_800)] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["", "soon", "1.5h", "-1s"] {
+        for text in ["", "soon", "1,5h", "-1s"] {
             assert!(duration(text).is_err_and(|error| error.contains("such as 90s")), "{text}");
         }
     }

@@ -13,6 +13,7 @@ mod duration;
 mod error;
 mod exec;
 mod failures;
+mod file_argument;
 mod follow;
 mod global_options;
 mod help;

@@ -102,8 +102,12 @@ impl Client {
     }
 
     /// The data folder of the servers, if `tidegate up` of this user has started them.
-    pub fn data_folder(&self) -> Option<&std::path::Path> {
-        self.sender.data.as_deref()
+    pub fn data_folder(&self) -> Result<Option<std::path::PathBuf>, ClientError> {
+        // A client that was given both server and token has read no context.
+        Ok(match (&self.sender.data, crate::context::Contexts::of_user()) {
+            (None, Ok(contexts)) => contexts.find_known(self.servers())?.and_then(|context| context.data),
+            (known, _) => known.clone(),
+        })
     }
 
     pub fn servers(&self) -> &[String] {

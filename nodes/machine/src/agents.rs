@@ -6,6 +6,7 @@
 use crate::error::MemberError;
 use crate::folder::MachineFolder;
 use crate::leaving::{remove_nodes, remove_nodes_and_tell};
+use crate::reach::wait_until_moved;
 use crate::rented::RentedMachine;
 use crate::standing::{MachineStanding, refresh};
 use anyhow::{Context as _, anyhow};
@@ -55,6 +56,7 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
             Agents { folder: folder.clone(), vm, events, running, failed, asking, next_question: None };
         member.nodes.iter().try_for_each(|node| agents.start(*node))?;
         agents.ask_controllers()?;
+        agents.watch_addresses()?;
         agents.supervise(arriving).await
     })?;
     match ended {
@@ -144,6 +146,19 @@ impl Agents {
         let (folder, events) = (self.folder.clone(), self.events.clone());
         let ask = move || drop(events.send(MachineEvent::Standing(refresh(&folder))));
         thread::Builder::new().name("renewal".to_owned()).spawn(ask).context("cannot start a thread")?;
+        Ok(())
+    }
+
+    /// Asks the controllers ahead of time whenever their addresses seem to have changed.
+    fn watch_addresses(&self) -> anyhow::Result<()> {
+        let (folder, events) = (self.folder.clone(), self.events.clone());
+        let watch = move || {
+            while !events.is_closed() {
+                wait_until_moved(&folder);
+                drop(events.send(MachineEvent::AskControllers));
+            }
+        };
+        thread::Builder::new().name("addresses".to_owned()).spawn(watch).context("cannot start a thread")?;
         Ok(())
     }
 

@@ -17,9 +17,7 @@ use tidegate_api::{
 use tidegate_client::{ClientError, ConnectAdvice};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
-use tidegate_worker::{
-    Accelerator, Capacity, HealthCheckSettings, Machine, remove_node, unreachable_controllers,
-};
+use tidegate_worker::{Accelerator, Capacity, HealthCheckSettings, Machine, remove_node};
 
 /// How long the controllers may take to answer. Another five seconds may go into their UDP port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
@@ -249,9 +247,7 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
 
 /// Agents connect by UDP, which a firewall may drop although HTTPS works.
 fn check_port(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
-    let Some(node) = member.nodes.first() else { return Ok(()) };
-    let errors = unreachable_controllers(&folder.worker(*node)?).map_err(anyhow::Error::from)?;
-    let Some(first) = errors.first() else { return Ok(()) };
+    let Some(first) = folder.why_unreachable(member)? else { return Ok(()) };
     note(format!("this machine is a member of cluster {}, but its agent cannot connect", member.cluster));
     Err(MemberError::Unreachable(format!(
         "{first}; let this machine send UDP to that port. Then start the agent with `tidegate worker run`: a new token is not \

@@ -8,6 +8,7 @@ mod folder;
 mod joining;
 mod leaving;
 mod node_files;
+mod reach;
 mod rented;
 mod service;
 mod standing;

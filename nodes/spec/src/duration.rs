@@ -1,9 +1,9 @@
 //! Parses durations such as `1h30m`, and reads and writes ISO 8601 durations.
 
 /// The units and their seconds, the longest first.
-const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
+const UNITS: [(char, u64); 5] = [('w', 604_800), ('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 
-/// Parses a duration such as `90s`, `45m`, `45min`, `2h`, `1d` or `1h30m` into seconds; a bare number is seconds.
+/// Parses a duration such as `90s`, `45m`, `45min`, `1.5h`, `1d`, `2w` or `1h30m` into seconds; a bare number is seconds.
 pub fn parse_duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if let Ok(number) = text.parse() {
@@ -11,12 +11,16 @@ pub fn parse_duration(text: &str) -> Option<u64> {
     }
     let (mut rest, mut total, mut units) = (text, 0_u64, UNITS.iter());
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit())?;
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (digits, unit) = (&rest[..end], rest[end..].chars().next()?);
         let length = if rest[end..].starts_with("min") { "min".len() } else { unit.len_utf8() };
         // Each unit may appear once, in descending order: `30m1h` is refused.
         let (_, factor) = units.find(|(name, _)| *name == unit)?;
-        total = total.checked_add(digits.parse::<u64>().ok()?.checked_mul(*factor)?)?;
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let scale = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
+        let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(*factor)?;
+        // A part of a second would be dropped in silence.
+        total = total.checked_add(scaled.is_multiple_of(scale).then_some(scaled / scale)?)?;
         rest = &rest[end + length..];
     }
     (!text.is_empty()).then_some(total)
@@ -53,7 +57,7 @@ pub(crate) fn iso8601_millis(text: &str) -> Option<u64> {
     let rest = text.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?.to_lowercase();
     let (days, time) = rest.split_once('t').unwrap_or((&rest, ""));
     let mut seconds = 0.0;
-    for (mut rest, units) in [(days, &UNITS[..1]), (time, &UNITS[1..])] {
+    for (mut rest, units) in [(days, &UNITS[1..2]), (time, &UNITS[2..])] {
         for (unit, factor) in units {
             if let Some((count, after)) = rest.split_once(*unit) {
                 seconds += count.parse::<f64>().ok().filter(|it| (0.0..1e12).contains(it))? * *factor as f64;
@@ -81,10 +85,12 @@ mod tests {
             ("1d2h3m4s", Some(93_784)),
             ("", None),
             ("m", None),
-            ("1.5h", None),
+            ("1.5h", Some(5_400)),
+            ("1.5s", None),
+            ("1.5.0h", None),
             ("30m1h", None),
             ("1h1h", None),
-            ("1w", None),
+            ("1w", Some(604_800)),
             ("-1s", None),
             ("99999999999999999999d", None),
             ("9999999999999999999d", None),

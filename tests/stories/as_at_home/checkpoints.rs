@@ -101,7 +101,10 @@ fn a_forced_stop_gives_notice_and_keeps_what_a_program_saves_then() -> Result<()
     cluster.tidegate(["submit", &file, "--name", "train"])?.succeeded()?;
     let log = || Ok(cluster.tidegate(["logs", "train"])?.stdout);
     wait::until_value("the program", log, |log| log == "ready\n")?;
-    cluster.tidegate(["down", "--force"])?.succeeded()?;
+    let token = fs::read_to_string(cluster.data().join("token"))?;
+    cluster
+        .tidegate(["down", "--force", "--server", &cluster.url(), "--token", token.trim()])?
+        .succeeded()?;
     assert!(cluster.wait_for_end()?.success());
     cluster.restart()?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");

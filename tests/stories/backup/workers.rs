@@ -1,7 +1,7 @@
 //! Machines that joined follow a restored controller without a restart of their agents, and refuse the one that it replaced.
 
 use std::fs::{self, File};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
@@ -35,12 +35,18 @@ impl LoopbackSite {
     fn choose_address(&mut self) -> Result<String> {
         let listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
         let http = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        self.url = format!("https://{http}");
+        self.configure(listen)?;
+        Ok(listen.to_string())
+    }
+
+    fn configure(&self, listen: SocketAddr) -> Result<()> {
+        let http = self.url.trim_start_matches("https://");
         self.home.write(
             "c1.toml",
             format!("data = 'c1'\nlisten = '{listen}'\nhttp = '{http}'\nhttp_tls = true\n"),
         )?;
-        self.url = format!("https://{http}");
-        Ok(listen.to_string())
+        Ok(())
     }
 
     fn log_in(&self) -> Result<()> {
@@ -184,7 +190,7 @@ impl LoopbackSite {
         self.wait_until_left("w2")?;
         says(&self.run("backup create newer")?.ended_with(2)?, &["changes that this cluster lacks"])?;
         copy_folder(&self.path("nightly"), &self.path("continued"))?;
-        self.json("backup create continued")?;
+        says(&self.run("backup create continued")?.succeeded()?, &["replaces the backup as of"])?;
         self.home.write("end", "")?;
         let long = self.wait_for("long", "Completed")?;
         ensure!(long["attempts"].as_array().map(Vec::len) == Some(1), "{long}");
@@ -214,6 +220,22 @@ impl LoopbackSite {
         self.join("w1", "w1")?.succeeded()?;
         self.completes("moved", "w1")
     }
+
+    /// `tidegate up` on loopback takes any free UDP port for a restored folder.
+    fn is_restored_at_the_same_url_with_another_port(&mut self) -> Result<()> {
+        self.json("backup create latest")?;
+        let listen = UdpSocket::bind("127.0.0.1:0")?;
+        self.kill()?;
+        says(&self.run("worker status --data w1")?, &["not connected"])?;
+        fs::remove_dir_all(self.path("c1"))?;
+        self.json("backup restore latest --data c1 --take-over")?;
+        self.configure(listen.local_addr()?)?;
+        drop(listen);
+        self.start()?;
+        self.completes("found-again", "w1")?;
+        ensure!(self.json("worker status --data w1")?["unreachable"].is_null());
+        Ok(())
+    }
 }
 
 impl Drop for LoopbackSite {
@@ -237,7 +259,8 @@ fn workers_follow_a_restored_controller_and_not_the_deposed_one() -> Result<()> 
         site.starts_from_a_copied_folder().context("a copied folder")?;
         site.waits_in_standby_and_takes_over().context("standby")?;
         site.refuses_the_deposed_controller().context("the deposed controller")?;
-        site.is_restored_again_at_another_address().context("another address")
+        site.is_restored_again_at_another_address().context("another address")?;
+        site.is_restored_at_the_same_url_with_another_port().context("another UDP port")
     };
     story().with_context(|| {
         ["c1.log", "w1.log"].map(|log| fs::read_to_string(site.path(log)).unwrap_or_default()).concat()

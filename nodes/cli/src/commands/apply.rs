@@ -36,7 +36,7 @@ pub(crate) struct ApplyArgs {
     #[arg(short, long, value_name = "FILE|FOLDER")]
     file: Vec<PathBuf>,
     /// Also apply the folders within folders, except hidden ones
-    #[arg(short = 'R', long)]
+    #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
     /// Change nothing; say what would happen
     #[arg(long)]

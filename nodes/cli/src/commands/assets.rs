@@ -14,11 +14,11 @@ pub(super) use file::AssetFile;
 pub(crate) use subcommands::AssetSubcommand;
 
 use crate::error::CliError;
+use crate::file_argument::FileArgument;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::Args;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use tidegate_api::{AssetView, PutEffect};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
@@ -26,8 +26,8 @@ use tidegate_scheduler::asset::{AssetKind, LATEST};
 #[derive(Debug, Args)]
 #[command(disable_version_flag = true)]
 pub(crate) struct AssetApplyArgs {
-    /// YAML file with the definition
-    file: PathBuf,
+    #[command(flatten)]
+    file: FileArgument,
     #[arg(short, long)]
     name: Option<String>,
     #[arg(long)]
@@ -36,9 +36,10 @@ pub(crate) struct AssetApplyArgs {
 
 impl AssetApplyArgs {
     fn run(self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let mut file = AssetFile::read(kind, &self.file)?;
+        let path = self.file.path();
+        let mut file = AssetFile::read(kind, &path)?;
         let Some(name) = self.name.or(file.name.take()) else {
-            let file = self.file.display();
+            let file = path.display();
             return Err(CliError::Usage(format!("{file} has no `name`; give one with `--name NAME`")));
         };
         file.put.version = self.version.or(file.put.version);
@@ -164,6 +165,15 @@ impl AssetDeleteArgs {
                 if kind == AssetKind::MODEL { &model::to_delete(client, name, version)? } else { version };
             client.delete_asset(kind, name, version)?;
             note(format_args!("{kind} {name}:{version} is deleted"));
+            if kind == AssetKind::MODEL {
+                let model = Some(format!("{name}:{version}"));
+                let endpoints = client.endpoints()?.items;
+                for endpoint in
+                    endpoints.iter().filter(|it| it.deployments.iter().any(|it| it.model == model))
+                {
+                    note(format_args!("warning: endpoint {} still has a deployment of it", endpoint.name));
+                }
+            }
         }
         Ok(())
     }

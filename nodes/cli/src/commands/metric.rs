@@ -29,7 +29,7 @@ pub(crate) struct MetricArgs {
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     param: Vec<String>,
     /// Tags of the run
-    #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
+    #[arg(long, value_name = "KEY=VALUE", num_args = 1..)]
     tag: Vec<String>,
 }
 

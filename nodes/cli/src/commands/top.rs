@@ -27,13 +27,13 @@ pub(crate) struct TopArgs {
     /// Only show this run, and its nodes
     name: Option<String>,
     /// Only show runs and nodes of this pool
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Print once and exit, as when the output is not a terminal
     #[arg(long)]
     once: bool,
     /// Time between two updates, at least a second
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = interval, conflicts_with = "once")]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = interval, conflicts_with = "once")]
     interval: Duration,
 }
 
@@ -146,7 +146,7 @@ fn node_row(node: &NodeView) -> [String; 8] {
     [
         name,
         node.pool.clone(),
-        node.state.to_string(),
+        super::capacity::node::shown_state(node).to_string(),
         node.runs.len().to_string(),
         cpu,
         memory,

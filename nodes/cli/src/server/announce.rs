@@ -5,6 +5,7 @@ use crate::output::{self, OutputFormat, note};
 use crate::table::count;
 use serde::Serialize;
 use std::path::Path;
+use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::tls::Fingerprint;
 
@@ -25,10 +26,16 @@ pub(crate) fn up(
     data: &Path,
     pool: &str,
     retention: Retention,
+    is_standby: bool,
 ) -> Result<(), CliError> {
+    let next = if is_standby {
+        format!("no run starts in standby: {}", Blocker::Standby)
+    } else {
+        "in the folder of your program: tidegate submit --stream -- COMMAND".to_owned()
+    };
     let pool = pool.replace('\n', "\n        ");
     note(format_args!(
-        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  web   the portal is at {}/; `tidegate ui` opens it signed in\n  next  in the folder of your program: tidegate submit --stream -- COMMAND\n\
+        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  web   the portal is at {}/; `tidegate ui` opens it signed in\n  next  {next}\n\
          Press Ctrl-C to stop: no more runs start, and the server waits for active ones.",
         env!("BUILD_VERSION"),
         servers.join(", "),

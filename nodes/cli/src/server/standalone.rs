@@ -54,8 +54,16 @@ async fn announce(
     if saves_context {
         other_servers::register(&context);
     }
-    let retention = controller.read(|core| core.limits().retention).await.map_err(anyhow::Error::from)?;
-    announce::up(format, &context.servers, data, pools, (retention, controller.outputs_retention()))?;
+    let look = |core: &Core| (core.limits().retention, core.state().is_standby());
+    let (retention, is_standby) = controller.read(look).await.map_err(anyhow::Error::from)?;
+    announce::up(
+        format,
+        &context.servers,
+        data,
+        pools,
+        (retention, controller.outputs_retention()),
+        is_standby,
+    )?;
     if let Some(url) = &server.public_url {
         announce::login(url, ca, &data.join(token::FILE));
     }

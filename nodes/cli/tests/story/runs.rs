@@ -107,6 +107,9 @@ fn a_run_over_quota_is_explained_and_starts_when_the_limit_is_lifted() {
     assert_eq!(home.run("run wait q").code, 0);
     assert!(home.run("run explain q").ok().contains("does not wait"));
     assert!(home.run("node list").ok().contains("n1"));
+    for command in ["list", "node list", "cancel"] {
+        assert!(home.run(&format!("{command} -p nope")).err.contains("there is no pool nope"), "{command}");
+    }
     assert_eq!(home.run("pool delete default").code, 0);
 }
 

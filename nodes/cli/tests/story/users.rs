@@ -33,6 +33,11 @@ fn two_people_share_a_server() {
     let refused = run_as(&home, &ben, "run exec long -- true");
     assert!(refused.code == 3 && refused.err.contains("belongs to ann"), "{refused:?}");
     assert_eq!(run_as(&home, &ann, "run exec long -- echo inside").ok(), "inside\n");
+    let revoked = home.run("user revoke ann");
+    assert!(revoked.err.contains("ann has open runs in workspace default: long."), "{revoked:?}");
+    home.run("user grant ann contributor").ok();
+    let still_allowed = home.run("user grant ann reader --in default");
+    assert!(still_allowed.code == 0 && !still_allowed.err.contains("warning"), "{still_allowed:?}");
     run_as(&home, &ann, "run cancel long").ok();
 
     home.run("user grant ben operator --in default").ok();
@@ -48,7 +53,10 @@ fn two_people_share_a_server() {
     let audit = home.run("audit --action run.exec").ok();
     assert!(audit.contains("ann") && audit.contains("long: echo") && !audit.contains("inside"), "{audit}");
 
-    home.run("user delete ann").ok();
+    std::fs::write(home.path().join("shop.yml"), "{name: shop, auth_mode: key}").unwrap();
+    run_as(&home, &ann, "endpoint apply shop.yml").ok();
+    let deleted = home.run("user delete ann");
+    assert!(deleted.code == 0 && deleted.err.contains("endpoint shop of ann stays"), "{deleted:?}");
     let gone = run_as(&home, &ann, "run list");
     assert!(gone.code == 3 && gone.err.contains("token is wrong or was replaced"), "{gone:?}");
 }

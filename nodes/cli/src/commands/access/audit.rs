@@ -24,7 +24,7 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Maximum number of entries to list
-    #[arg(long, default_value_t = 50)]
+    #[arg(long, value_name = "N", default_value_t = 50)]
     limit: usize,
     /// Continue a list after this position, the `next_cursor` of the previous page
     #[arg(long)]

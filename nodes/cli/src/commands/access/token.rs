@@ -29,7 +29,7 @@ pub(crate) enum TokenCommand {
     Create(TokenCreateArgs),
     /// List the tokens that can be used
     List,
-    /// Delete a token; what has joined with it stays
+    /// Delete tokens; what has joined with them stays
     Delete(TokenDeleteArgs),
 }
 
@@ -58,10 +58,10 @@ pub(crate) struct TokenCreateArgs {
     #[arg(long = "for", value_name = "WHAT", value_enum)]
     joins: JoinsArg,
     /// Pool that machines join
-    #[arg(long, value_name = "NAME", required_if_eq("joins", "worker"))]
+    #[arg(short, long, value_name = "NAME", required_if_eq("joins", "worker"))]
     pool: Option<String>,
     /// How long the token can be used, such as 30m or 2d
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1h")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1h", visible_alias = "expires")]
     ttl: Duration,
     /// How often the token can be used
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value_t = 1)]
@@ -167,14 +167,17 @@ pub(crate) fn download_command(created: &CreatedToken) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenDeleteArgs {
-    /// Id of the token, as `tidegate token list` shows it
-    id: String,
+    /// Ids of the tokens, as `tidegate token list` shows them
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<String>,
 }
 
 impl TokenDeleteArgs {
     fn run(&self, client: &Client) -> Result<(), CliError> {
-        client.delete_join_token(&self.id)?;
-        note(format_args!("token {} is deleted", self.id));
+        for id in &self.ids {
+            client.delete_join_token(id)?;
+            note(format_args!("token {id} is deleted"));
+        }
         Ok(())
     }
 }

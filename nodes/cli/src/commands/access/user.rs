@@ -8,9 +8,9 @@ use crate::table::table;
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
 use tidegate_api::{
-    RequestLimit, RoleName, RolePut, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
+    RequestLimit, RoleName, RolePut, RunState, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
-use tidegate_client::Client;
+use tidegate_client::{Client, RunSelection};
 use tidegate_scheduler::access::AccessRole;
 
 const EXAMPLES: &str = "\
@@ -19,7 +19,8 @@ Examples:
   tidegate user create ci --role contributor --in vision --requests-per-second 20 --expires 90d
   tidegate user create ben --role owner               may do everything
 
-The token is printed once. Its user gives it to `tidegate login`, or to programs in TIDEGATE_TOKEN.";
+The token is printed once. Its user gives it to `tidegate login`, or to programs in TIDEGATE_TOKEN.
+A user belongs to no team: a pool does. See the manual, Users, \"A team with quota\".";
 
 const ROLES: &str = "\
 Roles, each with the rights of those before it:
@@ -58,7 +59,7 @@ pub(crate) enum UserCommand {
     Limit(UserLimitArgs),
     /// Name the Unix user under which a user's runs execute
     Map(UserMapArgs),
-    /// Delete users; their runs go on
+    /// Delete users; their runs and endpoints stay, without their rights
     Delete(UserDeleteArgs),
 }
 
@@ -200,6 +201,7 @@ impl UserCommand {
                 for name in &names {
                     client.delete_user(name)?;
                     note(format_args!("user {name} is deleted, and its token is refused from now on"));
+                    warn_of_remains(client, name, |_| true);
                     // The server may be too old for schedules, and users may have deleted themselves.
                     if let Err(error) = crate::commands::assets::schedule::name_those_of(name, client) {
                         note(format_args!("warning: the schedules of {name} could not be listed: {error}"));
@@ -269,6 +271,47 @@ fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) 
         note(format_args!(
             "{name} is still {} in {workspace}, by a role for all workspaces; `tidegate user revoke {name}` without a workspace takes that away",
             AccessRole::from(role)
+        ));
+    }
+    if change.role < Some(RoleName::Contributor) {
+        warn_of_remains(client, name, |workspace| {
+            change.workspace.as_deref().is_none_or(|changed| changed == workspace)
+                && user.cluster.max(user.workspaces.get(workspace).copied()) < Some(RoleName::Contributor)
+        });
+    }
+    Ok(())
+}
+
+/// Names what a user leaves in the workspaces where it may no longer submit. The change is made, so a failure only warns.
+fn warn_of_remains(client: &Client, user: &str, is_lost: impl Fn(&str) -> bool) {
+    let listed = client.workspaces().map_err(CliError::from).and_then(|all| {
+        let mut lost = all.items.iter().filter(|workspace| is_lost(&workspace.name));
+        lost.try_for_each(|workspace| name_remains(client, user, &workspace.name))
+    });
+    if let Err(error) = listed {
+        note(format_args!("warning: the runs and endpoints of {user} could not be listed: {error}"));
+    }
+}
+
+fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliError> {
+    const MOST_NAMED: usize = 10;
+    let client = client.in_workspace(Some(workspace.to_owned()));
+    let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
+    let open = RunSelection { states, owner: Some(user.to_owned()), ..RunSelection::default() };
+    let runs = client.runs(&open, MOST_NAMED, None)?;
+    if !runs.items.is_empty() {
+        let names = runs.items.iter().map(|run| run.name.as_str()).collect::<Vec<_>>().join(", ");
+        let more = if runs.next_cursor.is_some() { " and more" } else { "" };
+        note(format_args!(
+            "warning: {user} has open runs in workspace {workspace}: {names}{more}. They are not stopped, but may fail: their \
+             requests, such as for logging a metric, are refused. `tidegate --workspace {workspace} cancel NAME` ends one"
+        ));
+    }
+    for endpoint in client.endpoints()?.items.iter().filter(|endpoint| endpoint.owner == user) {
+        note(format_args!(
+            "warning: endpoint {0} of {user} stays, and its keys stay valid; `tidegate --workspace {workspace} endpoint show {0}` \
+             lists them. A deployment of {user} gets no new instance until an operator applies it again",
+            endpoint.name
         ));
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use crate::commands::submit::BatchInvokeOptions;
 use crate::error::CliError;
+use crate::file_argument::FileArgument;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
@@ -35,8 +36,11 @@ pub(crate) enum BatchEndpointSubcommand {
     #[command(aliases = ["create", "update"])]
     Apply {
         /// YAML file with the endpoint
-        #[arg(required_unless_present = "name")]
+        #[arg(required_unless_present_any = ["file_option", "name"])]
         file: Option<PathBuf>,
+        /// Same as FILE, as in the `az` command line
+        #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+        file_option: Option<PathBuf>,
         /// Name of the endpoint; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
@@ -65,10 +69,11 @@ pub(crate) enum BatchEndpointSubcommand {
         /// Name of the endpoint
         name: String,
     },
-    /// Delete a batch endpoint with its deployments; their runs stay
+    /// Delete batch endpoints with their deployments; their runs stay
     Delete {
-        /// Name of the endpoint
-        name: String,
+        /// Names of the endpoints
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
     },
 }
 
@@ -77,8 +82,8 @@ pub(crate) enum BatchDeploymentSubcommand {
     /// Create or change a batch deployment from a file
     #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
     Apply {
-        /// YAML file with the deployment
-        file: PathBuf,
+        #[command(flatten)]
+        file: FileArgument,
         /// Name of the deployment; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
@@ -100,11 +105,11 @@ pub(crate) enum BatchDeploymentSubcommand {
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
-    /// Delete a batch deployment; its runs stay
+    /// Delete batch deployments; their runs stay
     Delete {
-        /// Names of the endpoint and the deployment
-        #[arg(value_name = "ENDPOINT.NAME")]
-        name: String,
+        /// Names of the deployments
+        #[arg(value_name = "ENDPOINT.NAME", required = true)]
+        names: Vec<String>,
     },
 }
 
@@ -123,8 +128,9 @@ impl BatchEndpointSubcommand {
     pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let client = &global.client()?;
         match self {
-            Self::Apply { file, name } => {
-                let (written, definition) = file.as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
+            Self::Apply { file, file_option, name } => {
+                let (written, definition) =
+                    file.or(file_option).as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
                 put(
                     ENDPOINT,
                     &name.or(written).ok_or_else(|| nameless("name", "--name"))?,
@@ -137,13 +143,13 @@ impl BatchEndpointSubcommand {
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
             Self::List => list_endpoints(format, client),
             Self::Show { name } => show(ENDPOINT, &name, format, client),
-            Self::Delete { name } => {
+            Self::Delete { names } => names.into_iter().try_for_each(|name| {
                 let default = default_of(&client.asset(ENDPOINT, &name, LATEST)?);
                 let mut own = deployments_of(&name, &client.assets(DEPLOYMENT)?.items);
                 own.sort_by_key(|deployment| *deployment == default);
                 own.iter().try_for_each(|own| delete(DEPLOYMENT, &format!("{name}.{own}"), client))?;
                 delete(ENDPOINT, &name, client)
-            }
+            }),
         }
     }
 }
@@ -152,7 +158,7 @@ impl BatchDeploymentSubcommand {
     pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
             Self::Apply { file, name, endpoint, model, set_default: is_default } => {
-                let (file, definition, upload) = read_deployment(&file, model.as_deref())?;
+                let (file, definition, upload) = read_deployment(&file.path(), model.as_deref())?;
                 let name = name.or(file.name.clone()).ok_or_else(|| nameless("name", "--name"))?;
                 let endpoint = endpoint
                     .or(file.endpoint.clone())
@@ -179,7 +185,7 @@ impl BatchDeploymentSubcommand {
                 table(["NAME", "SCORES WITH", "APPLIED"], page.items.iter().map(deployment_row))
             }),
             Self::Show { name } => show(DEPLOYMENT, &name, format, client),
-            Self::Delete { name } => delete(DEPLOYMENT, &name, client),
+            Self::Delete { names } => names.iter().try_for_each(|name| delete(DEPLOYMENT, name, client)),
         }
     }
 }

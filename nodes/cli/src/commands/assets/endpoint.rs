@@ -7,6 +7,7 @@ mod view;
 use super::AssetFile;
 use crate::commands::submit::BatchInvokeOptions;
 use crate::error::CliError;
+use crate::file_argument::FileArgument;
 use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
@@ -31,8 +32,8 @@ pub(crate) enum EndpointSubcommand {
     /// Create or change an endpoint from a file; its keys stay, and so does traffic that the file does not name
     #[command(aliases = ["create", "update"])]
     Apply {
-        /// YAML file with the endpoint
-        file: PathBuf,
+        #[command(flatten)]
+        file: FileArgument,
         /// Name of the endpoint; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
@@ -135,7 +136,8 @@ impl EndpointSubcommand {
     pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let client = &global.client()?;
         match self {
-            EndpointSubcommand::Apply { file: path, name } => {
+            EndpointSubcommand::Apply { file, name } => {
+let path = file.path();
                 let file = AssetFile::read(AssetKind::ENDPOINT, &path)?;
                 let nameless = || {
                     CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))

@@ -2,11 +2,11 @@
 
 use super::AssetFile;
 use crate::error::CliError;
+use crate::file_argument::FileArgument;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, table};
 use clap::{Command, Subcommand};
 use serde_json::json;
-use std::path::PathBuf;
 use tidegate_api::{AssetPut, AssetView, ScheduleStatus, ScheduledTime};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
@@ -24,8 +24,8 @@ pub(crate) enum ScheduleSubcommand {
     /// Create or change a schedule from a file
     #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
     Apply {
-        /// YAML file with the schedule
-        file: PathBuf,
+        #[command(flatten)]
+        file: FileArgument,
         /// Name of the schedule; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
@@ -73,7 +73,8 @@ impl ScheduleSubcommand {
         let brief =
             |status: ScheduleStatus| format.print(&status, |it| format!("{}: {}", it.name, outlook(it)));
         match self {
-            ScheduleSubcommand::Apply { file: path, name } => {
+            ScheduleSubcommand::Apply { file, name } => {
+                let path = file.path();
                 let file = AssetFile::read(AssetKind::SCHEDULE, &path)?;
                 let nameless = || {
                     CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))

@@ -39,10 +39,10 @@ impl NodeCommand {
 #[derive(Debug, Args)]
 pub(crate) struct NodeListArgs {
     /// Only list nodes of this pool
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Maximum number of nodes to list
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, value_name = "N", default_value_t = 1000)]
     limit: usize,
     /// Continue a list after this position, the `next_cursor` of the previous page
     #[arg(long)]
@@ -53,6 +53,9 @@ impl NodeListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let (pool, cursor) = (self.pool.clone(), self.cursor.clone());
         let page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
+        if page.items.is_empty() {
+            super::pool::note_if_unknown(self.pool.as_deref(), client)?;
+        }
         crate::commands::run::list::note_next_page(&page.next_cursor);
         format.print(&page, |page| list(&page.items))
     }
@@ -164,11 +167,16 @@ fn page(node: &NodeView) -> String {
     ])
 }
 
+/// The state for people, who may switch off a machine that is called drained. JSON has `drained` from the start of a drain.
+pub(crate) fn shown_state(node: &NodeView) -> NodeState {
+    if node.state == NodeState::Drained && !node.runs.is_empty() { NodeState::Draining } else { node.state }
+}
+
 /// The state of a node, with the reason if there is one.
 fn state(node: &NodeView) -> String {
     match &node.reason {
-        Some(reason) => format!("{}: {reason}", node.state),
-        None => node.state.to_string(),
+        Some(reason) => format!("{}: {reason}", shown_state(node)),
+        None => shown_state(node).to_string(),
     }
 }
 

@@ -41,6 +41,7 @@ There are more examples in examples/pools/.";
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {
     /// Create or change a pool
+    #[command(aliases = ["create", "update"])]
     Apply(PoolApplyArgs),
     /// List all pools
     List,
@@ -223,6 +224,19 @@ impl PoolDeleteArgs {
         note(format_args!("pool {} will be deleted when its nodes are released", self.name));
         format.print(&DeletedPool { name: &self.name, deleting: true }, |_| String::new())
     }
+}
+
+/// Explains an empty result of `--pool`. It is no error, since the runs of a deleted pool can still be listed.
+pub(crate) fn note_if_unknown(pool: Option<&str>, client: &Client) -> Result<(), CliError> {
+    if let Some(pool) = pool
+        && client.pools()?.items.iter().all(|it| it.name != pool)
+    {
+        note(format_args!(
+            "there is no pool {pool}; `tidegate pool list{}` shows them",
+            client.workspace_option()
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {

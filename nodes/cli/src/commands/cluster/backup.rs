@@ -126,6 +126,7 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
         let former = authority.renewal.and_then(|renewal| renewal.former);
         earlier.expect_authority(&[authority.fingerprint].into_iter().chain(former).collect::<Vec<_>>())?;
     }
+    let replaced = receiver.earlier.as_ref().map(|earlier| format_wall(earlier.manifest.subject.created));
     let stream = client.backup(&receiver.present())?;
     let mut bar = None;
     let received = receiver.receive(stream, |bytes| {
@@ -134,6 +135,9 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
     });
     bar.iter().for_each(|bar| bar.finish_and_clear());
     let received = received?;
+    if let Some(as_of) = replaced {
+        note(format_args!("this replaces the backup as of {as_of} in {}", folder.display()));
+    }
     note(format_args!(
         "{} is a secret: it has the cluster's keys, and so all its secrets. Keep the controllers' configuration files too",
         folder.display()
@@ -236,7 +240,7 @@ fn take_over(client: &Client) -> Result<(), CliError> {
     }
     client.take_over()?;
     note(
-        "the cluster has taken over. If its address is new, run `tidegate worker join TOKEN` on each machine; their agents keep running",
+        "the cluster has taken over. If its URL is new, run `tidegate worker join TOKEN` on each machine; their agents keep running",
     );
     Ok(())
 }

@@ -27,7 +27,7 @@ impl DownArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         format.require_text("nothing is printed; leave this option out")?;
         let server = client.server();
-        let lock = client.data_folder().map(|data| data.join("lock")).ok_or_else(|| {
+        let lock = client.data_folder()?.map(|data| data.join("lock")).ok_or_else(|| {
             CliError::Usage(format!(
                 "{server} is no server that you have started with `tidegate up`; stop it on its machine, for example with systemctl"
             ))

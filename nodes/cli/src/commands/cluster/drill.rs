@@ -48,7 +48,7 @@ impl DrillCommand {
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DrillEvictArgs {
     /// Pool whose nodes are evicted
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: String,
     /// Percentage of the nodes to evict per second (s), minute (min), hour (h) or day (d)
     #[arg(long, value_name = "20%/h")]

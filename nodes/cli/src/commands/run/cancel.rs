@@ -42,10 +42,10 @@ pub(crate) struct RunCancelArgs {
     #[arg(long)]
     state: Vec<String>,
     /// Cancel runs of this pool
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Cancel runs of this experiment
-    #[arg(long)]
+    #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
     /// Cancel runs with this tag, given as KEY or KEY=VALUE
     #[arg(long)]
@@ -71,6 +71,7 @@ impl RunCancelArgs {
         let is_filtered = self.names.is_empty();
         let names = if is_filtered { self.selected(client)? } else { self.names.clone() };
         if names.is_empty() {
+            crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             note("no run that has not ended matches");
         } else if is_filtered && !self.yes && !confirm(&names)? {
             note("nothing was cancelled");

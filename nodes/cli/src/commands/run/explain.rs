@@ -1,9 +1,9 @@
 //! `tidegate run explain` explains why a run waits.
 
 use crate::error::CliError;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 use clap::Args;
-use tidegate_api::{AdviceView, Explanation};
+use tidegate_api::{AdviceView, Explanation, RunState};
 use tidegate_client::Client;
 
 #[derive(Debug, Args)]
@@ -15,7 +15,15 @@ pub(crate) struct RunExplainArgs {
 impl RunExplainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let explanation = client.explain_run(&self.name)?;
-        format.print(&explanation, text)
+        format.print(&explanation, text)?;
+        if format == OutputFormat::Table && explanation.state == RunState::Failed {
+            note(format_args!(
+                "`tidegate logs {}{}` shows what it has printed",
+                self.name,
+                client.workspace_option()
+            ));
+        }
+        Ok(())
     }
 }
 

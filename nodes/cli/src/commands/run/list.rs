@@ -37,10 +37,10 @@ pub(crate) struct RunListArgs {
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Only list runs of this experiment
-    #[arg(long)]
+    #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
     /// Only list runs of this pool
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Only list runs whose name or display name contains this text
     #[arg(long, value_name = "TEXT")]
@@ -52,13 +52,13 @@ pub(crate) struct RunListArgs {
     #[arg(long, conflicts_with = "owner")]
     mine: bool,
     /// Only list runs of this user
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", visible_alias = "user")]
     owner: Option<String>,
     /// Also list the steps of pipelines, and other children; --name, --pool, --tag and --where always find them
     #[arg(long, visible_alias = "steps")]
     children: bool,
     /// Maximum number of runs to list [default: 50; with --csv, all]
-    #[arg(long)]
+    #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Print only the names
     #[arg(short, long)]
@@ -117,6 +117,7 @@ impl RunListArgs {
             return Ok(());
         }
         if page.items.is_empty() {
+            crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             self.note_tracked_runs(client)?;
         }
         if let Some(held) = page.items.iter().find(|run| run.held) {

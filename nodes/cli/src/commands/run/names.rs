@@ -46,6 +46,20 @@ pub(crate) fn resolve_tracked_name(
     Ok(())
 }
 
+/// Instances of endpoints are runs of the user too, but come and go by themselves.
+fn newest_own(client: &Client) -> Result<Option<String>, CliError> {
+    let (own, mut cursor) = (RunSelection { mine: true, ..RunSelection::default() }, None);
+    loop {
+        let mut page = client.runs(&own, 1, cursor)?;
+        let Some(run) = page.items.pop() else { return Ok(None) };
+        if !client.run(&run.name, None)?.tags.contains_key("tidegate.deployment") {
+            return Ok(Some(run.name));
+        }
+        let Some(next) = page.next_cursor else { return Ok(None) };
+        cursor = Some(next);
+    }
+}
+
 fn resolve(
     client: &Client,
     name: &mut String,
@@ -117,8 +131,7 @@ pub(super) fn in_one_workspace(client: &Client) -> Client {
 fn candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
     let client = in_one_workspace(client);
     if short == LAST {
-        let own = client.runs(&RunSelection { mine: true, ..RunSelection::default() }, 1, None)?;
-        return Ok(own.items.into_iter().map(|run| run.name).collect());
+        return Ok(newest_own(&client)?.into_iter().collect());
     }
     let containing = RunSelection { text: Some(short.to_owned()), ..RunSelection::default() };
     let (mut found, mut cursor) = (Vec::new(), None);

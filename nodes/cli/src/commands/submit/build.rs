@@ -25,7 +25,7 @@ pub(crate) struct EnvironmentBuildArgs {
     #[arg(value_name = "NAME[:VERSION]|FILE")]
     environment: String,
     /// Pool whose nodes make it [default: that of runs without `compute`]
-    #[arg(long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Number of nodes that make it at the same time
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]

@@ -55,7 +55,7 @@ pub(super) struct TrialOptions {
     #[arg(long)]
     rerun: bool,
     /// Print the name of the run, and do not wait for it
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "no-wait")]
     detach: bool,
     /// Submit nothing; show where and when the trials would start
     #[arg(long)]

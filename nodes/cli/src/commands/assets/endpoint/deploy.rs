@@ -22,6 +22,9 @@ Examples:
   tidegate deploy churn:3 --script score.py      any model, with `init()` and `run()`
   tidegate deploy churn --instances 2-8 --cpus 4
 
+In a script, `init()` loads the model from the folder $AZUREML_MODEL_DIR. `run(text)` gets the body of a request, and
+returns the answer: see docs/scoring-scripts.md.
+
 To deploy again replaces the instances, and loses no request.";
 
 #[derive(Debug, Args)]
@@ -60,7 +63,7 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "N")]
     gpus: Option<f64>,
     /// Pool of the instances
-    #[arg(short, long)]
+    #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
     /// Stop an old instance before the new one starts, as when it holds the only GPU; requests wait meanwhile
     #[arg(long)]

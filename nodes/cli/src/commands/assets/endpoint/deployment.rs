@@ -4,10 +4,11 @@ use super::view;
 use crate::commands::assets::AssetFile;
 use crate::commands::submit::{scalar, set_all};
 use crate::error::CliError;
+use crate::file_argument::FileArgument;
 use crate::log::{self, LogTarget};
 use crate::output::{OutputFormat, note};
 use clap::{Command, Subcommand};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, TrafficChange};
 use tidegate_client::{Client, LogAttempts};
@@ -22,15 +23,15 @@ A file:
   code_configuration: {code: ., scoring_script: score.py}
   scale_settings: {min_instances: 0, max_instances: 4}
 
-`tidegate endpoint list` lists deployments. Other commands name one as ENDPOINT.NAME.";
+Commands name a deployment as ENDPOINT.NAME.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeploymentSubcommand {
     /// Create or change a deployment from a file, and wait until it serves
     #[command(aliases = ["create", "update"])]
     Apply {
-        /// YAML file with the deployment
-        file: PathBuf,
+        #[command(flatten)]
+        file: FileArgument,
         /// Name of the deployment; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
@@ -44,9 +45,11 @@ pub(crate) enum DeploymentSubcommand {
         #[arg(long, conflicts_with = "no_wait")]
         all_traffic: bool,
         /// Do not wait for its instances
-        #[arg(long)]
+        #[arg(long, alias = "detach")]
         no_wait: bool,
     },
+    /// List deployments with their endpoints
+    List,
     /// Wait until a deployment serves what was applied last; fail if that does not start
     Wait {
         /// Name of the deployment
@@ -59,11 +62,11 @@ pub(crate) enum DeploymentSubcommand {
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
-    /// Delete a deployment that has no traffic, and wait until its instances have stopped
+    /// Delete deployments that have no traffic, and wait until their instances have stopped
     Delete {
-        /// Name of the deployment
-        #[arg(value_name = "ENDPOINT.NAME")]
-        name: String,
+        /// Names of the deployments
+        #[arg(value_name = "ENDPOINT.NAME", required = true)]
+        names: Vec<String>,
     },
 }
 
@@ -80,6 +83,7 @@ impl DeploymentSubcommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
             DeploymentSubcommand::Apply { file, name, endpoint, set, all_traffic, no_wait } => {
+                let file = file.path();
                 let (mut spec, folder) =
                     (DeploymentSpec::from_file(&file)?, file.parent().unwrap_or(Path::new("")));
                 if !set.is_empty() {
@@ -99,6 +103,7 @@ impl DeploymentSubcommand {
                 }
                 format.print(&status, |it| view::list(std::slice::from_ref(it)))
             }
+            DeploymentSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
             DeploymentSubcommand::Wait { name } => {
                 let (endpoint, name) = split(&name)?;
                 format.print(&wait(client, endpoint, name)?, |it| view::list(std::slice::from_ref(it)))
@@ -111,7 +116,7 @@ impl DeploymentSubcommand {
                     _ => format.print(&found, |_| String::new()),
                 }
             }
-            DeploymentSubcommand::Delete { name: whole } => {
+            DeploymentSubcommand::Delete { names } => names.into_iter().try_for_each(|whole| {
                 let (endpoint, name) = split(&whole)?;
                 client.delete_deployment(&whole)?;
                 note(format_args!("the instances of {whole} stop after their open requests"));
@@ -120,7 +125,7 @@ impl DeploymentSubcommand {
                 }
                 note(format_args!("deployment {whole} is deleted"));
                 Ok(())
-            }
+            }),
         }
     }
 }

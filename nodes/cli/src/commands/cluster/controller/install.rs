@@ -42,7 +42,7 @@ pub(crate) struct ControllerInstallArgs {
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Pool that machines join with the printed line
-    #[arg(long, value_name = "NAME", default_value = default_pool::NAME)]
+    #[arg(short, long, value_name = "NAME", default_value = default_pool::NAME)]
     pool: String,
 }
 

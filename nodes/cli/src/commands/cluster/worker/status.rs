@@ -17,6 +17,9 @@ struct MachineStatus<'a> {
     nodes: Vec<String>,
     /// Whether the agents run on this machine now.
     running: bool,
+    /// Why the agents can connect to no controller. Absent if one answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable: Option<String>,
     /// Negative if a certificate has expired. Absent if one cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates_end_in_s: Option<i64>,
@@ -37,6 +40,7 @@ pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), Cl
         pool: &member.pool,
         nodes: member.nodes.iter().map(|node| format!("n{node}")).collect(),
         running: folder.is_running()?,
+        unreachable: folder.why_unreachable(&member).unwrap_or_else(|error| Some(format!("{error:#}"))),
         certificates_end_in_s: left,
         servers: &member.servers,
         data: folder.path(),
@@ -52,12 +56,19 @@ fn page(status: &MachineStatus<'_>) -> String {
     };
     let agents =
         if status.running { "running" } else { "not running; start them with `tidegate worker run`" };
+    let controllers = match &status.unreachable {
+        None => "reachable".to_owned(),
+        Some(why) => format!(
+            "not connected: {why}\nif their URL has changed, run `tidegate worker join TOKEN` with a new token"
+        ),
+    };
     pairs([
         ("name", Some(status.name.to_owned())),
         ("cluster", Some(status.cluster.to_owned())),
         ("pool", Some(status.pool.to_owned())),
         ("nodes", Some(status.nodes.join(", "))),
         ("agents", Some(agents.to_owned())),
+        ("controllers", Some(controllers)),
         ("certificates", Some(certificates)),
         ("servers", Some(status.servers.join("\n"))),
         ("data", Some(status.data.display().to_string())),
@@ -78,6 +89,7 @@ mod tests {
                 pool: "lab",
                 nodes: vec!["n5".into(), "n6".into()],
                 running: true,
+                unreachable: None,
                 certificates_end_in_s: left,
                 servers: &["https://h:1".to_owned()],
                 data: Path::new("/d"),

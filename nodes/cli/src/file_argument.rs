@@ -1,0 +1,20 @@
+//! The file of an `apply`, with or without `-f` before it.
+
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct FileArgument {
+    /// YAML file with the definition
+    #[arg(required_unless_present = "file_option")]
+    file: Option<PathBuf>,
+    /// Same as FILE, as in the `az` command line
+    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+    file_option: Option<PathBuf>,
+}
+
+impl FileArgument {
+    pub(crate) fn path(self) -> PathBuf {
+        self.file.or(self.file_option).expect("clap requires one of them")
+    }
+}
