@@ -182,7 +182,7 @@ lint-embedded:
 	cargo clippy --locked -p tidegate-embedded -- -D warnings
 	cargo clippy --locked -p tidegate-embedded --features disk -- -D warnings
 
-reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command or an environment variable
+reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command, key, setting or variable
 	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_has_
 
 lint-workflows: $(TOOLS)/actionlint/bin/actionlint ## Check the workflows of GitHub Actions

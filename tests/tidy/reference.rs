@@ -1,4 +1,7 @@
-//! Generates the manual's table of environment variables from the file that names them.
+//! Generates the manual's tables in `docs/reference` from the source.
+
+mod keys;
+mod settings;
 
 use crate::tree;
 
@@ -15,9 +18,13 @@ fn the_reference_has_every_variable() {
             names.split_whitespace().map(|name| name.trim_end_matches([',', ';'])).collect();
         page += &format!("| `{}` | {meaning} |\n", names.join("`, `"));
     }
-    let path = tree::root().join("docs/reference/variables.md");
+    compare("variables.md", &page);
+}
+
+fn compare(name: &str, page: &str) {
+    let path = tree::root().join("docs/reference").join(name);
     if std::env::var_os("WRITE_REFERENCE").is_some() {
-        std::fs::write(&path, &page).unwrap();
+        std::fs::write(&path, page).unwrap();
     }
     assert!(std::fs::read_to_string(&path).unwrap() == page, "{path:?} is outdated; run `make reference`");
 }

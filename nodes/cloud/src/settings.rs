@@ -8,73 +8,94 @@ use tidegate_scheduler::command::{AccountTerms, SpendingLimits};
 use tidegate_scheduler::rental::Pacing;
 use tidegate_scheduler::time::Millis;
 
-/// What all kinds of accounts have, and the keys of each kind. `docs/clouds.md` describes them.
+/// What all kinds of accounts have, and the keys of each kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountSettings {
+    /// `ec2`, `azure`, `kubernetes` or `command`.
     pub(crate) kind: CloudKind,
+    /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,
+    /// Where they come from, for [clouds](../clouds.md#accounts) and for [Kubernetes](../kubernetes.md#the-account).
     pub(crate) credentials: Option<Credentials>,
+    /// Zones in order of preference; on Kubernetes, values of `topology.kubernetes.io/zone`. Default: any.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
-    /// In US dollars.
+    /// A [limit](../clouds.md#money) in US dollars an hour.
     max_hourly_cost: Option<f64>,
+    /// A limit in US dollars a month.
     max_monthly_cost: Option<f64>,
+    /// The most VMs at once. Default: 20.
     #[serde(default = "default_max_vms")]
     max_vms: u32,
-    /// The workspaces that may rent VMs; all when absent.
+    /// The workspaces that may create pools here, or run without one. Default: all.
     workspaces: Option<Vec<String>>,
-    /// Whether `compute: serverless` may rent here.
+    /// Whether `compute: serverless` rents here. Default: `true`.
     #[serde(default = "yes")]
     pub serverless: bool,
-    /// A table of prices, in place of the cloud's price list.
+    /// A CSV file with the columns `size,dedicated,low_priority`. Default: the cloud's price list.
     pub(crate) prices: Option<PathBuf>,
-    /// US dollars for a GB of disk a month, and for a public address an hour.
+    /// US dollars for a GB a month. Default: 0.08; 0 for `command`.
     pub(crate) disk_price: Option<f64>,
+    /// US dollars for a public address an hour. Default: 0.005; 0 for `command`.
     pub(crate) address_price: Option<f64>,
-    /// URLs at which VMs reach the controllers, if they differ from those that the cluster lists.
+    /// URLs at which VMs reach the controllers. Default: those that the cluster lists.
     #[serde(default)]
     pub servers: Vec<String>,
-    /// The instance profile or the managed identity of the VMs.
+    /// The instance profile, or the resource id of a managed identity. Every run can use it.
     pub(crate) vm_identity: Option<String>,
 
     /// EC2: a subnet for each zone.
     #[serde(default)]
     pub(crate) subnets: BTreeMap<String, String>,
+    /// EC2: the security groups of the VMs.
     #[serde(default)]
     pub(crate) security_groups: Vec<String>,
-    /// EC2: the name of a key pair. Azure: a public key.
+    /// EC2: the name of a key pair. Azure: a public key for the user `tidegate`.
     pub(crate) ssh_key: Option<String>,
+    /// Azure: the id of the subscription.
     pub(crate) subscription: Option<String>,
+    /// Azure: the resource group of the VMs.
     pub(crate) resource_group: Option<String>,
     /// Azure: `VNET/SUBNET` in the resource group, or a resource id.
     pub(crate) subnet: Option<String>,
     /// `command`: the program and its first arguments.
     #[serde(default)]
     pub(crate) program: Vec<String>,
-    /// Kubernetes; `docs/kubernetes.md` describes these keys.
+    /// Kubernetes: where the Pods are.
     pub(crate) namespace: Option<String>,
+    /// Kubernetes: a context of the kubeconfig. Name it if you switch contexts: Pods of the former cluster would stay
+    /// behind. Default: its current one.
     pub(crate) context: Option<String>,
+    /// Kubernetes: a file with the manifest of a Pod. It is read for each Pod.
     pub(crate) template: Option<PathBuf>,
+    /// Kubernetes: the sizes of Pods. A pool keeps the amounts that it was created with, so give other amounts another
+    /// name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sizes: BTreeMap<String, PodSize>,
+    /// Kubernetes: seconds for which a Pod may wait for a machine. With a cluster autoscaler give it 600. Default: 30.
     pub(crate) schedule_timeout: Option<u64>,
+    /// Kubernetes: the `PriorityClass` for `tier: low_priority`. Default: as in the template.
     pub(crate) low_priority_class: Option<String>,
 
-    /// In place of the cloud's own addresses.
+    /// The address of the cloud's API. If it is on loopback, the next three default to it. Default: the cloud's.
     pub(crate) endpoint: Option<String>,
+    /// Where the controller signs in. Default: the cloud's.
     pub(crate) login_endpoint: Option<String>,
+    /// Where it reads the price list. Default: the cloud's.
     pub(crate) prices_endpoint: Option<String>,
-    /// Where the controller asks for its own identity.
+    /// Where it asks for its own identity. Default: the cloud's.
     pub(crate) metadata: Option<String>,
-    /// Where a VM asks for eviction notices; `{node}` is the number of its node.
+    /// EC2 and Azure: where a VM asks for eviction notices; `{node}` is the number of its node.
+    /// Default: the cloud's.
     pub(crate) notices: Option<String>,
+    /// The command that powers a VM off. Default: `["poweroff"]`.
     pub(crate) power_off: Option<Vec<String>>,
-    /// The folder of a VM below which Tidegate is installed.
+    /// The folder of a VM below which Tidegate is installed. Default: `/`.
     pub(crate) root: Option<String>,
-    /// Seconds after which an idle VM that hears no controller powers off.
+    /// Seconds until a VM without a run powers off if it hears no leader. Default: 1800.
     pub(crate) idle_power_off_after: Option<u64>,
-    /// Seconds between listings while VMs come or go.
+    /// Seconds between listings while VMs come or go. The other pauses of an account scale with it. Default: 5.
     poll: Option<f64>,
 }
 

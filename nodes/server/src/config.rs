@@ -25,7 +25,8 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerConfig {
-    /// Python environments, by the name or image that jobs use.
+    /// [Python environments](../environments.md#environments-that-exist), by the name or image that jobs use: `venv`,
+    /// or `packages` and `python`.
     pub environments: BTreeMap<String, MappedEnvironment>,
     /// VM sizes in addition to the built-in catalogue.
     pub sizes: Vec<ExtraSize>,
@@ -33,15 +34,17 @@ pub struct ServerConfig {
     pub logs: LogSettings,
     pub http: HttpSettings,
     pub workers: WorkerSettings,
-    /// Whether runs may use addresses outside of the cluster for which `mirrors` has no local one. Default: true.
+    /// Whether runs may use addresses outside of the cluster for which `mirrors` has no local one. Default: `true`.
     pub outside: Option<bool>,
-    /// Local addresses of images, conda channels and inputs, by the addresses that jobs name.
+    /// [Local addresses](../environments.md#local-copies) of images, conda channels and inputs, by the addresses that
+    /// jobs name.
     pub mirrors: BTreeMap<String, String>,
     pub preparation: PreparationTable,
-    /// The accounts from which pools rent VMs.
+    /// The accounts from which pools [rent VMs](../clouds.md#accounts).
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
-    /// The hosts and folders that workspaces may use as data, and the commands that mount.
+    /// The [hosts and folders](../data.md#allow-hosts-and-folders) that workspaces may use as data, and the commands
+    /// that mount.
     pub datastores: tidegate_gateway::DataRules,
 }
 
@@ -49,17 +52,20 @@ pub struct ServerConfig {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PreparationTable {
-    /// Nodes make the conda environments and Python packages that jobs name.
+    /// Nodes make conda environments and install Python packages. Default: `false`.
     pub conda: Option<bool>,
-    /// Nodes run commands in the container images that jobs name.
+    /// Nodes run commands in container images. Default: `false`.
     pub containers: Option<bool>,
-    /// Name or path of `micromamba`, `mamba` or `conda`.
+    /// The program that makes conda environments. Default: `micromamba`, `mamba` or `conda` in `PATH`.
     pub conda_program: Option<PathBuf>,
-    /// Name or path of `podman` or `docker`.
+    /// The program that fetches and builds images. Default: `podman` or `docker` in `PATH`.
     pub container_program: Option<PathBuf>,
-    /// MiB that environments, images and fetched contents may take together on a machine.
+    /// Disk space of a machine for environments, images and cached data together. What was unused for longest is
+    /// deleted first, and nothing that a run uses. Default: no limit.
     pub limit_mib: Option<u64>,
-    /// A folder that all machines have at this path, for downloaded packages and images.
+    /// A folder that all machines have at this path, such as one on NFS. Packages and images that one machine has
+    /// downloaded are taken from there by the others. Agents need the same user id on all machines, and on NFS root
+    /// must stay root. Tidegate deletes nothing in it.
     pub shared_folder: Option<PathBuf>,
 }
 
@@ -67,13 +73,18 @@ pub struct PreparationTable {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExtraSize {
+    /// The `size` that pools name.
     pub name: String,
+    /// The family whose quota it counts against.
     pub family: String,
+    /// The processors of one VM.
     pub vcpu: u32,
+    /// The memory of one VM.
     pub memory_mib: u64,
+    /// The GPUs of one VM. Default: 0.
     #[serde(default)]
     pub gpus: u32,
-    /// US dollars per hour.
+    /// US dollars an hour. Default: 0.
     #[serde(default)]
     pub hourly_price: f64,
 }
@@ -82,16 +93,19 @@ pub struct ExtraSize {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetentionSettings {
+    /// How long ended runs are kept. Default: 30.
     pub days: Option<u64>,
-    /// How long the outputs of an ended run are kept, if that is shorter than `days`.
+    /// How long their outputs are kept, at most `days`; records and logs stay. Default: as `days`.
     pub outputs_days: Option<u64>,
+    /// How many ended runs are kept. Default: 1000000.
     pub runs: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogSettings {
-    /// Limit in MiB for each output stream of a run; a longer one keeps its start and end. 0 means no limit.
+    /// MiB kept of a run's standard output, and of its standard error. Of a longer one the start and the end are kept;
+    /// 0 is no limit. Default: 256.
     pub limit_mib: Option<u64>,
 }
 
@@ -99,15 +113,16 @@ pub struct LogSettings {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerSettings {
-    /// An agent ends after this many seconds without a controller and without runs.
+    /// A node without runs ends when it has reached no controller for so many seconds. Default: 600.
     pub leave_after: Option<u64>,
-    /// The runs of a node are queued again after this many seconds of silence.
+    /// Seconds of silence after which the runs of a node are queued again; at least 3. Default: 60.
     pub lost_after: Option<u64>,
-    /// A run is told that it reserved too much only if its command ran for this many seconds.
+    /// Seconds that a command must have run before it is [told that it reserved too
+    /// much](../usage.md#notes-at-the-end). Default: 60.
     pub usage_notes_after: Option<u64>,
-    /// Server variables that are passed to runs, in addition to `PATH`, `HOME` and similar ones.
+    /// Variables of the server that commands and `uv` see beside `PATH`, `HOME` and similar ones, such as proxies.
     pub pass_environment: Vec<String>,
-    /// Path of the program `uv`, which builds environments.
+    /// The program that makes virtual environments and installs projects. Default: `uv` in `PATH`.
     pub uv: Option<PathBuf>,
     /// Command line that starts an agent, such as `["ip", "netns", "exec", "w{node}"]`; `{node}` is the number of the
     /// node. The launcher must replace itself with the agent (exec) or pass on its environment.

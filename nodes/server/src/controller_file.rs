@@ -21,33 +21,35 @@ pub const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALH
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ControllerFile {
+    /// The data folder; required.
     pub data: PathBuf,
-    /// Address for other controllers and agents (UDP).
+    /// Address for other controllers and agents, by UDP with mutual TLS; required.
     pub listen: SocketAddr,
-    /// The address that others use, if it differs from `listen`.
+    /// The address that others use. Default: `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<SocketAddr>,
-    /// Address for clients: HTTPS, or HTTP on loopback.
+    /// Address for clients: HTTPS, or HTTP on loopback. Default: `127.0.0.1:8770`.
     #[serde(default = "default_http")]
     pub http: SocketAddr,
-    /// The URL that the cluster lists for `http`; by default made from the address.
+    /// The URL that `tidegate controller list` shows. Default: from `http`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_url: Option<String>,
-    /// Host names that clients may use, in addition to loopback addresses.
+    /// As `http.names` of a server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub http_names: Vec<String>,
-    /// HTTPS on loopback too.
+    /// As `http.tls` of a server.
     #[serde(default, skip_serializing_if = "is_false")]
     pub http_tls: bool,
-    /// Files of a certificate and its key, for clients that do not know the cluster's CA.
+    /// As `http.certificate` of a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_certificate: Option<PathBuf>,
+    /// As `http.key` of a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_key: Option<PathBuf>,
-    /// File with the clients' token, which is the same for all controllers; by default `token` in the data folder.
+    /// The file with the clients' token, which is the same for all controllers. Default: `token` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<PathBuf>,
-    /// Folder of the local nodes, which controllers on one machine may share; by default `nodes` in the data folder.
+    /// The folder of local nodes, which controllers on one machine may share. Default: `nodes` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -11,15 +11,16 @@ use tidegate_gateway::HttpsConfig;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpSettings {
-    /// Address for clients if there is no `--http`.
+    /// Address for clients if there is no `--http`. Default: `127.0.0.1:8770`.
     pub listen: Option<SocketAddr>,
-    /// Host names that clients may use, in addition to those of the machine.
+    /// Host names that clients may use, as through a tunnel, in addition to those of the machine.
     pub names: Vec<String>,
-    /// HTTPS on loopback too. Everywhere else there is nothing but HTTPS.
+    /// HTTPS on loopback too; elsewhere there is only HTTPS. Default: `false`.
     pub tls: bool,
-    /// File with a certificate and its chain, for clients that do not know the cluster's CA.
+    /// A PEM file with a [certificate](../operations.md#clients-on-other-machines) and its chain, for clients that do
+    /// not know the cluster's CA. Default: the cluster's own.
     pub certificate: Option<PathBuf>,
-    /// File with the key of `certificate`.
+    /// A PEM file with the key of `certificate`.
     pub key: Option<PathBuf>,
 }
 

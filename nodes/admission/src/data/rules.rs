@@ -18,9 +18,11 @@ pub struct DataRules {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct AllowRule {
-    /// All if absent.
+    /// The workspaces for which this rule holds. Default: all.
     workspaces: Option<Vec<String>>,
+    /// Names, addresses and networks. A name allows only public addresses.
     hosts: HostList,
+    /// Absolute paths on the machines.
     folders: Vec<AllowedFolder>,
 }
 
@@ -47,8 +49,11 @@ impl TryFrom<PathBuf> for AllowedFolder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct MountCommand {
+    /// The program and its arguments; it gets the mount point as one more.
     mount: Vec<String>,
+    /// The same for unmounting. Default: as `["umount"]`.
     unmount: Option<Vec<String>>,
+    /// The workspaces that may name it. Default: all.
     workspaces: Option<Vec<String>>,
 }
 

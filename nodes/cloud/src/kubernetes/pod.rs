@@ -33,15 +33,20 @@ const CANNOT_START: [&str; 4] =
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PodSize {
+    /// A whole number of processors.
     cpus: u32,
+    /// An amount with its unit.
     memory: String,
+    /// The number of devices. Default: 0.
     #[serde(default)]
     gpus: u16,
-    /// The name under which a device plugin offers them.
+    /// The device plugin's name for `gpus`, such as `amd.com/gpu`; see [accelerators](../accelerators.md). Default:
+    /// `nvidia.com/gpu`.
     gpu_resource: Option<String>,
+    /// Labels that the Pod's machine must have.
     #[serde(default)]
     node_selector: BTreeMap<String, String>,
-    /// US dollars an hour.
+    /// US dollars an hour. Default: 0.
     #[serde(default)]
     price: f64,
 }

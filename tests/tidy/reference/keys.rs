@@ -1,0 +1,37 @@
+//! The keys of YAML files, from the constants against which `nodes/spec` checks them.
+
+use std::collections::BTreeSet;
+
+use crate::tree;
+
+/// Headings, and lines of the form `place = module:CONSTANT...`.
+const OUTLINE: &str = include_str!("keys.txt");
+
+fn known_keys(constant: &str) -> Vec<String> {
+    let (module, name) = constant.split_once(':').unwrap();
+    let source = std::fs::read_to_string(tree::root().join(format!("nodes/spec/src/{module}.rs"))).unwrap();
+    let value = source.split_once(&format!("const {name}:")).and_then(|(_, rest)| rest.split('=').nth(1));
+    let list = value.and_then(|value| value.split(']').next()).unwrap_or_default();
+    let keys = list.split('"').skip(1).step_by(2).filter(|key| !key.starts_with(['$', '_']));
+    let keys: Vec<String> = keys.map(|key| format!("`{key}`")).collect();
+    assert!(!keys.is_empty(), "keys.txt names {constant}, which lists no keys");
+    keys
+}
+
+#[test]
+fn the_reference_has_the_keys_of_files() {
+    let mut page = "# Keys of files\n\nThe keys that each map may have. The page behind a heading says what they mean, and which of Azure ML's have no\n\
+                    effect or are refused. [Data](../data.md), [models](../models.md) and [webhooks](../webhooks.md) list their own.\n\
+                    `make reference` generates this page.\n"
+        .to_owned();
+    for line in OUTLINE.lines().filter(|line| !line.is_empty()) {
+        page += &match line.split_once(" = ") {
+            None => format!("\n## {line}\n\n| in | keys |\n|---|---|\n"),
+            Some((place, constants)) => {
+                let keys: BTreeSet<String> = constants.split(' ').flat_map(known_keys).collect();
+                format!("| {place} | {} |\n", Vec::from_iter(keys).join(", "))
+            }
+        };
+    }
+    super::compare("keys.md", &page);
+}
