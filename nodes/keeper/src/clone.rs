@@ -13,12 +13,14 @@ use std::{
 
 use rustix::pipe::{PipeFlags, pipe_with};
 
-use super::child::ChildSteps;
+use super::{
+    child::ChildSteps,
+    descriptors::{CAN_UNSHARE, unshare_up_to},
+};
 
 /// `clone3`: the child is created in the given cgroup (Linux 5.7). Moving it later would delay all forks on the machine. The
 /// constant of `libc` is too narrow for it.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
-const SHARE_MEMORY: c_int = libc::CLONE_VM | libc::CLONE_VFORK;
 const STACK_BYTES: usize = 32 << 10;
 
 #[repr(align(16))]
@@ -47,7 +49,7 @@ pub(super) fn start(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io
         #[cfg(target_arch = "x86_64")]
         Some(group) => unsafe { share_in_cgroup(group, bottom, argument) }?,
         _ => unsafe {
-            libc::clone(run_child, bottom.add(STACK_BYTES).cast(), SHARE_MEMORY | libc::SIGCHLD, argument)
+            libc::clone(run_child, bottom.add(STACK_BYTES).cast(), sharing_flags() | libc::SIGCHLD, argument)
         },
     };
     match (pid, shared.error.load(Ordering::Acquire)) {
@@ -57,12 +59,20 @@ pub(super) fn start(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io
     }
 }
 
+fn sharing_flags() -> c_int {
+    libc::CLONE_VM | libc::CLONE_VFORK | if *CAN_UNSHARE { libc::CLONE_FILES } else { 0 }
+}
+
 extern "C" fn run_child(argument: *mut c_void) -> c_int {
     // SAFETY: `start` passes this type, and waits.
     let shared = unsafe { &*argument.cast::<SharedWithChild<'_>>() };
+    let last = shared.steps.ends.map_or(2, |(stdout, stderr)| stdout.max(stderr));
     // SAFETY: this is a new process with one thread, which ends here.
     unsafe {
-        shared.error.store(shared.steps.execute(), Ordering::Release);
+        // The parent has evaluated `CAN_UNSHARE`.
+        let has_own_table = !*CAN_UNSHARE || unshare_up_to(last);
+        let error = if has_own_table { shared.steps.execute() } else { *libc::__errno_location() };
+        shared.error.store(error, Ordering::Release);
         libc::_exit(127)
     }
 }
@@ -84,7 +94,7 @@ fn clone_arguments(group: BorrowedFd<'_>) -> libc::clone_args {
 #[cfg(target_arch = "x86_64")]
 unsafe fn share_in_cgroup(group: BorrowedFd<'_>, stack: *mut u8, argument: *mut c_void) -> io::Result<i32> {
     let mut arguments = clone_arguments(group);
-    arguments.flags |= SHARE_MEMORY as u64;
+    arguments.flags |= sharing_flags() as u64;
     (arguments.stack, arguments.stack_size) = (stack as u64, STACK_BYTES as u64);
     let result: i64;
     // SAFETY: the child goes on with the same registers on its own stack, and never returns from the call.

@@ -3,7 +3,12 @@
 //! The keeper needs several descriptors per run, more than the thousand that most programs may open, so it raises its own
 //! limit. Its runs get the original one, since some programs visit every possible descriptor.
 
-use std::{fs, io, sync::OnceLock};
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    sync::{LazyLock, OnceLock},
+};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -48,4 +53,28 @@ pub(super) fn keep_from_runs() -> io::Result<()> {
 /// The limit on open files that commands get, if the keeper has raised its own.
 pub(super) fn original_limit() -> Option<Rlimit> {
     ORIGINAL_LIMIT.get().copied()
+}
+
+/// Opens a file that a slot keeps from run to run. It gets a high number if there is one, so that [`unshare_up_to`] skips it.
+pub(super) fn open_high(path: impl AsRef<Path>) -> io::Result<File> {
+    let file = File::open(path)?;
+    Ok(rustix::io::fcntl_dupfd_cloexec(&file, 512).map_or(file, File::from))
+}
+
+/// Whether [`unshare_up_to`] works: since Linux 5.9, unless a seccomp profile forbids it.
+pub(super) static CAN_UNSHARE: LazyLock<bool> = LazyLock::new(|| {
+    // SAFETY: no descriptor has such a number. The thread ends at once, and with it its copy of the table.
+    let probe = std::thread::Builder::new().spawn(|| unsafe { unshare_up_to(i32::MAX - 1) });
+    probe.is_ok_and(|probe| probe.join().unwrap_or(false))
+});
+
+/// Gives a child that shares the keeper's descriptor table its own, which ends at `last`. Otherwise each start would copy and then
+/// close the descriptors of all slots. Returns whether it worked.
+///
+/// # Safety
+///
+/// The calling thread uses no descriptor above `last` afterwards.
+pub(super) unsafe fn unshare_up_to(last: i32) -> bool {
+    // SAFETY: no pointers; see above.
+    unsafe { libc::syscall(libc::SYS_close_range, last + 1, u32::MAX, libc::CLOSE_RANGE_UNSHARE) == 0 }
 }

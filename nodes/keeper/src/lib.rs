@@ -59,6 +59,7 @@ pub mod strict_script;
 pub mod terminate;
 #[cfg(test)]
 mod tests;
+pub mod variables;
 
 pub use cgroup::join_command;
 pub use freezes::checkpoint_request;

@@ -28,8 +28,7 @@ pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, CommandStartErr
     if name.contains('/') {
         return Ok(PathBuf::from(name));
     }
-    let path = request.env.iter().find(|(variable, _)| variable == env_vars::PATH);
-    let path = path.map_or(DEFAULT_PATH, |(_, value)| value);
+    let path = request.env.get(env_vars::PATH).unwrap_or(DEFAULT_PATH);
     let found = path
         .split(':')
         .filter(|folder| !folder.is_empty())

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use tidegate_os::unix_user::RunUser;
 
+use crate::variables::CommandVariables;
+
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.
 pub const VERSION: u32 = 4;
@@ -129,7 +131,7 @@ pub struct StartRequest {
     pub argv: Vec<String>,
     /// The whole environment; nothing is inherited. (Without cgroups the keeper adds `TIDEGATE_RUN_MARK`, to find the
     /// processes that the command leaves behind.)
-    pub env: Vec<(String, String)>,
+    pub env: CommandVariables,
     pub cwd: PathBuf,
     /// File that standard output is appended to; created with mode 0600 if absent.
     pub stdout: PathBuf,

@@ -74,8 +74,7 @@ impl RunProcess {
 
     /// The time that the job's preparation may take. It comes as a variable, which keepers of earlier releases pass by.
     fn preparation_ms(&self) -> Option<u64> {
-        let (_, seconds) =
-            self.request.env.iter().find(|(name, _)| name == env_vars::TIDEGATE_PREPARE_TIMEOUT)?;
+        let seconds = self.request.env.get(env_vars::TIDEGATE_PREPARE_TIMEOUT)?;
         seconds.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000))
     }
 

@@ -19,13 +19,14 @@ use super::{
     output::PipeEnds,
     protocol::StartRequest,
     start_error::CommandStartError,
+    variables::CommandVariables,
 };
 
 /// A request in the form that the system calls need.
 pub(super) struct SpawnCommand {
     program: CString,
     argv: Vec<CString>,
-    env: Vec<CString>,
+    env: CommandVariables,
     cwd: CString,
     stdout: CString,
     /// `None`: the same file as `stdout`.
@@ -41,9 +42,11 @@ impl SpawnCommand {
     /// Prepares a request; `mark` is added to its environment. The command will write to its log files directly.
     pub(super) fn new(request: &StartRequest, mark: Option<(&str, &str)>) -> Result<Self, CommandStartError> {
         let program = super::program::resolve(request)?;
-        let env = request.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let env =
-            env.chain(mark).map(|(name, value)| text([name, "=", value].concat(), "environment variable"));
+        let env: CommandVariables = request.env.iter().chain(mark).collect();
+        if let Some((name, _)) = env.iter().find(|(name, value)| name.contains('\0') || value.contains('\0'))
+        {
+            return Err(CommandStartError::NulByte { what: "environment variable", text: name.into() });
+        }
         Ok(Self {
             program: path(&program, "program")?,
             argv: request
@@ -51,7 +54,7 @@ impl SpawnCommand {
                 .iter()
                 .map(|argument| text(argument.as_str(), "argument"))
                 .collect::<Result<_, _>>()?,
-            env: env.collect::<Result<_, _>>()?,
+            env,
             cwd: path(&request.cwd, "working folder")?,
             stdout: path(&request.stdout, "stdout")?,
             stderr: (request.stderr != request.stdout)
@@ -83,8 +86,8 @@ impl SpawnCommand {
     pub(super) fn spawn(&self, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
         let steps = ChildSteps {
             program: &self.program,
-            argv: &pointers(&self.argv),
-            env: &pointers(&self.env),
+            argv: &pointers(self.argv.iter().map(|word| word.as_ptr())),
+            env: &pointers(self.env.terminated().map(|variable| variable.as_ptr().cast())),
             cwd: &self.cwd,
             stdout: &self.stdout,
             stderr: self.stderr.as_deref(),
@@ -104,8 +107,8 @@ impl SpawnCommand {
     }
 }
 
-fn pointers(strings: &[CString]) -> Vec<*const c_char> {
-    strings.iter().map(|string| string.as_ptr()).chain([ptr::null()]).collect()
+fn pointers(strings: impl Iterator<Item = *const c_char>) -> Vec<*const c_char> {
+    strings.chain([ptr::null()]).collect()
 }
 
 fn path(path: &Path, what: &'static str) -> Result<CString, CommandStartError> {

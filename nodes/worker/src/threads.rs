@@ -81,9 +81,12 @@ impl FileThreads {
     /// Queues a job. Jobs start in the order of the calls.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
         let (shared, span) = (&self.0.0, Span::current());
+        let job = Box::new(move || span.in_scope(job));
         let mut queue = locked(&shared.queue);
-        queue.jobs.push_back(Box::new(move || span.in_scope(job)));
+        queue.jobs.push_back(job);
         if queue.idle > 0 {
+            // The woken thread would at once wait for the lock.
+            drop(queue);
             shared.changed.notify_one();
         }
     }

@@ -12,7 +12,7 @@ pub(super) struct OomKills {
 
 impl OomKills {
     pub(super) fn open(path: Option<PathBuf>) -> io::Result<OomKills> {
-        Ok(OomKills { file: path.map(File::open).transpose()?, seen: AtomicU64::new(0) })
+        Ok(OomKills { file: path.map(crate::descriptors::open_high).transpose()?, seen: AtomicU64::new(0) })
     }
 
     pub(super) fn since_last_call(&self) -> io::Result<u64> {

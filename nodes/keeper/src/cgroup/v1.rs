@@ -113,8 +113,11 @@ impl CgroupRoot {
                 _ => {}
             }
         }
-        let count =
-            folders.pids.as_ref().map(|folder| File::open(folder.join("pids.current"))).transpose()?;
+        let count = folders
+            .pids
+            .as_ref()
+            .map(|folder| crate::descriptors::open_high(folder.join("pids.current")))
+            .transpose()?;
         let group = Cgroup {
             oom_kills: OomKills::open(
                 folders.memory.as_ref().map(|folder| folder.join("memory.oom_control")),

@@ -164,8 +164,8 @@ impl CgroupRoot {
             io::Error::new(error.kind(), format!("cannot make {}: {error}", folder.display()))
         })?;
         Ok(Cgroup {
-            directory: File::open(&folder)?,
-            events: File::open(folder.join("cgroup.events"))?,
+            directory: crate::descriptors::open_high(&folder)?,
+            events: crate::descriptors::open_high(folder.join("cgroup.events"))?,
             oom_kills: OomKills::open(self.enforced.memory.then(|| folder.join("memory.events")))?,
             folder,
             enforced: self.enforced.clone(),

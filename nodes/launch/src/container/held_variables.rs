@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars::TIDEGATE_HELD_;
 
 /// The beginnings of the variables that glibc takes from programs with raised rights, and those of our allocator.
@@ -24,12 +25,12 @@ const OF_LIBRARIES: [&str; 14] = [
 ];
 
 /// Renames those variables for a command that the launcher starts.
-pub fn hold_variables(variables: &mut [(String, String)]) {
-    for (name, _) in variables {
-        if OF_LIBRARIES.iter().any(|beginning| name.starts_with(beginning)) {
-            name.insert_str(0, TIDEGATE_HELD_);
-        }
-    }
+pub fn hold_variables(variables: &mut CommandVariables) {
+    let held = |name: &str| {
+        let is_held = OF_LIBRARIES.iter().any(|beginning| name.starts_with(beginning));
+        [if is_held { TIDEGATE_HELD_ } else { "" }, name].concat()
+    };
+    *variables = variables.iter().map(|(name, value)| (held(name), value)).collect();
 }
 
 /// Gives a command the variables that were held for it.

@@ -188,7 +188,7 @@ fn prepared(fence: u64) -> Prepared {
     let start = StartRequest {
         fence,
         argv: vec!["true".into()],
-        env: vec![],
+        env: Default::default(),
         cwd: "/".into(),
         stdout: "/o".into(),
         stderr: "/e".into(),

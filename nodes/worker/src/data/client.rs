@@ -300,7 +300,12 @@ pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
 
 /// Whether an attempt has data for which [`finish`] must be called.
 pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
-    finish.ending.started.0 > 0 && folder_of(preparer, finish.assignment.fence).orders().exists()
+    let parsed = preparer.bodies().get(&finish.assignment.body);
+    let may_have_data =
+        parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.tidegate.data.is_some()));
+    may_have_data
+        && finish.ending.started.0 > 0
+        && folder_of(preparer, finish.assignment.fence).orders().exists()
 }
 
 /// After the command: waits until all that it has written has arrived, and else fails the attempt.

@@ -102,10 +102,10 @@ impl Maker<'_> {
         let _removed = remove_folder(&files.changes());
         let of_machine = self.programs.variables.iter().filter(|(name, _)| !OF_HOST.contains(&name.as_str()));
         let mut variables =
-            Vec::from_iter(build.image.variables.iter().chain(of_machine).chain(&step.variables).cloned());
+            build.image.variables.iter().chain(of_machine).chain(&step.variables).cloned().collect();
         hold_variables(&mut variables);
         let mut command = self.programs.command_as(None, &build.launcher, &scratch);
-        command.arg("contained").arg(files.plan()).env_clear().envs(variables);
+        command.arg("contained").arg(files.plan()).env_clear().envs(variables.iter());
         command
     }
 

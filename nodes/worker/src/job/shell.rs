@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::{env_vars, search_path::shell_program};
 
 use super::direct;
 
 /// Program and arguments for a command. `variables` is the run's whole environment, and `folder` its working folder.
-pub(crate) fn command_line(command: &str, variables: &[(String, String)], folder: &Path) -> Vec<String> {
+pub(crate) fn command_line(command: &str, variables: &CommandVariables, folder: &Path) -> Vec<String> {
     direct_words(command, variables, folder).unwrap_or_else(|| shell_line(command))
 }
 
@@ -16,12 +17,12 @@ pub(crate) fn shell_line(command: &str) -> Vec<String> {
     vec![shell_program().to_owned(), "-c".to_owned(), command.to_owned()]
 }
 
-fn direct_words(command: &str, variables: &[(String, String)], folder: &Path) -> Option<Vec<String>> {
+fn direct_words(command: &str, variables: &CommandVariables, folder: &Path) -> Option<Vec<String>> {
     let words = direct::words(command)?;
     if variables.iter().any(|(name, _)| direct::changes_shell(name)) {
         return None;
     }
-    let (_, path) = variables.iter().find(|(name, _)| name == env_vars::PATH)?;
+    let path = variables.get(env_vars::PATH)?;
     direct::can_start(words.first()?, path, folder).then(|| words.into_iter().map(str::to_owned).collect())
 }
 
@@ -30,8 +31,7 @@ mod tests {
     use super::*;
 
     fn line(command: &str, more: &[(&str, &str)]) -> Vec<String> {
-        let mut variables = vec![("PATH".to_owned(), "/usr/bin:/bin".to_owned())];
-        variables.extend(more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        let variables = [("PATH", "/usr/bin:/bin")].iter().chain(more).copied().collect();
         command_line(command, &variables, Path::new("/"))
     }
 

@@ -1,6 +1,7 @@
 //! The environment variables of a command. Of the agent's own environment, it gets only the variables named here.
 
 use std::path::Path;
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars;
 use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
@@ -23,7 +24,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// The variables that are the same for all commands of the node.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeVariables {
-    variables: Vec<(String, String)>,
+    variables: CommandVariables,
     /// Number of processors of the machine.
     cores: u32,
     gpus: NodeGpus,
@@ -33,7 +34,7 @@ impl NodeVariables {
     /// Reads the variables that commands get from this process, and adds `more` and the node's own. `programs` comes last in
     /// the `PATH`. Call this once.
     pub(crate) fn read(node: u64, more: Vec<(String, String)>, programs: &Path, gpus: NodeGpus) -> Self {
-        let mut all = Variables::default();
+        let mut all = CommandVariables::default();
         all.set(env_vars::HOME, "/");
         all.set(env_vars::LANG, "C.UTF-8");
         for name in PASSED {
@@ -51,7 +52,7 @@ impl NodeVariables {
         let path = format!("{}:{}", all.get(env_vars::PATH).unwrap_or(DEFAULT_PATH), programs.display());
         all.set(env_vars::PATH, path);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-        Self { variables: all.0, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
+        Self { variables: all, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
     }
 
     /// A warning about the node's GPUs, for a run that uses some.
@@ -65,10 +66,7 @@ impl NodeVariables {
 
     /// The node's own `PATH`.
     pub(crate) fn path(&self) -> &str {
-        self.variables
-            .iter()
-            .find(|(name, _)| name == env_vars::PATH)
-            .map_or(DEFAULT_PATH, |(_, value)| value)
+        self.variables.get(env_vars::PATH).unwrap_or(DEFAULT_PATH)
     }
 }
 
@@ -80,27 +78,27 @@ pub(crate) fn variables(
     folder: &AttemptFolder,
     paths: &[(String, String)],
     environment: &[(String, String)],
-) -> Vec<(String, String)> {
-    let mut all = Variables(base.variables.clone());
+) -> CommandVariables {
+    let mut all = CommandVariables::from_iter(base.variables.iter());
     for (name, value) in environment {
         all.set(name, value);
     }
     // Shells report this path, which may be plainer than the one that the system reports.
-    all.set(env_vars::PWD, folder.work().display().to_string());
+    all.set(env_vars::PWD, folder.work().to_string_lossy());
     let temporary = folder.temporary_link().unwrap_or_else(|| {
         tracing::warn!(
             "cannot make a link in /tmp or /var/tmp: the run's TMPDIR may be too long for Unix sockets"
         );
         folder.temporary()
     });
-    all.set(env_vars::TMPDIR, temporary.display().to_string());
+    all.set(env_vars::TMPDIR, temporary.to_string_lossy());
     for (name, place) in [
         (env_vars::TIDEGATE_CHECKPOINT_DIR, folder.checkpoint()),
         (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
         (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
         (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
     ] {
-        all.set(name, place.display().to_string());
+        all.set(name, place.to_string_lossy());
     }
     identity(&mut all, assignment);
     let element = job.spec.tidegate.array.as_ref().and_then(|array| array.get(assignment.slot.element));
@@ -123,7 +121,7 @@ pub(crate) fn variables(
     }
     data_paths(&mut all, job, folder, paths);
     for (name, value) in &job.spec.environment_variables {
-        all.set_with_former(name, &value.to_text());
+        set_with_former(&mut all, name, &value.to_text());
     }
     let of_job = |name: &str| job.spec.environment_variables.get(name).map(|value| value.to_text());
     for (name, value) in base.gpus.variables(visible, of_job) {
@@ -133,22 +131,21 @@ pub(crate) fn variables(
         job.spec.tidegate.slurm.as_ref().map_or(1, |slurm| slurm.tasks_on(0, job.spec.instance_count()));
     let processes = distribution.map_or(tasks, Distribution::processes_per_instance);
     for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
-        all.set_unless_known(name, value);
+        if all.get(name).is_none() {
+            all.set(name, value);
+        }
     }
-    all.0
+    all
 }
 
-fn data_paths(all: &mut Variables, job: &JobPlan, folder: &AttemptFolder, paths: &[(String, String)]) {
+fn data_paths(all: &mut CommandVariables, job: &JobPlan, folder: &AttemptFolder, paths: &[(String, String)]) {
     for name in job.spec.inputs.keys() {
         if let Some(text) = job.input_text(name, paths) {
             all.set(&format!("AZURE_ML_INPUT_{name}"), text);
         }
     }
     for output in &job.outputs {
-        all.set(
-            &format!("AZURE_ML_OUTPUT_{}", output.name),
-            output.path(folder, paths).display().to_string(),
-        );
+        all.set(&format!("AZURE_ML_OUTPUT_{}", output.name), output.path(folder, paths).to_string_lossy());
     }
     if let Some((_, mounts)) = paths.iter().find(|(key, _)| key == MOUNTS) {
         for name in
@@ -159,7 +156,7 @@ fn data_paths(all: &mut Variables, job: &JobPlan, folder: &AttemptFolder, paths:
     }
 }
 
-fn identity(all: &mut Variables, assignment: &Assignment) {
+fn identity(all: &mut CommandVariables, assignment: &Assignment) {
     let Assignment { run, workspace, slot, count, gang, .. } = assignment;
     // The members of a gang are one run.
     let array = *count > 1 && gang.is_none();
@@ -180,37 +177,14 @@ fn identity(all: &mut Variables, assignment: &Assignment) {
     }
 }
 
-/// Variables in the order in which they were first set; setting one again replaces its value.
-#[derive(Debug, Default)]
-struct Variables(Vec<(String, String)>);
-
-impl Variables {
-    fn set(&mut self, name: &str, value: impl Into<String>) {
-        match self.0.iter_mut().find(|(known, _)| known == name) {
-            Some((_, old)) => *old = value.into(),
-            None => self.0.push((name.to_owned(), value.into())),
-        }
-    }
-
-    fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
-    /// Sets a list such as `/opt/bin:$PATH`, in which the variable's own name stands for the value that it had.
-    fn set_with_former(&mut self, name: &str, value: &str) {
-        let own = [format!("${name}"), format!("${{{name}}}")];
-        let former = self.get(name).filter(|former| !former.is_empty());
-        let parts = value
-            .split(':')
-            .filter_map(|part| if own.iter().any(|own| own == part) { former } else { Some(part) });
-        self.set(name, parts.collect::<Vec<_>>().join(":"));
-    }
-
-    fn set_unless_known(&mut self, name: &str, value: String) {
-        if self.get(name).is_none() {
-            self.0.push((name.to_owned(), value));
-        }
-    }
+/// Sets a list such as `/opt/bin:$PATH`, in which the variable's own name stands for the value that it had.
+fn set_with_former(all: &mut CommandVariables, name: &str, value: &str) {
+    let own = [format!("${name}"), format!("${{{name}}}")];
+    let former = all.get(name).filter(|former| !former.is_empty());
+    let parts = value
+        .split(':')
+        .filter_map(|part| if own.iter().any(|own| own == part) { former } else { Some(part) });
+    all.set(name, parts.collect::<Vec<_>>().join(":"));
 }
 
 #[cfg(test)]
@@ -238,7 +212,10 @@ mod tests {
         change(&mut assignment);
         let environment = [("PATH".to_owned(), "/venv/bin:/bin".to_owned())];
         let base = NodeVariables::read(3, Vec::new(), Path::new("/node/bin"), NodeGpus::default());
-        variables(&base, &assignment, &job, &node.attempt(Fence(1)), &[], &environment).into_iter().collect()
+        variables(&base, &assignment, &job, &node.attempt(Fence(1)), &[], &environment)
+            .iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect()
     }
 
     #[test]

@@ -196,7 +196,7 @@ fn add_preparation(
     let outcome = ScriptOutcome::of_preparation(&folder.work());
     outcome.begin().map_err(|error| folder_failure(folder.root(), &error))?;
     if let Some(seconds) = job.spec.preparation_limit() {
-        start.env.push((env_vars::TIDEGATE_PREPARE_TIMEOUT.to_owned(), seconds.to_string()));
+        start.env.set(env_vars::TIDEGATE_PREPARE_TIMEOUT, seconds.to_string());
     }
     start.argv = outcome.line(&script, std::mem::take(&mut start.argv));
     if let Some(image) = &chosen.image {
@@ -257,8 +257,7 @@ fn limits(resources: &Resources) -> CgroupLimits {
 
 /// Refuses what the system would refuse, with a clearer message.
 fn check(start: &StartRequest) -> Result<(), End> {
-    let variables = start.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let mut named = start.argv.iter().map(|word| ("the command", word.as_str())).chain(variables);
+    let mut named = start.argv.iter().map(|word| ("the command", word.as_str())).chain(start.env.iter());
     if let Some((what, _)) = named.find(|(_, text)| text.contains('\0')) {
         let reason =
             format!("{what} contains a zero byte, which no program can receive: write `\\\\0` for `\\0`");

@@ -64,8 +64,8 @@ pub(super) fn add_own_package(
         )));
     };
     let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.shell())?;
-    let (words, variable) = package.installer(shell, &project, venv);
+    let (words, (name, value)) = package.installer(shell, &project, venv);
     start.argv.splice(..0, words);
-    start.env.push(variable);
+    start.env.set(&name, value);
     Ok(None)
 }

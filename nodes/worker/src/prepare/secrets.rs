@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{CommandJob, Literal, MissingSecret, SpecError, fill_secrets, split_at_secrets};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
@@ -44,7 +45,7 @@ impl SecretValues {
         &self,
         job: &CommandJob,
         expand: impl Fn(&str, &str) -> Result<Option<String>, SpecError>,
-        variables: &mut [(String, String)],
+        variables: &mut CommandVariables,
     ) -> Result<(), End> {
         for (name, literal) in &job.environment_variables {
             let Literal::Text(text) = literal else { continue };
@@ -57,10 +58,8 @@ impl SecretValues {
                 Err(error) => Err(End::CannotStart { reason: error.to_string() }),
             };
             let filled = split_at_secrets(text).map(fill).collect::<Result<String, End>>()?;
-            if filled != *text
-                && let Some((_, value)) = variables.iter_mut().find(|(known, _)| known == name)
-            {
-                *value = filled;
+            if filled != *text {
+                variables.set(name, filled);
             }
         }
         Ok(())
@@ -100,11 +99,10 @@ mod tests {
         let job = serde_json::json!({"command": "x", "environment_variables":
             {"TOKEN": "t-${{secrets.token}}", "PLAIN": "${{inputs.x}}"}});
         let job = CommandJob::from_json(&job).unwrap();
-        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let input = pair("AZURE_ML_INPUT_x", "${{secrets.token}}");
-        let mut variables = vec![input.clone(), pair("TOKEN", "t-${{secrets.token}}")];
+        let input = ("AZURE_ML_INPUT_x", "${{secrets.token}}");
+        let mut variables = CommandVariables::from_iter([input, ("TOKEN", "t-${{secrets.token}}")]);
         secrets.fill(&job, |_, _| Ok(None), &mut variables).unwrap();
-        assert_eq!(variables, [input, pair("TOKEN", "t-hunter2")]);
+        assert_eq!(Vec::from_iter(variables.iter()), [input, ("TOKEN", "t-hunter2")]);
         assert!(SecretValues::default().fill(&job, |_, _| Ok(None), &mut variables).is_err());
     }
 }

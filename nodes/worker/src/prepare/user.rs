@@ -67,7 +67,7 @@ impl Preparer {
 /// Takes folders out of `PATH` that the user cannot enter, such as `/root/bin`. A shell would report a program that exists nowhere
 /// as one that may not be executed.
 fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Result<()> {
-    let Some((_, path)) = start.env.iter_mut().find(|(name, _)| name == env_vars::PATH) else {
+    let Some(path) = start.env.get(env_vars::PATH) else {
         return Ok(());
     };
     let _acting = user.act()?;
@@ -76,7 +76,7 @@ fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Re
         inside.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
     };
     let open: Vec<&str> = path.split(':').filter(|folder| !is_closed(folder)).collect();
-    *path = open.join(":");
+    start.env.set(env_vars::PATH, open.join(":"));
     Ok(())
 }
 

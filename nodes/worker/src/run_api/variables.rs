@@ -8,6 +8,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::{
     atomic_file::{self, Durability, SHARED},
     env_vars::{
@@ -37,21 +38,21 @@ impl RunApi {
     /// Adds to the variables of a command that starts in the folder `work`.
     pub(crate) fn add_variables(
         &self,
-        all: &mut Vec<(String, String)>,
+        all: &mut CommandVariables,
         assignment: &Assignment,
         command: &str,
         work: &Path,
     ) {
         let Some(access) = self.access.as_ref().filter(|_| self.relay.is_understood()) else { return };
         let token = access.token(assignment.fence);
-        set(all, TIDEGATE_RUN_API, &access.url);
-        set(all, TIDEGATE_RUN_TOKEN, &token);
+        all.set(TIDEGATE_RUN_API, &access.url);
+        all.set(TIDEGATE_RUN_TOKEN, &token);
         let own_server = [MLFLOW_TRACKING_URI, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_USERNAME];
-        if own_server.iter().any(|name| get(all, name).is_some()) || replaces(command, MLFLOW_TRACKING_URI) {
+        if own_server.iter().any(|name| all.get(name).is_some()) || replaces(command, MLFLOW_TRACKING_URI) {
             return;
         }
-        set(all, MLFLOW_TRACKING_URI, &access.url);
-        set(all, MLFLOW_TRACKING_TOKEN, &token);
+        all.set(MLFLOW_TRACKING_URI, &access.url);
+        all.set(MLFLOW_TRACKING_TOKEN, &token);
         bypass_proxy(all);
         let texts = shell_texts(command, work);
         // The hook's folder must not take the place of a default.
@@ -64,44 +65,35 @@ impl RunApi {
                 .any(|text| text.contains(MLFLOW_RUN_ID))
         };
         // Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
-        if get(all, MLFLOW_RUN_ID).is_some()
+        if all.get(MLFLOW_RUN_ID).is_some()
             || (!is_hooked || texts.iter().any(|text| turns_off_hook(text))) && !asks()
         {
             return;
         }
         let (id, hook) = (own_run_id(assignment), access.hook.display());
-        set(all, MLFLOW_RUN_ID, &id);
-        set(all, TIDEGATE_MLFLOW_RUN_ID, &id);
+        all.set(MLFLOW_RUN_ID, &id);
+        all.set(TIDEGATE_MLFLOW_RUN_ID, &id);
         if is_hooked {
-            let path = get(all, PYTHONPATH).filter(|path| !path.is_empty());
+            let path = all.get(PYTHONPATH).filter(|path| !path.is_empty());
             let path = path.map_or_else(|| format!("{hook}/."), |path| format!("{hook}:{path}"));
-            set(all, PYTHONPATH, &path);
+            all.set(PYTHONPATH, &path);
         }
     }
 }
 
-fn get<'a>(all: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    all.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-}
-
-fn set(all: &mut Vec<(String, String)>, name: &str, value: &str) {
-    all.retain(|(known, _)| known != name);
-    all.push((name.to_owned(), value.to_owned()));
-}
-
 /// MLflow's clients would send requests for 127.0.0.1 to a proxy too.
-fn bypass_proxy(all: &mut Vec<(String, String)>) {
+fn bypass_proxy(all: &mut CommandVariables) {
     if all
         .iter()
         .any(|(name, _)| name.eq_ignore_ascii_case(HTTP_PROXY) || name.eq_ignore_ascii_case("all_proxy"))
     {
         // Python prefers the name in lower case.
         let lower = NO_PROXY.to_ascii_lowercase();
-        let name = if get(all, &lower).is_some() { &lower } else { NO_PROXY };
-        let hosts = get(all, name).unwrap_or_default();
+        let name = if all.get(&lower).is_some() { &lower } else { NO_PROXY };
+        let hosts = all.get(name).unwrap_or_default();
         if hosts != "*" && !hosts.split(',').any(|host| host == "127.0.0.1") {
             let hosts = format!("{hosts},127.0.0.1");
-            set(all, name, hosts.trim_start_matches(','));
+            all.set(name, hosts.trim_start_matches(','));
         }
     }
 }

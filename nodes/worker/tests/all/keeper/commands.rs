@@ -47,8 +47,7 @@ async fn a_command_gets_exactly_the_requested_folder_and_environment() {
         fs::create_dir_all(&folder).unwrap();
         let mut request = request(1, &["/usr/bin/env", "-0"], node.folder.path());
         request.cwd = folder.clone();
-        request.env =
-            vec![("A".into(), "1 2\n3".into()), ("EMPTY".into(), String::new()), ("Ü".into(), "ä".into())];
+        request.env = [("A", "1 2\n3"), ("EMPTY", ""), ("Ü", "ä")].into_iter().collect();
         node.start(request).await;
         assert_eq!(node.exit(1).await.outcome, CommandOutcome::Code(0));
         let text = node.text("1.out");
@@ -82,7 +81,7 @@ async fn a_program_is_found_in_the_path_of_its_request() {
     fs::create_dir(&folder).unwrap();
     fs::copy("/bin/true", folder.join("just-here")).unwrap();
     let mut found = request(1, &["just-here"], node.folder.path());
-    found.env = vec![("PATH".into(), format!("/nowhere:{}", folder.display()))];
+    found.env.set("PATH", format!("/nowhere:{}", folder.display()));
     node.start(found).await;
     assert_eq!(node.exit(1).await.outcome, CommandOutcome::Code(0));
     node.start(request(2, &["bin/just-here"], node.folder.path())).await;

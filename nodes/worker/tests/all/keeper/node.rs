@@ -224,7 +224,7 @@ pub(crate) fn request(fence: u64, argv: &[&str], folder: &Path) -> StartRequest 
     StartRequest {
         fence,
         argv: argv.iter().map(|&argument| argument.to_owned()).collect(),
-        env: vec![("PATH".to_owned(), "/usr/local/bin:/usr/bin:/bin".to_owned())],
+        env: [("PATH", "/usr/local/bin:/usr/bin:/bin")].into_iter().collect(),
         cwd: folder.to_owned(),
         stdout: folder.join(format!("{fence}.out")),
         stderr: folder.join(format!("{fence}.err")),

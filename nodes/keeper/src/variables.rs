@@ -1,0 +1,128 @@
+//! The environment variables of a command, in one buffer.
+//!
+//! A command has about forty. As single strings they would be most of a short run's allocations, each freed by another thread.
+
+use std::{borrow::Cow, fmt};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Variables in the order in which they were first set. They are sent as a list of pairs.
+#[derive(Clone, Default)]
+pub struct CommandVariables {
+    /// `NAME=value` and a NUL for each, as `execve` reads them. A replaced one stays, unused.
+    text: String,
+    entries: Vec<VariableOffsets>,
+}
+
+#[derive(Clone, Copy)]
+struct VariableOffsets {
+    name: usize,
+    equals: usize,
+    nul: usize,
+}
+
+impl CommandVariables {
+    /// Names and values.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.entries.iter().map(|at| (&self.text[at.name..at.equals], &self.text[at.equals + 1..at.nul]))
+    }
+
+    /// The value of a variable.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        let at = self.entries[self.position(name)?];
+        Some(&self.text[at.equals + 1..at.nul])
+    }
+
+    /// Adds a variable, or replaces its value.
+    pub fn set(&mut self, name: &str, value: impl AsRef<str>) {
+        let former = self.position(name);
+        self.extend([(name, value)]);
+        if let Some(former) = former {
+            self.entries.swap_remove(former);
+        }
+    }
+
+    /// Each as `NAME=value`, with a final NUL.
+    pub(crate) fn terminated(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().map(|at| &self.text[at.name..=at.nul])
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.entries.iter().position(|at| &self.text.as_bytes()[at.name..at.equals] == name.as_bytes())
+    }
+}
+
+/// For names that are new: nothing is replaced.
+impl<N: AsRef<str>, V: AsRef<str>> Extend<(N, V)> for CommandVariables {
+    fn extend<I: IntoIterator<Item = (N, V)>>(&mut self, pairs: I) {
+        for (name, value) in pairs {
+            let (name, start) = (name.as_ref(), self.text.len());
+            self.text.extend([name, "=", value.as_ref(), "\0"]);
+            self.entries.push(VariableOffsets {
+                name: start,
+                equals: start + name.len(),
+                nul: self.text.len() - 1,
+            });
+        }
+    }
+}
+
+impl<N: AsRef<str>, V: AsRef<str>> FromIterator<(N, V)> for CommandVariables {
+    fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
+        // Room for those of a usual run.
+        let mut all = Self { text: String::with_capacity(3072), entries: Vec::with_capacity(64) };
+        all.extend(pairs);
+        all
+    }
+}
+
+impl PartialEq for CommandVariables {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for CommandVariables {}
+
+/// Names alone, since values can be secrets.
+impl fmt::Debug for CommandVariables {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_list().entries(self.iter().map(|(name, _)| name)).finish()
+    }
+}
+
+impl Serialize for CommandVariables {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.iter())
+    }
+}
+
+#[derive(Deserialize)]
+struct BorrowedPair<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, str>);
+
+impl<'de> Deserialize<'de> for CommandVariables {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let pairs = Vec::<BorrowedPair<'de>>::deserialize(deserializer)?;
+        Ok(pairs.into_iter().map(|BorrowedPair(name, value)| (name, value)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_value_keeps_its_place_and_is_neither_sent_nor_given_to_the_command() {
+        let mut all = CommandVariables::from_iter([("Ä", "old"), ("ÄB", "")]);
+        all.set("C", "old");
+        all.set("C", "x=y");
+        all.set("Ä", "secret");
+        assert_eq!([all.get("Ä"), all.get("ÄB"), all.get("B")], [Some("secret"), Some(""), None]);
+        assert_eq!(all.terminated().collect::<String>(), "Ä=secret\0ÄB=\0C=x=y\0");
+        assert!(!format!("{all:?}").contains("secret"));
+        let of_earlier_releases =
+            rmp_serde::to_vec(&vec![("Ä", "secret"), ("ÄB", ""), ("C", "x=y")]).unwrap();
+        assert_eq!(rmp_serde::to_vec(&all).unwrap(), of_earlier_releases);
+        assert_eq!(rmp_serde::from_slice::<CommandVariables>(&of_earlier_releases).unwrap(), all);
+    }
+}
