@@ -41,8 +41,8 @@ pub use asset::data::{
     DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
 };
 pub use asset::endpoint::{
-    DEPLOYMENT_HEADER, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey, EndpointStatus,
-    InstanceView, TrafficChange,
+    DEPLOYMENT_HEADER, DEPLOYMENT_TAG, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey,
+    EndpointStatus, InstanceView, TrafficChange,
 };
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,

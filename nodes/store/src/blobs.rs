@@ -159,22 +159,6 @@ impl BlobStore {
         Ok(digests)
     }
 
-    /// As [`put_many`](Self::put_many), but does not wait for small blobs; large ones are written before this returns.
-    /// `done` is called on the writer's thread once all blobs are stored or have failed, and must return quickly.
-    pub fn put_many_then(
-        &self,
-        blobs: Vec<Vec<u8>>,
-        done: impl FnOnce(Result<Vec<Digest>, StoreError>) + Send + 'static,
-    ) {
-        match self.put_large(blobs) {
-            Ok((digests, blobs)) => {
-                let done: WriteCallback<()> = Box::new(|result| done(result.map(|()| digests)));
-                self.send(WriteRequest::Put { blobs, done });
-            }
-            Err(error) => done(Err(error)),
-        }
-    }
-
     /// Stores a stream of up to `limit` bytes without keeping a large blob in memory.
     ///
     /// # Errors
@@ -360,10 +344,7 @@ impl Drop for SharedStore {
         self.small.close();
         self.queue = None;
         let thread = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        // The writer thread cannot join itself: a callback on it may drop the last handle.
-        if let Some(thread) = thread.filter(|thread| thread.thread().id() != thread::current().id())
-            && thread.join().is_err()
-        {
+        if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!(folder = %self.folder.display(), "the thread that writes blobs panicked");
         }
     }

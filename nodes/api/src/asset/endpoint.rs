@@ -7,6 +7,8 @@ use utoipa::ToSchema;
 
 /// The header of a request that chooses a deployment, and of each answer that names it.
 pub const DEPLOYMENT_HEADER: &str = "azureml-model-deployment";
+/// The tag of a run that is an instance of a deployment.
+pub const DEPLOYMENT_TAG: &str = "tidegate.deployment";
 
 /// An endpoint with its deployments, as the controller that answers sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

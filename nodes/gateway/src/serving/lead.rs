@@ -212,7 +212,7 @@ async fn admit(
     let mut job = version.pinned.job.clone();
     job["tidegate"]["on_disconnect"] = "continue".into();
     job["tags"]["tidegate.endpoint"] = stored.endpoint.name.as_str().into();
-    job["tags"]["tidegate.deployment"] = stored.name.as_str().into();
+    job["tags"][tidegate_api::DEPLOYMENT_TAG] = stored.name.as_str().into();
     let (experiment, workspace) = (Some(stored.endpoint.name.clone()), Some(stored.key.workspace.clone()));
     let request = SubmitRequest { name: Some(name), job, count: None, experiment, workspace };
     let job =

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
-use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
@@ -128,21 +127,6 @@ fn concurrent_writes_share_commits() {
     let usage = store.usage().unwrap();
     assert_eq!((usage.puts, usage.small_blobs), (u64::from(THREADS * EACH), u64::from(THREADS * EACH)));
     assert!(usage.commits < usage.puts, "{usage:?}");
-}
-
-#[test]
-fn put_many_then_calls_back_once_the_blobs_are_stored() {
-    let folder = TempDir::new().unwrap();
-    let store = open(&folder);
-    let (sender, received) = mpsc::channel();
-    for i in 0..100_u8 {
-        let sender = sender.clone();
-        store.put_many_then(vec![vec![i], bytes(i, LARGE)], move |result| sender.send(result).unwrap());
-    }
-    for _ in 0..100 {
-        let digests = received.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
-        assert!(store.missing(&digests).unwrap().is_empty());
-    }
 }
 
 #[test]
@@ -377,24 +361,4 @@ fn writes_leave_keep_free_bytes() {
         some.contains(" bytes are free, 4096 are to be written, and 1152921504606846976 must stay free"),
         "{some}"
     );
-}
-
-#[test]
-fn the_last_handle_may_be_dropped_on_the_writers_thread() {
-    let folder = TempDir::new().unwrap();
-    let store = open(&folder);
-    let (sender, received) = mpsc::channel();
-    let last = store.clone();
-    store.put_many_then(vec![b"x".to_vec()], move |result| {
-        // The main thread drops its handle first.
-        received.recv_timeout(Duration::from_secs(60)).unwrap();
-        drop((last, result.unwrap()));
-    });
-    drop(store);
-    sender.send(()).unwrap();
-    let deadline = std::time::Instant::now() + Duration::from_secs(60);
-    while let Err(error) = BlobStore::open(folder.path().join("store"), StoreOptions::default()) {
-        assert!(matches!(error, StoreError::InUse { .. }) && std::time::Instant::now() < deadline, "{error}");
-        thread::yield_now();
-    }
 }

@@ -52,7 +52,7 @@ fn newest_own(client: &Client) -> Result<Option<String>, CliError> {
     loop {
         let mut page = client.runs(&own, 1, cursor)?;
         let Some(run) = page.items.pop() else { return Ok(None) };
-        if !client.run(&run.name, None)?.tags.contains_key("tidegate.deployment") {
+        if !client.run(&run.name, None)?.tags.contains_key(tidegate_api::DEPLOYMENT_TAG) {
             return Ok(Some(run.name));
         }
         let Some(next) = page.next_cursor else { return Ok(None) };
