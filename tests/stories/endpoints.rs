@@ -45,8 +45,9 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     assert!(said("endpoint logs m")?.stderr.contains("the instance is ready"));
 
     assert!(cluster.tidegate(["deploy", "m", "--script", "lost.py"])?.stderr.contains("no file lost.py"));
-    let again = said(&format!("{deploy} --in-place"))?.stdout;
-    assert!(said("deployment show m.default")?.stdout.contains("max_surge: 0"));
+    let again = said(&format!("{deploy} --in-place --wait"))?.stdout;
+    assert!(said("deployment show m.default")?.stdout.contains("traffic   100%"));
+    assert!(said("deployment show m.default -o yaml")?.stdout.contains("max_surge: 0"));
     assert_eq!([ask(&curl)?.stdout.trim(), ask(&again)?.stdout.trim()], ["\"two\""; 2]);
     let id = curl.split("tgk_").nth(1).and_then(|rest| rest.split('_').next()).unwrap_or_default();
     said(&format!("endpoint revoke m {id}"))?;
@@ -63,7 +64,7 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     assert!(said("run explain last")?.stderr.contains("`tidegate logs own`"), "an instance is not `last`");
     assert!(said("deployment list")?.stdout.contains("m:2"));
     assert!(said("model delete m@best")?.stderr.contains("endpoint m still has a deployment of it"));
-    said("endpoint delete m")?;
+    assert_eq!(cluster.json(["endpoint", "delete", "m", "-y"])?, json!({"deleted": ["m"]}));
     let left = || Ok(cluster.caller()?.get("/deployments")?.json::<Value>()?["items"].take());
     wait::until_value("all to be gone", left, |all| *all == json!([]))?;
     assert_eq!(cluster.caller()?.list("/runs?state=Running")?, Vec::<Value>::new());

@@ -63,7 +63,7 @@ fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("sealed")?, "Completed");
     is_found_nowhere(&cluster, &secret).context("after the run")?;
 
-    cluster.tidegate(["secret", "delete", "TYPED", "STORED"])?.succeeded()?;
+    assert_eq!(cluster.json(["secret", "delete", "TYPED", "STORED"])?["deleted"][1], "STORED");
     let list = cluster.tidegate(["secret", "list"])?.succeeded()?;
     assert!(!list.stdout.contains("TYPED") && !list.stdout.contains("STORED"), "{list}");
     let refused = cluster.tidegate(["submit", &file, "--name", "again"])?;

@@ -32,6 +32,21 @@ impl OutputFormat {
         line(text.trim_end())
     }
 
+    /// Prints the result of a `delete` for programs. People have had a message for each name.
+    pub(crate) fn print_deleted(self, names: &[String]) -> Result<(), CliError> {
+        self.print(&serde_json::json!({"deleted": names}), |_| String::new())
+    }
+
+    /// Stops at the first name that cannot be deleted, and then prints no result.
+    pub(crate) fn delete_each(
+        self,
+        names: &[String],
+        delete: impl FnMut(&str) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        names.iter().map(String::as_str).try_for_each(delete)?;
+        self.print_deleted(names)
+    }
+
     /// Refuses JSON and YAML for a command that only prints plain text. `reason` says why, and what to use instead.
     pub(crate) fn require_text(self, reason: &str) -> Result<(), CliError> {
         let name = match self {

@@ -27,6 +27,15 @@ pub(crate) fn read_secret(source: impl Read) -> io::Result<String> {
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 
+/// Whether a person has answered no. Without a terminal the command goes on.
+pub(crate) fn is_declined(question: &str) -> anyhow::Result<bool> {
+    let is_declined = confirm(question)? == Some(false);
+    if is_declined {
+        crate::output::note("nothing was changed");
+    }
+    Ok(is_declined)
+}
+
 /// Asks a question at the terminal. `None` if there is no terminal.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<Option<bool>> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {

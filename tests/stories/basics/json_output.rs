@@ -69,5 +69,7 @@ fn the_json_output_of_all_commands_has_the_documented_keys() -> Result<()> {
     // Messages for users go to standard error, so that standard output is only JSON.
     let wait = cluster.tidegate(["submit", &file, "--wait", "-o", "json"])?.succeeded()?;
     assert_eq!(wait.json::<Value>()?["state"], "Completed");
+    cluster.json(["pool", "apply", &cluster.job(POOL)?, "--name", "other"])?;
+    assert_eq!(cluster.json(["pool", "delete", "small", "other", "--force"])?["items"][1]["name"], "other");
     Ok(())
 }

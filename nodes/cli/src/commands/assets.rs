@@ -146,9 +146,10 @@ pub(crate) struct AssetDeleteArgs {
 }
 
 impl AssetDeleteArgs {
-    fn run(&self, kind: AssetKind, client: &Client) -> Result<(), CliError> {
+    fn run(&self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         if kind == AssetKind::DATASTORE {
-            return self.assets.iter().try_for_each(|named| data::delete_datastore(&named.name, client));
+            let names: Vec<String> = self.assets.iter().map(|named| named.name.clone()).collect();
+            return format.delete_each(&names, |name| data::delete_datastore(name, client));
         }
         let lacks_version = |named: &&NamedVersion| named.version.is_none() && kind != AssetKind::WEBHOOK;
         if let Some(NamedVersion { name, .. }) = self.assets.iter().find(lacks_version) {
@@ -156,14 +157,17 @@ impl AssetDeleteArgs {
                 "say which version of {name} to delete, such as {name}:1; `tidegate {kind} list` shows them"
             )));
         }
+        let mut deleted = Vec::new();
         for NamedVersion { name, version } in &self.assets {
             let Some(version) = version else {
                 webhook::delete(name, client)?;
+                deleted.push(name.clone());
                 continue;
             };
             let version =
                 if kind == AssetKind::MODEL { &model::to_delete(client, name, version)? } else { version };
             client.delete_asset(kind, name, version)?;
+            deleted.push(format!("{name}:{version}"));
             note(format_args!("{kind} {name}:{version} is deleted"));
             if kind == AssetKind::MODEL {
                 let model = Some(format!("{name}:{version}"));
@@ -175,7 +179,7 @@ impl AssetDeleteArgs {
                 }
             }
         }
-        Ok(())
+        format.print_deleted(&deleted)
     }
 }
 

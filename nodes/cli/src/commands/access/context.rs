@@ -81,12 +81,12 @@ impl ContextCommand {
             }
             ContextCommand::Delete(ContextNamesArgs { names }) => {
                 let contexts = contexts?;
-                for name in names {
-                    let context = known(&contexts, &name)?;
+                for name in &names {
+                    let context = known(&contexts, name)?;
                     contexts.delete(&context)?;
                     note(format_args!("{} is forgotten", context.label()));
                 }
-                Ok(())
+                format.print_deleted(&names)
             }
         }
     }

@@ -35,9 +35,9 @@ pub(crate) enum SecretCommand {
 impl SecretCommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
-            SecretCommand::Set(set) => set.run(client),
+            SecretCommand::Set(set) => set.run(format, client),
             SecretCommand::List => list(format, client),
-            SecretCommand::Delete(delete) => delete.run(client),
+            SecretCommand::Delete(delete) => delete.run(format, client),
         }
     }
 }
@@ -53,14 +53,14 @@ pub(crate) struct SecretSetArgs {
 }
 
 impl SecretSetArgs {
-    fn run(&self, client: &Client) -> Result<(), CliError> {
+    fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let value = self.value()?;
         if value.is_empty() {
             return Err(CliError::Usage("the value is empty; nothing was stored".to_owned()));
         }
         client.set_secret(&self.name, &SecretPut { value })?;
         note(format_args!("secret {} is stored; runs get it as ${{{{secrets.{}}}}}", self.name, self.name));
-        Ok(())
+        format.print(&serde_json::json!({"name": self.name}), |_| String::new())
     }
 
     fn value(&self) -> Result<String, CliError> {
@@ -78,7 +78,7 @@ pub(crate) struct SecretDeleteArgs {
 }
 
 impl SecretDeleteArgs {
-    fn run(&self, client: &Client) -> Result<(), CliError> {
+    fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         for name in &self.names {
             client.delete_secret(name)?;
             note(format_args!("secret {name} is deleted; queued runs that need it will fail"));
@@ -93,7 +93,7 @@ impl SecretDeleteArgs {
                 ));
             }
         }
-        Ok(())
+        format.print_deleted(&self.names)
     }
 }
 

@@ -38,7 +38,7 @@ impl TokenCommand {
         match self {
             TokenCommand::Create(create) => create.run(format, client),
             TokenCommand::List => list(format, client),
-            TokenCommand::Delete(delete) => delete.run(client),
+            TokenCommand::Delete(delete) => delete.run(format, client),
         }
     }
 }
@@ -173,12 +173,12 @@ pub(crate) struct TokenDeleteArgs {
 }
 
 impl TokenDeleteArgs {
-    fn run(&self, client: &Client) -> Result<(), CliError> {
+    fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         for id in &self.ids {
             client.delete_join_token(id)?;
             note(format_args!("token {id} is deleted"));
         }
-        Ok(())
+        format.print_deleted(&self.ids)
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct UsageArgs {
     #[arg(long, value_name = "YYYY-MM")]
     month: Option<String>,
     /// Only runs of this user
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", alias = "owner")]
     user: Option<String>,
 }
 

@@ -92,7 +92,7 @@ pub(crate) struct UserCreateArgs {
     #[arg(long, value_enum, default_value_t = RoleArg::Contributor)]
     role: RoleArg,
     /// Workspace in which the role holds; can be repeated [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", value_name = "WORKSPACE")]
+    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
     workspaces: Vec<String>,
     /// Refuse more requests than this
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -101,7 +101,7 @@ pub(crate) struct UserCreateArgs {
     #[arg(long, value_name = "NAME")]
     unix_user: Option<String>,
     /// How long the token is valid, such as 12h or 90d [default: for ever]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration, alias = "ttl")]
     expires: Option<Duration>,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct UserGrantArgs {
     #[arg(value_enum)]
     role: RoleArg,
     /// Workspace in which the role holds [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", value_name = "WORKSPACE")]
+    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
 
@@ -123,7 +123,7 @@ pub(crate) struct UserRevokeArgs {
     /// Name of the user
     name: String,
     /// Workspace in which the role was given [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", value_name = "WORKSPACE")]
+    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
 
@@ -132,7 +132,7 @@ pub(crate) struct UserTokenArgs {
     /// Name of the user
     name: String,
     /// How long the token is valid, such as 12h or 90d, or `never` [default: until the one before would expire]
-    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, alias = "ttl")]
     expires: Option<UserTokenCreate>,
 }
 
@@ -207,7 +207,7 @@ impl UserCommand {
                         note(format_args!("warning: the schedules of {name} could not be listed: {error}"));
                     }
                 }
-                Ok(())
+                format.print_deleted(&names)
             }
         }
     }

@@ -143,12 +143,12 @@ impl BatchEndpointSubcommand {
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
             Self::List => list_endpoints(format, client),
             Self::Show { name } => show(ENDPOINT, &name, format, client),
-            Self::Delete { names } => names.into_iter().try_for_each(|name| {
-                let default = default_of(&client.asset(ENDPOINT, &name, LATEST)?);
-                let mut own = deployments_of(&name, &client.assets(DEPLOYMENT)?.items);
+            Self::Delete { names } => format.delete_each(&names, |name| {
+                let default = default_of(&client.asset(ENDPOINT, name, LATEST)?);
+                let mut own = deployments_of(name, &client.assets(DEPLOYMENT)?.items);
                 own.sort_by_key(|deployment| *deployment == default);
                 own.iter().try_for_each(|own| delete(DEPLOYMENT, &format!("{name}.{own}"), client))?;
-                delete(ENDPOINT, &name, client)
+                delete(ENDPOINT, name, client)
             }),
         }
     }
@@ -185,7 +185,7 @@ impl BatchDeploymentSubcommand {
                 table(["NAME", "SCORES WITH", "APPLIED"], page.items.iter().map(deployment_row))
             }),
             Self::Show { name } => show(DEPLOYMENT, &name, format, client),
-            Self::Delete { names } => names.iter().try_for_each(|name| delete(DEPLOYMENT, name, client)),
+            Self::Delete { names } => format.delete_each(&names, |name| delete(DEPLOYMENT, name, client)),
         }
     }
 }

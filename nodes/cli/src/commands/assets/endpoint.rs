@@ -11,6 +11,7 @@ use crate::file_argument::FileArgument;
 use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
+use crate::prompt;
 use anyhow::Context as _;
 use clap::{Args, Command, Subcommand};
 use std::io::{self, Read};
@@ -79,6 +80,9 @@ pub(crate) enum EndpointSubcommand {
         /// Names of the endpoints
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Do not ask at a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -137,7 +141,7 @@ impl EndpointSubcommand {
         let client = &global.client()?;
         match self {
             EndpointSubcommand::Apply { file, name } => {
-let path = file.path();
+                let path = file.path();
                 let file = AssetFile::read(AssetKind::ENDPOINT, &path)?;
                 let nameless = || {
                     CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
@@ -178,15 +182,20 @@ let path = file.path();
                 let status: serde_json::Value = client.get("/status", &[])?;
                 output::line(status["authority"]["certificate"].as_str().unwrap_or_default().trim_end())
             }
-            EndpointSubcommand::Delete { names } => names.iter().try_for_each(|name| {
-                client.delete_endpoint(name)?;
-                note(format_args!(
-                    "endpoint {name} is deleted; its instances stop after their open requests"
-                ));
-                Ok(())
-            }),
+            EndpointSubcommand::Delete { names, yes } => delete(&names, yes, format, client),
         }
     }
+}
+
+fn delete(names: &[String], yes: bool, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    if !yes && prompt::is_declined(&format!("Delete {} with all keys and deployments?", names.join(", ")))? {
+        return Ok(());
+    }
+    format.delete_each(names, |name| {
+        client.delete_endpoint(name)?;
+        note(format_args!("endpoint {name} is deleted; its instances stop after their open requests"));
+        Ok(())
+    })
 }
 
 /// `endpoint invoke` takes batch endpoints too, so people expect the other commands to know them.

@@ -107,7 +107,7 @@ impl ScheduleSubcommand {
             }
             ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
             ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),
-            ScheduleSubcommand::Delete { names } => names.iter().try_for_each(|name| {
+            ScheduleSubcommand::Delete { names } => format.delete_each(&names, |name| {
                 client.delete_schedule(name)?;
                 note(format_args!("schedule {name} is deleted; its runs stay"));
                 Ok(())

@@ -41,7 +41,7 @@ impl AssetSubcommand {
             }
             AssetSubcommand::List(kind, name) => list(kind, name, format, &global.client()?),
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
-            AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
+            AssetSubcommand::Delete(kind, delete) => delete.run(kind, format, &global.client()?),
             AssetSubcommand::BatchEndpoint(command) => command.run(format, global),
             AssetSubcommand::BatchDeployment(command) => command.run(format, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),

@@ -51,7 +51,7 @@ pub(crate) enum PoolCommand {
     Drain(PoolDrainArgs),
     /// Let runs start in a drained pool again
     Resume(PoolShowArgs),
-    /// Delete a pool
+    /// Delete pools
     Delete(PoolDeleteArgs),
 }
 
@@ -102,9 +102,10 @@ pub(crate) struct PoolDrainArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolDeleteArgs {
-    /// Name of the pool
-    name: String,
-    /// Cancel the runs of the pool; without this, a pool with runs is not deleted
+    /// Names of the pools
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Cancel the runs of the pools; without this, a pool with runs is not deleted
     #[arg(long)]
     force: bool,
 }
@@ -220,9 +221,17 @@ struct DeletedPool<'a> {
 
 impl PoolDeleteArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        client.delete_pool(&self.name, self.force)?;
-        note(format_args!("pool {} will be deleted when its nodes are released", self.name));
-        format.print(&DeletedPool { name: &self.name, deleting: true }, |_| String::new())
+        let mut items = Vec::new();
+        for name in &self.names {
+            client.delete_pool(name, self.force)?;
+            note(format_args!("pool {name} will be deleted when its nodes are released"));
+            items.push(DeletedPool { name, deleting: true });
+        }
+        match items.as_slice() {
+            // Programs rely on this form, which earlier releases print.
+            [one] => format.print(one, |_| String::new()),
+            all => format.print(&serde_json::json!({"items": all}), |_| String::new()),
+        }
     }
 }
 

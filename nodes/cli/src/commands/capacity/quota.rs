@@ -64,13 +64,13 @@ pub(crate) struct QuotaSetArgs {
     #[arg(long, default_value = "dedicated")]
     tier: String,
     /// Region of the pools, or the provider from which they rent [default: the region of local pools]
-    #[arg(long, visible_alias = "provider")]
+    #[arg(long, visible_alias = "provider", alias = "location")]
     region: Option<String>,
     /// Set the quota of this workspace, not of the whole region
-    #[arg(long, value_name = "WORKSPACE")]
+    #[arg(long, value_name = "WORKSPACE", alias = "in")]
     for_workspace: Option<String>,
     /// Set the quota of this team, which counts nodes of pools with `tidegate: {team: TEAM}`
-    #[arg(long, value_name = "TEAM", requires = "for_workspace")]
+    #[arg(long, value_name = "TEAM", requires = "for_workspace", alias = "team")]
     for_team: Option<String>,
     /// vCPU that the workspace or team owns, and gets before any borrower
     #[arg(long, value_name = "VCPU", conflicts_with = "limit")]

@@ -36,6 +36,7 @@ pub(crate) enum ControllerCommand {
     /// Add a controller to the cluster
     Add(ControllerAddArgs),
     /// Remove a controller from the cluster
+    #[command(alias = "delete")]
     Remove(ControllerRemoveArgs),
     /// List controllers with their roles and states
     List,

@@ -60,6 +60,9 @@ fn ask(client: &Client, other: &ControllerView, began: Instant) -> ControllerAns
             ControllerAnswer::Given(Box::new(VitalsView { clock, ..vitals }))
         }
         Err(ClientError::Unreachable { .. }) => missing("no answer".to_owned()),
+        Err(ClientError::Refused(problem)) if problem.word() == "not-found" => {
+            ControllerAnswer::Older(other.id)
+        }
         Err(error) => missing(error.to_string()),
     }
 }

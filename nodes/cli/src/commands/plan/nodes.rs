@@ -24,7 +24,7 @@ pub(super) struct NodeArgs {
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "size")]
     pub(super) sizes: Vec<String>,
     /// The nodes are low-priority VMs
-    #[arg(long)]
+    #[arg(long, alias = "spot")]
     pub(super) low_priority: bool,
     /// The nodes are machines that exist already: they are always ready, and cost nothing more
     #[arg(long, conflicts_with = "low_priority")]

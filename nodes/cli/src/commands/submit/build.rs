@@ -33,6 +33,9 @@ pub(crate) struct EnvironmentBuildArgs {
     /// Install the packages anew, in the versions that their indexes have now; runs that have started keep theirs
     #[arg(long)]
     again: bool,
+    /// Wait until the environment is ready; this is the default
+    #[arg(long)]
+    wait: bool,
 }
 
 impl EnvironmentBuildArgs {

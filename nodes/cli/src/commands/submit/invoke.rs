@@ -40,6 +40,9 @@ pub(crate) struct BatchInvokeOptions {
     /// Wait until the run ends, and exit with its result
     #[arg(long, conflicts_with = "stream")]
     wait: bool,
+    /// Do not wait for the run; this is the default
+    #[arg(long, visible_alias = "detach", conflicts_with_all = ["wait", "stream"])]
+    no_wait: bool,
     /// Print the output of the run until it ends, and exit with its result
     #[arg(long)]
     stream: bool,

@@ -39,7 +39,7 @@ pub(super) struct JobKeyOptions {
     #[arg(long)]
     priority: Option<String>,
     /// Use low-priority VMs, in place of a pool
-    #[arg(long, conflicts_with = "pool")]
+    #[arg(long, conflicts_with = "pool", alias = "low-priority")]
     spot: bool,
     /// Do not start the run before `tidegate run release`
     #[arg(long)]

@@ -57,6 +57,9 @@ pub(super) struct TrialOptions {
     /// Print the name of the run, and do not wait for it
     #[arg(short, long, visible_alias = "no-wait")]
     detach: bool,
+    /// Wait until the run ends; this is the default
+    #[arg(long, conflicts_with_all = ["detach", "dry_run"])]
+    wait: bool,
     /// Submit nothing; show where and when the trials would start
     #[arg(long)]
     dry_run: bool,

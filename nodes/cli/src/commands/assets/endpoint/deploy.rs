@@ -68,6 +68,9 @@ pub(crate) struct DeployArgs {
     /// Stop an old instance before the new one starts, as when it holds the only GPU; requests wait meanwhile
     #[arg(long)]
     in_place: bool,
+    /// Wait until the deployment serves; this is the default
+    #[arg(long)]
+    wait: bool,
 }
 
 fn range(text: &str) -> Result<(u32, u32), &'static str> {

@@ -45,8 +45,11 @@ pub(crate) enum DeploymentSubcommand {
         #[arg(long, conflicts_with = "no_wait")]
         all_traffic: bool,
         /// Do not wait for its instances
-        #[arg(long, alias = "detach")]
+        #[arg(long, visible_alias = "detach")]
         no_wait: bool,
+        /// Wait until it serves; this is the default
+        #[arg(long, conflicts_with = "no_wait")]
+        wait: bool,
     },
     /// List deployments with their endpoints
     List,
@@ -56,7 +59,7 @@ pub(crate) enum DeploymentSubcommand {
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
-    /// Show the keys of a deployment, and the job of its instances
+    /// Show the state of a deployment; `-o yaml` has its keys, and the job of its instances
     Show {
         /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
@@ -67,6 +70,9 @@ pub(crate) enum DeploymentSubcommand {
         /// Names of the deployments
         #[arg(value_name = "ENDPOINT.NAME", required = true)]
         names: Vec<String>,
+        /// Wait until their instances have stopped; this is the default
+        #[arg(long)]
+        wait: bool,
     },
 }
 
@@ -82,7 +88,7 @@ pub(crate) fn command() -> Command {
 impl DeploymentSubcommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
-            DeploymentSubcommand::Apply { file, name, endpoint, set, all_traffic, no_wait } => {
+            DeploymentSubcommand::Apply { file, name, endpoint, set, all_traffic, no_wait, .. } => {
                 let file = file.path();
                 let (mut spec, folder) =
                     (DeploymentSpec::from_file(&file)?, file.parent().unwrap_or(Path::new("")));
@@ -108,17 +114,19 @@ impl DeploymentSubcommand {
                 let (endpoint, name) = split(&name)?;
                 format.print(&wait(client, endpoint, name)?, |it| view::list(std::slice::from_ref(it)))
             }
-            DeploymentSubcommand::Show { name } => {
-                split(&name)?;
-                let found = client.asset(AssetKind::DEPLOYMENT, &name, LATEST)?;
+            DeploymentSubcommand::Show { name: whole } => {
+                let (endpoint, name) = split(&whole)?;
+                let found = client.asset(AssetKind::DEPLOYMENT, &whole, LATEST)?;
                 match format {
-                    OutputFormat::Table => OutputFormat::Yaml.print(&found.definition, |_| String::new()),
+                    OutputFormat::Table => {
+                        format.print(&client.endpoint(endpoint)?, |it| view::deployment(it, name))
+                    }
                     _ => format.print(&found, |_| String::new()),
                 }
             }
-            DeploymentSubcommand::Delete { names } => names.into_iter().try_for_each(|whole| {
-                let (endpoint, name) = split(&whole)?;
-                client.delete_deployment(&whole)?;
+            DeploymentSubcommand::Delete { names, .. } => format.delete_each(&names, |whole| {
+                let (endpoint, name) = split(whole)?;
+                client.delete_deployment(whole)?;
                 note(format_args!("the instances of {whole} stop after their open requests"));
                 while client.endpoint(endpoint)?.deployments.iter().any(|it| it.name == name) {
                     std::thread::sleep(Duration::from_millis(100));
@@ -131,8 +139,9 @@ impl DeploymentSubcommand {
 }
 
 fn split(name: &str) -> Result<(&str, &str), CliError> {
-    name.split_once('.')
-        .ok_or_else(|| CliError::Usage(format!("name the deployment with its endpoint, as ENDPOINT.{name}")))
+    name.split_once('.').ok_or_else(|| {
+        CliError::Usage(format!("`{name}` is not ENDPOINT.NAME; `tidegate deployment list` shows both"))
+    })
 }
 
 pub(super) fn give_all_traffic(

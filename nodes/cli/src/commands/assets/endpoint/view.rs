@@ -2,7 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::table::{between, table};
+use crate::table::{between, pairs, table};
 use tidegate_api::{DeploymentStatus, EndpointStatus};
 use tidegate_client::Client;
 
@@ -30,6 +30,12 @@ fn row(endpoint: &EndpointStatus, it: &DeploymentStatus) -> [String; 8] {
         it.model.clone().unwrap_or_default(),
         endpoint.owner.clone(),
     ]
+}
+
+pub(super) fn deployment(endpoint: &EndpointStatus, name: &str) -> String {
+    let fields = ["endpoint", "name", "state", "traffic", "ready", "scale", "model", "owner"];
+    let values = endpoint.deployments.iter().filter(|it| it.name == name).flat_map(|it| row(endpoint, it));
+    pairs(fields.into_iter().zip(values.map(Some)))
 }
 
 pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Client) -> Result<(), CliError> {

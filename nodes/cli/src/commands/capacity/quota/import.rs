@@ -32,7 +32,7 @@ pub(crate) struct QuotaImportArgs {
     #[arg(required_unless_present = "provider", requires = "region")]
     file: Option<PathBuf>,
     /// Region to set the limits for; the file does not contain it
-    #[arg(long)]
+    #[arg(long, alias = "location")]
     region: Option<String>,
     /// Read the limits of this cloud account, and keep them fresh
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "region"])]

@@ -28,6 +28,7 @@ const CLOCK_SECONDS: u64 = 5;
 /// Certificates of the cluster are renewed when ten days or more are left.
 const EXPIRY_SECONDS: i64 = 7 * 86_400;
 const SET_CLOCK: &str = "there: `timedatectl set-ntp true`";
+const SAME_RELEASE: &str = "install the same release on all controllers, and restart one after another";
 /// So many machines with the same trouble are named.
 const NAMED: usize = 5;
 
@@ -35,6 +36,8 @@ pub(super) enum ControllerAnswer {
     Given(Box<VitalsView>),
     /// The controller's number, and the reason.
     Missing(u64, String),
+    /// The number of a controller whose release has no route for vitals.
+    Older(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -74,11 +77,12 @@ struct Examination<'a> {
 }
 
 pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
-    let (mut answers, mut missing) = (Vec::new(), BTreeMap::new());
+    let (mut answers, mut missing, mut older) = (Vec::new(), BTreeMap::new(), Vec::new());
     for answer in all {
         match answer {
             ControllerAnswer::Given(vitals) => answers.push(&**vitals),
             ControllerAnswer::Missing(id, why) => missing.extend([(*id, why.as_str())]),
+            ControllerAnswer::Older(id) => older.push(*id),
         }
     }
     answers.sort_by_key(|it| it.controller);
@@ -96,6 +100,14 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     it.majority();
     it.links(&missing);
     it.controllers();
+    for id in older {
+        it.add(
+            "versions",
+            Warning,
+            format!("c{id} runs an older release, so it is not checked"),
+            SAME_RELEASE,
+        );
+    }
     it.nodes();
     it.capacity();
     it.configuration();
@@ -231,12 +243,7 @@ impl Examination<'_> {
                     "{name} runs {}, and c{} runs {}",
                     it.version, cluster.controller, cluster.version
                 );
-                self.add(
-                    "versions",
-                    Warning,
-                    text,
-                    "install the same release on all controllers, and restart one after another",
-                );
+                self.add("versions", Warning, text, SAME_RELEASE);
             }
             if let Some(off) = offset(it.clock - self.clock) {
                 let text = format!("the clock of {name} is {off} the other controllers");
@@ -506,6 +513,7 @@ mod tests {
         change(&mut all);
         let answer = |(id, own): (u64, Value)| match own {
             Value::Null => ControllerAnswer::Missing(id, "no answer".into()),
+            Value::String(_) => ControllerAnswer::Older(id),
             own => ControllerAnswer::Given(serde_json::from_value(own).unwrap()),
         };
         super::super::text(&check(&(1..).zip(all).map(answer).collect::<Vec<_>>()))
@@ -537,5 +545,7 @@ mod tests {
             }),
         ];
         insta::assert_snapshot!(all.join("\n"));
+        let older = found(|all| all[2] = json!("older"));
+        assert!(older.contains("versions      c3 runs an older") && !older.contains("http_url"), "{older}");
     }
 }
