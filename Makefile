@@ -48,7 +48,10 @@ PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
 
 NEXTEST := 0.9.143
 DENY := 0.20.2
+CARGO_FUZZ := 0.13.2
 FUZZ_SECONDS ?= 60
+# Sanitizers need a nightly compiler.
+FUZZ_SANITIZER ?= none
 # The seeds that `make test` simulates: how many, and the first one. 250 take a few minutes.
 SEEDS ?= 250
 FIRST_SEED ?= 1
@@ -292,11 +295,16 @@ upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last releas
 deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
 
-fuzz: ## Fuzz the code that reads untrusted input; needs nightly Rust and cargo-fuzz (FUZZ_SECONDS for each target)
-	for target in $$(basename -s .rs fuzz/fuzz_targets/*.rs); do \
+fuzz: $(TOOLS)/bin/cargo-fuzz ## Fuzz the code that reads untrusted input (FUZZ_SECONDS for each target; ONLY="target..." selects some)
+	failed=; for target in $(or $(ONLY),$(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))); do \
 		mkdir -p fuzz/corpus/$$target; \
-		cargo +nightly fuzz run $$target fuzz/corpus/$$target fuzz/seeds/$$target -- -max_total_time=$(FUZZ_SECONDS); \
-	done
+		cargo fuzz run --sanitizer $(FUZZ_SANITIZER) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
+			-max_total_time=$(FUZZ_SECONDS) -timeout=20 || failed="$$failed $$target"; \
+	done; [ -z "$$failed" ] || { echo "these fuzz targets failed:$$failed" >&2; exit 1; }
+
+$(TOOLS)/bin/cargo-fuzz:
+	.ci/needs
+	cargo install --locked --root $(TOOLS) --version $(CARGO_FUZZ) --profile dev --config profile.dev.debug=false cargo-fuzz
 
 $(TOOLS)/nextest:
 	.ci/needs
