@@ -23,7 +23,7 @@ pub use send::BackupSource;
 use crate::{Digest, DigestWriter, StoreError};
 
 const MANIFEST: &str = "manifest";
-const CONTENT: &str = "content";
+pub(crate) const CONTENT: &str = "content";
 /// The format that this release writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 const MANIFEST_MAX_BYTES: u64 = 64 << 20;

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{AtFlags, statat};
 
+use crate::backup::CONTENT;
 use crate::beneath::split;
 
 /// Cache folders, which programs recreate.
@@ -14,8 +15,8 @@ const CACHES: [&str; 6] =
 /// of it.
 pub const DOWNLOAD_MARK: &str = ".tidegate-download";
 pub(super) const DOWNLOAD: &str = "the download of a run";
-/// The rule that leaves out the folder of `tidegate up --data`.
-pub const DATA_FOLDER: &str = "the data folder of a server, with its token and keys";
+/// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
+pub const DATA_FOLDER: &str = "the data folder or a backup of a server, with its keys";
 
 /// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
@@ -31,7 +32,7 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
         return Some("a cache");
     }
     let has = |inner: &str| statat(root, format!("{path}/{inner}"), AtFlags::SYMLINK_NOFOLLOW).is_ok();
-    if has("lock") && (has("token") || has("tls")) {
+    if has("lock") && (has("token") || has("tls") || has(CONTENT)) {
         return Some(DATA_FOLDER);
     }
     if has(DOWNLOAD_MARK) {

@@ -244,6 +244,7 @@ fn ignored_paths_are_listed_with_the_reason() {
     for path in ["server/lock", "server/token"] {
         write(&folder, path, path);
     }
+    drop(crate::backup::BackupReceiver::open(&folder.path().join("nightly")).unwrap());
     write(&folder, ".amlignore", "# large\ndata/\nlog\n!data/keep\n");
     let mut describe: Vec<String> = preview_code(folder.path(), CodeRules::default())
         .unwrap()
@@ -260,7 +261,8 @@ fn ignored_paths_are_listed_with_the_reason() {
             "data/2 false .amlignore line 2: data/",
             "env/ true a virtual environment",
             "log/ false .amlignore line 3: log",
-            "server/ true the data folder of a server, with its token and keys",
+            "nightly/ true the data folder or a backup of a server, with its keys",
+            "server/ true the data folder or a backup of a server, with its keys",
         ]
     );
 }
