@@ -37,7 +37,9 @@ class Vm:
         (self.folder / "user-data").write_bytes(user_data)
         (self.folder / "user-data").chmod(0o700)
         unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--uts", "--ipc"]
-        variables = {"PATH": os.defpath + ":/usr/sbin", "HOME": str(self.folder), "POWER": str(self.folder / "power")}
+        # The image has rclone if the caller has it.
+        path = f"{os.defpath}:/usr/sbin:{Path(shutil.which('rclone') or '/usr/bin/rclone').parent}"
+        variables = {"PATH": path, "HOME": str(self.folder), "POWER": str(self.folder / "power")}
         with (self.folder / "console").open("wb") as console:
             command = [*unshare, "sh", "-c", INIT, "init", self.id]
             host = subprocess.Popen(

@@ -164,7 +164,9 @@ async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, En
         reason: format!("{lack}: install it on the node, which cannot fetch it itself: {why}"),
     };
     if !preparer.environments.live().conda {
-        return Err(refuse("it makes no conda environments"));
+        return Err(refuse(
+            "it makes no conda environments; on rented VMs, let the pool's `tidegate.setup` install it",
+        ));
     }
     let packages = serde_json::json!({"channels": ["conda-forge"], "dependencies": [format!("rclone>={RCLONE_VERSION}")]});
     let job =
