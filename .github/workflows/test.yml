@@ -18,6 +18,8 @@ jobs:
         targets: [demo test, test-clients]
         include:
           - {runner: ubuntu-24.04, targets: lint-workflows deny upgrade-test}
+          # Nothing else compiles the fuzz targets.
+          - {runner: ubuntu-24.04, targets: fuzz}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     container:

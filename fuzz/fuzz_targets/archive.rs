@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::io::{Cursor, Read};
 
 use libfuzzer_sys::fuzz_target;
-use tidegate_store::{ArchiveStore, Digest, SeekableArchive, StoreError, Tree, read_archive};
+use tidegate_store::{ArchiveStore, Digest, FolderTree, SeekableArchive, StoreError, read_archive};
 
 const LIMIT: u64 = 1 << 20;
 
@@ -39,5 +39,5 @@ fuzz_target!(|bytes: &[u8]| {
     let Ok(tree) = read_archive(bytes, LIMIT, &mut sizes) else { return };
     assert!(tree.total_bytes() <= LIMIT);
     assert!(tree.files().all(|(_, digest, size)| sizes.0.get(&digest) == Some(&size)));
-    assert_eq!(Tree::decode(&tree.encode()).as_ref(), Ok(&tree));
+    assert_eq!(FolderTree::decode(&tree.encode()).as_ref(), Ok(&tree));
 });
