@@ -3,11 +3,19 @@
 use crate::admission::{Admission, TREE_MEMORY, blocking};
 use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::reference::ContentReference;
+use std::sync::LazyLock;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The most bytes of memory for one byte of a stored tree.
 const DECODED_BYTES: usize = 4;
+const LARGE_BYTES: u64 = 4 << 20;
+
+/// One thread decodes all large trees. The allocator keeps freed memory for the thread that took it, so with a pool each thread
+/// would hold that of a tree, outside the budget.
+static LARGE_TREES: LazyLock<std::io::Result<Runtime>> =
+    LazyLock::new(|| Builder::new_current_thread().max_blocking_threads(1).build());
 
 impl Admission {
     /// The tree, and the memory that it takes; `None` if it is not stored.
@@ -24,10 +32,17 @@ impl Admission {
         let needed = (length as usize * DECODED_BYTES).min(TREE_MEMORY) as u32;
         let memory =
             self.tree_memory.clone().acquire_many_owned(needed).await.map_err(AdmissionError::internal)?;
-        let Some(bytes) = blobs.get(digest).await? else { return Ok(None) };
-        let decode =
-            move || Ok(FolderTree::decode(&bytes).map_err(|error| TreeFault::Malformed(digest, error))?);
-        Ok(Some((blocking(decode).await?, memory)))
+        let local = blobs.local().clone();
+        let read = move || {
+            let Some(bytes) = local.get(&digest)? else { return Ok(None) };
+            let tree = FolderTree::decode(&bytes).map_err(|error| TreeFault::Malformed(digest, error))?;
+            Ok(Some((tree, memory)))
+        };
+        if length < LARGE_BYTES {
+            return blocking(read).await;
+        }
+        let thread = LARGE_TREES.as_ref().map_err(AdmissionError::internal)?;
+        thread.spawn_blocking(read).await.map_err(AdmissionError::internal)?
     }
 
     /// Checks that content is stored completely and that the user may read it, and protects it until the change that refers to

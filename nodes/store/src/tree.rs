@@ -140,10 +140,27 @@ impl FolderTree {
         check::check(&entries)?;
         let tree = Self { entries };
         // Each tree must have only one encoding and digest. Refuse other spellings of numbers, and bytes after the end.
-        if tree.encode() != bytes {
+        let mut rest = ExpectedBytes(bytes);
+        if rmp_serde::encode::write(&mut rest, &EncodedTree { format, entries: &tree.entries }).is_err()
+            || !rest.0.is_empty()
+        {
             return refuse("it is not in the canonical form".into());
         }
         Ok(tree)
+    }
+}
+
+/// Compares what is written to it, so a large tree needs no second copy.
+struct ExpectedBytes<'a>(&'a [u8]);
+
+impl std::io::Write for ExpectedBytes<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0 = self.0.strip_prefix(bytes).ok_or(std::io::ErrorKind::InvalidData)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }
 
