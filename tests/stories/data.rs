@@ -198,8 +198,13 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
     refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no folder that")?;
-    printed(&cluster, "data delete set:1 set:2")?;
-    printed(&cluster, "datastore delete disk")?;
+    let deleted = typed(&cluster, "data delete set:1 set:9 set:2 -o json")?.ended_with(3)?;
+    assert_eq!(serde_json::from_str::<Value>(&deleted.stdout)?, json!({"deleted": ["set:1", "set:2"]}));
+    let step = json!({"command": "sleep 600", "inputs": {"d": {"path": format!("{disk}/set")}}});
+    home.write("open.yml", json!({"jobs": {"a": step}}).to_string())?;
+    printed(&cluster, "submit open.yml --name open")?;
+    let deleted = typed(&cluster, "datastore delete disk")?.succeeded()?;
+    assert!(deleted.stderr.contains("run open names datastore disk"), "{deleted}");
     assert!(files.join("set/b").exists());
     Ok(())
 }
@@ -234,14 +239,17 @@ fn steps_hand_an_output_on_through_a_datastore() -> Result<()> {
 
 /// The first trial is the best, the second writes after it, and the third fails.
 fn each_trial_has_its_own_folder(cluster: &TestCluster, files: &std::path::Path) -> Result<()> {
-    let pipeline = "jobs:
+    let pipeline = "outputs: {all: {type: uri_folder, path: 'azureml://datastores/disk/paths/all'}}
+jobs:
   t:
     type: sweep
     trial:
       command: >-
         test ${{search_space.k}} != 3 && tidegate metric loss=${{search_space.k}} && echo ${{search_space.k}} |
         tee ${{outputs.named}}/f ${{outputs.fixed}}/f ${{outputs.file}} ${{outputs.own}}/f ${{outputs.model}}/f
+        ${{outputs.bound}}/f
     outputs:
+      bound: ${{parent.outputs.all}}
       named: {type: uri_folder, name: best, path: 'azureml://datastores/disk/paths/${{name}}'}
       fixed: {type: uri_folder, path: 'azureml://datastores/disk/paths/fixed/'}
       file: {type: uri_file, path: 'azureml://datastores/disk/paths/one/f.txt'}
@@ -264,6 +272,15 @@ fn each_trial_has_its_own_folder(cluster: &TestCluster, files: &std::path::Path)
     refused(cluster, &remote_model, "remove `path` or `name`")?;
     printed(cluster, "submit s.yml --name s --wait")?;
     assert_eq!(printed(cluster, "run logs s-use")?, "1\n1\n1\n");
+    assert_eq!(printed(cluster, "data cp azureml://jobs/s/outputs/all/paths/f -")?, "1\n");
+    for line in ["run download s", "run download s-t", "run best s-t"] {
+        let said = typed(cluster, line)?.succeeded()?;
+        assert!(said.stderr.contains("tidegate data cp azureml://jobs/s"), "{said}");
+    }
+    let best = format!("{disk}/all/s-t-1");
+    for path in ["azureml://jobs/s/outputs/all", best.as_str()] {
+        refused(cluster, &format!("model register direct {path}"), &format!("data cp {best}"))?;
+    }
     for file in ["s-t-2/f", "fixed/s-t-2/f", "one/s-t-2/f.txt"] {
         assert_eq!(fs::read_to_string(files.join(file))?, "2\n");
     }

@@ -130,6 +130,10 @@ pub enum PathError {
     Local(String),
     #[error("`{0}` is a URI, which the server cannot fetch; {UPLOAD}")]
     Uri(String),
+    #[error(
+        "the files are in a datastore; fetch them with `tidegate data cp {0} FOLDER`, and name that folder"
+    )]
+    Datastore(String),
     #[error("`{0}` is a path; send the content of the file as an object")]
     CondaFile(String),
 }

@@ -54,7 +54,11 @@ pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentRefere
         for found in references(&part.job) {
             match found {
                 Ok(reference) => all.push(ContentReference { key: moved(&reference.key), ..reference }),
-                Err(error) if matches!(*error.cause, AdmissionFault::Path(PathError::Uri(_))) => {}
+                Err(error)
+                    if matches!(
+                        *error.cause,
+                        AdmissionFault::Path(PathError::Uri(_) | PathError::Datastore(_))
+                    ) => {}
                 Err(error) => return Err(AdmissionError { key: error.key.as_deref().map(moved), ..error }),
             }
         }
@@ -107,7 +111,12 @@ pub(crate) fn reference(key: String, path: &DataPath) -> Result<ContentReference
             }
         }
         DataPath::Local(path) => PathError::Local(path.clone()),
-        DataPath::Uri(uri) => PathError::Uri(uri.clone()),
+        DataPath::Uri(uri) => match DataAddress::parse(uri) {
+            Some(DataAddress::Datastore { .. } | DataAddress::Bucket { .. }) => {
+                PathError::Datastore(uri.clone())
+            }
+            _ => PathError::Uri(uri.clone()),
+        },
     };
     Err(AdmissionError::new(error, key))
 }

@@ -38,6 +38,8 @@ pub(crate) enum CliError {
     Simulated(u8),
     /// The exit code of a command inside a run.
     Command(u8),
+    /// The exit code of an error after which the command went on.
+    Reported(u8),
     /// The connection to a command inside a run broke, so its result is not known.
     Broken(String),
     /// An error on this machine.
@@ -55,7 +57,7 @@ impl CliError {
         match self {
             CliError::RunFailed => 1,
             CliError::Damaged(_) => DAMAGED,
-            CliError::Simulated(code) | CliError::Command(code) => *code,
+            CliError::Simulated(code) | CliError::Command(code) | CliError::Reported(code) => *code,
             // As `ssh` does it. No shell gives this code to a command that a signal has ended.
             CliError::Broken(_) => 255,
             // Exit code 1 is only for failed runs: a script must not take a local error for one.
@@ -96,6 +98,7 @@ impl fmt::Display for CliError {
             | CliError::Interrupted
             | CliError::OutputClosed
             | CliError::Simulated(_)
+            | CliError::Reported(_)
             | CliError::Command(_) => Ok(()),
             CliError::Usage(text)
             | CliError::Unreachable(text)

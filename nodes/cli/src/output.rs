@@ -5,6 +5,7 @@ use crate::printable;
 use clap::ValueEnum;
 use serde::Serialize;
 use std::io::{self, ErrorKind, Write};
+use tidegate_client::Client;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
@@ -32,19 +33,39 @@ impl OutputFormat {
         line(text.trim_end())
     }
 
-    /// Prints the result of a `delete` for programs. People have had a message for each name.
-    pub(crate) fn print_deleted(self, names: &[String]) -> Result<(), CliError> {
-        self.print(&serde_json::json!({"deleted": names}), |_| String::new())
-    }
-
-    /// Stops at the first name that cannot be deleted, and then prints no result.
+    /// Goes on after a refused name, and prints for programs what was deleted. The first error gives the exit code.
+    /// Hints in errors name the workspace of `client`.
     pub(crate) fn delete_each(
         self,
         names: &[String],
-        delete: impl FnMut(&str) -> Result<(), CliError>,
+        client: Option<&Client>,
+        mut delete: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
-        names.iter().map(String::as_str).try_for_each(delete)?;
-        self.print_deleted(names)
+        self.delete_each_resolved(names, client, |name| delete(name.as_str()).map(|()| name.clone()))
+    }
+
+    /// The same, where `delete` returns the name to print, such as the version that an alias meant.
+    pub(crate) fn delete_each_resolved<T>(
+        self,
+        names: &[T],
+        client: Option<&Client>,
+        mut delete: impl FnMut(&T) -> Result<String, CliError>,
+    ) -> Result<(), CliError> {
+        let (mut deleted, mut code) = (Vec::new(), None::<u8>);
+        for name in names {
+            match delete(name) {
+                Ok(name) => deleted.push(name),
+                Err(error) => {
+                    error.print_in(client.and_then(Client::workspace).as_deref());
+                    code = code.or(Some(error.code()));
+                    if !matches!(error, CliError::Refused(_) | CliError::Usage(_)) {
+                        break;
+                    }
+                }
+            }
+        }
+        self.print(&serde_json::json!({"deleted": deleted}), |_| String::new())?;
+        code.map_or(Ok(()), |code| Err(CliError::Reported(code)))
     }
 
     /// Refuses JSON and YAML for a command that only prints plain text. `reason` says why, and what to use instead.

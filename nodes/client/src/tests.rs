@@ -17,6 +17,7 @@ enum ServerBehaviour {
     Busy,
     Full,
     NoRoom,
+    WithoutDetails,
     BreakOff,
     Hang,
 }
@@ -82,6 +83,10 @@ fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest 
         ServerBehaviour::Busy => answer("503 Service Unavailable", "retry-after: 1\r\n", BUSY),
         ServerBehaviour::Full => answer("503 Service Unavailable", "retry-after: 1\r\n", FULL),
         ServerBehaviour::NoRoom => answer("507 Insufficient Storage", "", NO_ROOM),
+        ServerBehaviour::WithoutDetails if lines[0].contains("details") => {
+            answer("400 Bad Request", "", r#"{"type":"t","title":"t","status":400,"detail":"d"}"#)
+        }
+        ServerBehaviour::WithoutDetails => answer("200 OK", "", r#"{"items":[]}"#),
         ServerBehaviour::BreakOff => {
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
         }
@@ -242,6 +247,13 @@ fn an_upload_moves_on_from_a_full_disk() {
         matches!(failure, ClientError::Refused(_)) && failure.to_string().contains("no space left"),
         "{failure}"
     );
+}
+
+#[test]
+fn an_earlier_release_lists_runs_without_details() {
+    let (earlier, _came) = server(ServerBehaviour::WithoutDetails);
+    let which = RunSelection { details: true, ..Default::default() };
+    assert!(client(&[&earlier]).runs(&which, 1, None).unwrap().items.is_empty());
 }
 
 #[test]

@@ -21,6 +21,8 @@ fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
     says(&at_terminal(&cluster, "tidegate cancel te", "n\n")?, &["is run test. Go on?"]);
     assert_eq!(cluster.state("test")?, "Queued");
     at_terminal(&cluster, "tidegate cancel te", "y\n")?;
+    let unknown = at_terminal(&cluster, "tidegate endpoint delete nope", "n\n")?;
+    assert!(unknown.contains("error:") && !unknown.contains("[y/N]"), "{unknown}");
     assert_eq!(cluster.state("test")?, "Canceled");
 
     let complete = "source <(tidegate completions bash); COMP_WORDS=(tidegate run logs tr); COMP_CWORD=3

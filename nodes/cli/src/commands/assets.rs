@@ -149,7 +149,7 @@ impl AssetDeleteArgs {
     fn run(&self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         if kind == AssetKind::DATASTORE {
             let names: Vec<String> = self.assets.iter().map(|named| named.name.clone()).collect();
-            return format.delete_each(&names, |name| data::delete_datastore(name, client));
+            return format.delete_each(&names, Some(client), |name| data::delete_datastore(name, client));
         }
         let lacks_version = |named: &&NamedVersion| named.version.is_none() && kind != AssetKind::WEBHOOK;
         if let Some(NamedVersion { name, .. }) = self.assets.iter().find(lacks_version) {
@@ -157,29 +157,27 @@ impl AssetDeleteArgs {
                 "say which version of {name} to delete, such as {name}:1; `tidegate {kind} list` shows them"
             )));
         }
-        let mut deleted = Vec::new();
-        for NamedVersion { name, version } in &self.assets {
+        format.delete_each_resolved(&self.assets, Some(client), |NamedVersion { name, version }| {
             let Some(version) = version else {
                 webhook::delete(name, client)?;
-                deleted.push(name.clone());
-                continue;
+                return Ok(name.clone());
             };
             let version =
                 if kind == AssetKind::MODEL { &model::to_delete(client, name, version)? } else { version };
             client.delete_asset(kind, name, version)?;
-            deleted.push(format!("{name}:{version}"));
             note(format_args!("{kind} {name}:{version} is deleted"));
             if kind == AssetKind::MODEL {
                 let model = Some(format!("{name}:{version}"));
-                let endpoints = client.endpoints()?.items;
+                // The version is gone, even if no warning can be given.
+                let endpoints = client.endpoints().map(|page| page.items).unwrap_or_default();
                 for endpoint in
                     endpoints.iter().filter(|it| it.deployments.iter().any(|it| it.model == model))
                 {
                     note(format_args!("warning: endpoint {} still has a deployment of it", endpoint.name));
                 }
             }
-        }
-        format.print_deleted(&deleted)
+            Ok(format!("{name}:{version}"))
+        })
     }
 }
 

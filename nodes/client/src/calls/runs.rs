@@ -129,7 +129,7 @@ impl Client {
     ) -> Result<Page<RunSummary>, ClientError> {
         let RunSelection { states, since, experiment, pool, text, tag, owner, mine, details, children } =
             which.clone();
-        let query = present([
+        let mut query = present([
             ("limit", Some(limit.to_string())),
             ("state", (!states.is_empty()).then(|| states.join(","))),
             ("since", since),
@@ -143,7 +143,14 @@ impl Client {
             ("mine", mine.then(|| "true".to_owned())),
             ("cursor", cursor),
         ]);
-        self.get("/runs", &query)
+        match self.get("/runs", &query) {
+            // Servers of earlier releases refuse `details`. A request that is wrong otherwise is refused again.
+            Err(ClientError::Refused(problem)) if details && problem.status == 400 => {
+                query.retain(|(key, _)| *key != "details");
+                self.get("/runs", &query)
+            }
+            answer => answer,
+        }
     }
 
     /// The details of a run, with the attempts of one element; 0 if absent.

@@ -81,12 +81,12 @@ impl ContextCommand {
             }
             ContextCommand::Delete(ContextNamesArgs { names }) => {
                 let contexts = contexts?;
-                for name in &names {
+                format.delete_each(&names, None, |name| {
                     let context = known(&contexts, name)?;
                     contexts.delete(&context)?;
                     note(format_args!("{} is forgotten", context.label()));
-                }
-                format.print_deleted(&names)
+                    Ok(())
+                })
             }
         }
     }

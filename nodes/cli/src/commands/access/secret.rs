@@ -79,21 +79,27 @@ pub(crate) struct SecretDeleteArgs {
 
 impl SecretDeleteArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        for name in &self.names {
+        let mut deleted: Vec<String> = Vec::new();
+        let result = format.delete_each(&self.names, Some(client), |name| {
             client.delete_secret(name)?;
             note(format_args!("secret {name} is deleted; queued runs that need it will fail"));
+            deleted.push(name.to_owned());
+            Ok(())
+        });
+        if deleted.is_empty() {
+            return result;
         }
         // A server of an earlier release has no datastores.
         for datastore in client.assets(AssetKind::DATASTORE).into_iter().flat_map(|page| page.items) {
             let spec = datastore.definition.and_then(|keys| DatastoreSpec::from_json(&keys).ok());
-            for name in spec.iter().flat_map(|it| it.store.secrets()).filter(|it| self.names.contains(it)) {
+            for name in spec.iter().flat_map(|it| it.store.secrets()).filter(|it| deleted.contains(it)) {
                 note(format_args!(
                     "warning: datastore {} cannot be used until `tidegate secret set {name}`",
                     datastore.name
                 ));
             }
         }
-        format.print_deleted(&self.names)
+        result
     }
 }
 

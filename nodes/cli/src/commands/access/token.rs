@@ -174,11 +174,11 @@ pub(crate) struct TokenDeleteArgs {
 
 impl TokenDeleteArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        for id in &self.ids {
+        format.delete_each(&self.ids, Some(client), |id| {
             client.delete_join_token(id)?;
             note(format_args!("token {id} is deleted"));
-        }
-        format.print_deleted(&self.ids)
+            Ok(())
+        })
     }
 }
 

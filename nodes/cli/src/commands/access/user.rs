@@ -198,7 +198,7 @@ impl UserCommand {
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
             }
             UserCommand::Delete(UserDeleteArgs { names }) => {
-                for name in &names {
+                format.delete_each(&names, Some(client), |name| {
                     client.delete_user(name)?;
                     note(format_args!("user {name} is deleted, and its token is refused from now on"));
                     warn_of_remains(client, name, |_| true);
@@ -206,8 +206,8 @@ impl UserCommand {
                     if let Err(error) = crate::commands::assets::schedule::name_those_of(name, client) {
                         note(format_args!("warning: the schedules of {name} could not be listed: {error}"));
                     }
-                }
-                format.print_deleted(&names)
+                    Ok(())
+                })
             }
         }
     }

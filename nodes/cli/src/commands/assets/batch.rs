@@ -143,7 +143,7 @@ impl BatchEndpointSubcommand {
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
             Self::List => list_endpoints(format, client),
             Self::Show { name } => show(ENDPOINT, &name, format, client),
-            Self::Delete { names } => format.delete_each(&names, |name| {
+            Self::Delete { names } => format.delete_each(&names, Some(client), |name| {
                 let default = default_of(&client.asset(ENDPOINT, name, LATEST)?);
                 let mut own = deployments_of(name, &client.assets(DEPLOYMENT)?.items);
                 own.sort_by_key(|deployment| *deployment == default);
@@ -185,7 +185,9 @@ impl BatchDeploymentSubcommand {
                 table(["NAME", "SCORES WITH", "APPLIED"], page.items.iter().map(deployment_row))
             }),
             Self::Show { name } => show(DEPLOYMENT, &name, format, client),
-            Self::Delete { names } => format.delete_each(&names, |name| delete(DEPLOYMENT, name, client)),
+            Self::Delete { names } => {
+                format.delete_each(&names, Some(client), |name| delete(DEPLOYMENT, name, client))
+            }
         }
     }
 }

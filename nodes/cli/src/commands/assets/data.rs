@@ -3,6 +3,8 @@
 mod copy;
 
 use super::AssetFile;
+use crate::commands::run::download::plan_of;
+use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
@@ -10,8 +12,8 @@ use crate::table::{size, table, table_without_empty};
 use clap::{Arg, Command, Subcommand};
 use serde_json::{Value, json};
 use std::path::Path;
-use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails};
-use tidegate_client::Client;
+use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails, RunState};
+use tidegate_client::{Client, RunSelection};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{DataAddress, DatastoreSpec, RemotePath};
 use tidegate_store::{DATA_PROPERTY, PUBLISHES_PROPERTY};
@@ -220,7 +222,41 @@ pub(super) fn delete_datastore(name: &str, client: &Client) -> Result<(), CliErr
     let version = client.asset(AssetKind::DATASTORE, name, LATEST)?.version;
     client.delete_asset(AssetKind::DATASTORE, name, &version)?;
     note(format_args!("datastore {name} is deleted; its files and secrets stay"));
+    if let Err(error) = warn_of_uses(name, &in_one_workspace(client)) {
+        note(format_args!("warning: the uses of datastore {name} could not be listed: {error}"));
+    }
     Ok(())
+}
+
+/// Steps, trials and scheduled runs look a datastore up only when they are submitted.
+fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
+    const PAGE: usize = 1000;
+    let address = format!("/datastores/{datastore}/");
+    let warn = |kind: &str, name: &str, keys: &Value| {
+        if keys.to_string().contains(&address) {
+            note(format_args!(
+                "warning: {kind} {name} names datastore {datastore}, and may fail until `tidegate datastore apply FILE` adds it again"
+            ));
+        }
+    };
+    for schedule in client.assets(AssetKind::SCHEDULE)?.items {
+        let keys = client.asset(AssetKind::SCHEDULE, &schedule.name, LATEST)?.definition;
+        warn("schedule", &schedule.name, &keys.unwrap_or_default());
+    }
+    let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
+    let (open, mut cursor) = (RunSelection { states, ..RunSelection::default() }, None);
+    loop {
+        let page = client.runs(&open, PAGE, cursor)?;
+        // Pipelines and sweeps have no pool.
+        for run in page.items.iter().filter(|run| run.pool.is_empty()) {
+            let plan = plan_of(client, &client.run(&run.name, None)?)?;
+            warn("run", &run.name, &json!(plan));
+        }
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 pub(super) fn list(kind: AssetKind, versions: &[AssetView]) -> String {

@@ -188,10 +188,20 @@ impl EndpointSubcommand {
 }
 
 fn delete(names: &[String], yes: bool, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    if !yes && prompt::is_declined(&format!("Delete {} with all keys and deployments?", names.join(", ")))? {
+    let mut to_confirm: Vec<&str> = Vec::new();
+    for name in names.iter().filter(|_| !yes) {
+        match client.endpoint(name) {
+            // The deletion reports it, in the order of the names.
+            Err(ClientError::Refused(problem)) if problem.status == 404 => {}
+            Ok(_) | Err(ClientError::Refused(_)) => to_confirm.push(name),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let question = format!("Delete {} with all keys and deployments?", to_confirm.join(", "));
+    if !to_confirm.is_empty() && prompt::is_declined(&question)? {
         return Ok(());
     }
-    format.delete_each(names, |name| {
+    format.delete_each(names, Some(client), |name| {
         client.delete_endpoint(name)?;
         note(format_args!("endpoint {name} is deleted; its instances stop after their open requests"));
         Ok(())

@@ -107,7 +107,7 @@ impl ScheduleSubcommand {
             }
             ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
             ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),
-            ScheduleSubcommand::Delete { names } => format.delete_each(&names, |name| {
+            ScheduleSubcommand::Delete { names } => format.delete_each(&names, Some(client), |name| {
                 client.delete_schedule(name)?;
                 note(format_args!("schedule {name} is deleted; its runs stay"));
                 Ok(())

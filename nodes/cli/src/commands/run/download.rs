@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::{Client, ClientError, ServerBlobs};
-use tidegate_spec::{ArrayIndices, PipelineDocument};
+use tidegate_spec::{ArrayIndices, PipelineDocument, PipelinePlan};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 const EXAMPLES: &str = "\
@@ -66,7 +66,7 @@ impl RunDownloadArgs {
         let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
         let found = self.find(client, &run, &folder)?;
         Self::write(client, &found, &folder)?;
-        self.report(&run, &found);
+        self.report(&run, &found, &remote_outputs(client, &run)?);
         client.run_status(&self.name)?.notes.iter().for_each(note);
         format.print(
             &found,
@@ -195,12 +195,7 @@ impl RunDownloadArgs {
             ));
         }
         match &self.output_name {
-            Some(name) if found.is_empty() => {
-                let names: Vec<String> = names.into_iter().collect();
-                let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-                let run = &run.summary.name;
-                Err(CliError::Usage(format!("run {run} has no output `{name}`; it has: {has}")))
-            }
+            Some(name) if found.is_empty() => Err(CliError::Usage(why_absent(client, run, name, names)?)),
             _ => Ok(found),
         }
     }
@@ -252,7 +247,7 @@ impl RunDownloadArgs {
     }
 
     /// Reports the downloaded outputs on standard error.
-    fn report(&self, run: &RunDetails, found: &[DownloadOutput]) {
+    fn report(&self, run: &RunDetails, found: &[DownloadOutput], remote: &BTreeMap<String, String>) {
         let (name, count) = (&run.summary.name, run.summary.count);
         if found.is_empty()
             && let Some(attempt) = self.attempt
@@ -265,15 +260,11 @@ impl RunDownloadArgs {
             note(format_args!(
                 "sweep {name} has not completed, so it has no outputs; `tidegate run best {name}` fetches those of a trial"
             ));
-        } else if found.is_empty() {
+        } else if found.is_empty() && remote.is_empty() {
             let yet = if run.summary.state.is_over() { "" } else { " yet" };
             note(format_args!("run {name} has no output files{yet}"));
         }
-        for (output, _) in run.job["tidegate"]["data"]["outputs"].as_object().into_iter().flatten() {
-            note(format_args!(
-                "the output `{output}` is in a datastore; fetch it with `tidegate data cp azureml://jobs/{name}/outputs/{output} {output}`"
-            ));
-        }
+        remote.values().for_each(note);
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();
         for output in found.iter().map(|found| &found.output) {
             let sum = sums.entry(&output.name).or_default();
@@ -296,6 +287,58 @@ impl RunDownloadArgs {
             ));
         }
     }
+}
+
+fn why_absent(
+    client: &Client,
+    run: &RunDetails,
+    output: &str,
+    stored: BTreeSet<String>,
+) -> Result<String, CliError> {
+    let mut remote = remote_outputs(client, run)?;
+    if let Some(hint) = remote.remove(output) {
+        return Ok(hint);
+    }
+    let names: Vec<String> = stored.into_iter().chain(remote.into_keys()).collect();
+    let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    Ok(format!("run {} has no output `{output}`; it has: {has}", run.summary.name))
+}
+
+/// The job of a pipeline or sweep has only the digest of its steps.
+pub(crate) fn plan_of(client: &Client, run: &RunDetails) -> Result<Option<PipelinePlan>, CliError> {
+    let Some(digest) = run.job["plan"].as_str() else { return Ok(None) };
+    let bytes = list_blob(client, "the run's steps", digest.parse().map_err(anyhow::Error::from)?)?;
+    // It serves only hints, so the plan of a later release is no error.
+    Ok(serde_json::from_slice(&bytes).ok())
+}
+
+/// The outputs that went to a datastore, each with a sentence that says how to fetch it.
+pub(super) fn remote_outputs(
+    client: &Client,
+    run: &RunDetails,
+) -> Result<BTreeMap<String, String>, CliError> {
+    let (name, workspace) = (&run.summary.name, client.workspace_option());
+    if PipelineDocument::is_sweep(&run.job) {
+        let best = crate::follow::trials::best(client, name, 1)?.best;
+        return match best.filter(|_| run.summary.state == tidegate_api::RunState::Completed) {
+            Some(trial) => remote_outputs(client, &client.run(&trial.name, None)?),
+            None => Ok(BTreeMap::new()),
+        };
+    }
+    let of_command = run.job["tidegate"]["data"]["outputs"].as_object().into_iter().flatten();
+    let mut outputs: Vec<String> = of_command.map(|(output, _)| output.clone()).collect();
+    if let Some(plan) = plan_of(client, run)? {
+        for (output, from) in &plan.outputs {
+            if from.output.as_ref().is_some_and(|it| plan.steps[from.step].remote_output(it).is_some()) {
+                outputs.push(output.clone());
+            }
+        }
+    }
+    let hints = outputs.iter().map(|output| {
+        let copy = format!("tidegate data cp azureml://jobs/{name}/outputs/{output} {output}{workspace}");
+        (output.clone(), format!("the output `{output}` is in a datastore; fetch it with `{copy}`"))
+    });
+    Ok(hints.collect())
 }
 
 /// Marks a new folder below the current one, so that it is not uploaded as code of the next run.

@@ -123,7 +123,7 @@ fn tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<
 }
 
 /// A list covers all workspaces unless one is named, and a name only one.
-pub(super) fn in_one_workspace(client: &Client) -> Client {
+pub(crate) fn in_one_workspace(client: &Client) -> Client {
     client.in_workspace(client.workspace().or_else(|| Some(DEFAULT_WORKSPACE.to_owned())))
 }
 

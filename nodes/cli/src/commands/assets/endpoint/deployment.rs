@@ -124,7 +124,7 @@ impl DeploymentSubcommand {
                     _ => format.print(&found, |_| String::new()),
                 }
             }
-            DeploymentSubcommand::Delete { names, .. } => format.delete_each(&names, |whole| {
+            DeploymentSubcommand::Delete { names, .. } => format.delete_each(&names, Some(client), |whole| {
                 let (endpoint, name) = split(whole)?;
                 client.delete_deployment(whole)?;
                 note(format_args!("the instances of {whole} stop after their open requests"));

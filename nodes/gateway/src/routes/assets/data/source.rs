@@ -4,6 +4,7 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, not_found};
 use crate::routes::assets::models;
+use crate::trees::pipeline::plan_of_run;
 use crate::trees::sweep::best_trial;
 use crate::{history_view, live_view};
 use actix_web::web;
@@ -12,6 +13,8 @@ use std::time::Duration;
 use tidegate_admission::{ContentReference, DataPlace};
 use tidegate_api::{ModelDefinition, RunState};
 use tidegate_remote::{Remote, RemoteAccess, RemoteError, RemoteFault};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::RunId;
 use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
 use tidegate_store::FolderTree;
 use tokio::sync::Semaphore;
@@ -77,12 +80,18 @@ pub(crate) async fn remote_output(
     let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
     // The name may also be an id of MLflow's API.
     let Ok(run) = live_view::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
+    let (run, name, output) = match remote_step(app, run.id, output).await? {
+        Some((step, output)) => {
+            (live_view::run(app, workspace.to_owned(), step.clone()).await?, step, output)
+        }
+        None => (run, name.to_owned(), output.to_owned()),
+    };
     let (run, name) = match best_trial(app, run.id).await? {
         Some((_, trial)) => (live_view::run(app, workspace.to_owned(), trial.clone()).await?, trial),
-        None => (run, name.to_owned()),
+        None => (run, name),
     };
     let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).ok();
-    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output)) else {
+    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output.as_str())) else {
         return Ok(None);
     };
     if run.state != RunState::Completed {
@@ -93,6 +102,21 @@ pub(crate) async fn remote_output(
     let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
     let whole = whole.trim_end_matches('/').replace("${{name}}", &name);
     Ok(Some((name, whole)))
+}
+
+/// The run of the step that writes this output of a pipeline to a datastore, and the output's name there.
+async fn remote_step(app: &App, id: RunId, output: &str) -> ApiResult<Option<(String, String)>> {
+    if !app.read(move |core: &Core| core.state().has_steps(id)).await? {
+        return Ok(None);
+    }
+    let plan = plan_of_run(app, id).await?;
+    let Some(from) = plan.outputs.get(output).filter(|_| !plan.is_sweep) else { return Ok(None) };
+    let output = from.output.clone().filter(|it| plan.steps[from.step].remote_output(it).is_some());
+    let position = from.step as u32;
+    let name = move |core: &Core| {
+        Some(core.state().run(core.state().trees().step_at(id, position)?)?.name.to_string())
+    };
+    Ok(app.read(name).await?.zip(output))
 }
 
 /// Why this controller does not open a store for the caller.

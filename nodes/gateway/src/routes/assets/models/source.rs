@@ -3,6 +3,7 @@
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::problem::{ApiResult, bad_request, internal, not_found};
+use crate::routes::assets::data::source::remote_output;
 use crate::routes::mlflow::{artifacts::folder_of, runs};
 use crate::routes::runs::outputs;
 use crate::{history_view, live_view};
@@ -59,6 +60,9 @@ pub(crate) async fn fill(
                 Err(problem) if problem.status == 404 => {}
                 done => return done,
             }
+        }
+        if let Ok(Some((_, address))) = Box::pin(remote_output(app, workspace, &source)).await {
+            return Err(not_found(tidegate_admission::PathError::Datastore(address).to_string()));
         }
         let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
         let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
