@@ -56,11 +56,19 @@ pub struct Submissions<'a> {
     pub(crate) purpose: SubmitPurpose,
     images: ImageDigests,
     contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
+    pool_mounts: job_paths::KnownPoolMounts,
 }
 
 impl<'a> Submissions<'a> {
     pub fn new(admission: &'a Admission, user: &'a str, purpose: SubmitPurpose) -> Submissions<'a> {
-        Submissions { admission, user, purpose, images: ImageDigests::default(), contents: Mutex::default() }
+        Submissions {
+            admission,
+            user,
+            purpose,
+            images: ImageDigests::default(),
+            contents: Mutex::default(),
+            pool_mounts: Mutex::default(),
+        }
     }
 
     /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
@@ -139,7 +147,7 @@ impl<'a> Submissions<'a> {
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
-        Box::pin(job_paths::add_pool_mounts(admission, &mut submit)).await?;
+        Box::pin(job_paths::add_pool_mounts(admission, &self.pool_mounts, &mut submit)).await?;
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }

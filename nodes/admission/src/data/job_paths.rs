@@ -5,7 +5,8 @@ use crate::admission::{Admission, blocking};
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::local_inputs;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
 use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -17,6 +18,7 @@ use tidegate_spec::{
     OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
+use tokio::sync::OnceCell;
 
 pub(crate) const REMOTE_MODEL: &str =
     "a registered model keeps its files in the cluster's store; remove `path` or `name`";
@@ -353,15 +355,27 @@ fn mount(
     Ok(RemoteMount { source, is_writable: wanted.mode == MountMode::RwMount })
 }
 
+/// The name and the mounts of a pool, if it has any.
+type PoolMounts = Arc<OnceCell<Option<(String, Map<String, Value>)>>>;
+/// By the workspace and the pool that a job names. So a batch asks the core once, and not for each run.
+pub(crate) type KnownPoolMounts = Mutex<HashMap<(String, Option<String>), PoolMounts>>;
+
 /// Adds the mounts of the run's pool to its body. One of the job with the same name takes its place.
 pub(crate) async fn add_pool_mounts(
     admission: &Admission,
+    known: &KnownPoolMounts,
     submit: &mut Submit,
 ) -> Result<(), AdmissionError> {
     if submit.scheduling.serverless.is_some() {
         return Ok(());
     }
     let (of, pool) = (submit.workspace.clone(), submit.pool.clone());
+    let once = known
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .entry((of.clone(), pool.clone()))
+        .or_default()
+        .clone();
     let find = move |core: &Core| {
         let (state, workspace) = (core.state(), core.state().workspace(&of)?);
         let (id, pool) =
@@ -369,7 +383,9 @@ pub(crate) async fn add_pool_mounts(
         let mounts = ProviderSettings::of(state, id).ok()?.mounts();
         (!mounts.is_empty()).then(|| (pool.settings.name.clone(), mounts))
     };
-    let Some((pool, wanted)) = admission.controller.read(find).await? else { return Ok(()) };
+    let Some((pool, wanted)) = once.get_or_try_init(|| admission.controller.read(find)).await?.clone() else {
+        return Ok(());
+    };
     let places = admission.data_places(&submit.workspace).await?;
     let mut job = CommandJob::from_json_bytes(&submit.body).map_err(AdmissionError::internal)?;
     let remote = job.tidegate.data.get_or_insert_default();
