@@ -73,6 +73,10 @@ impl Index {
             }
             IndexUpdate::Node(id) => self.dirty.extend(self.nodes.refresh(id, state)),
             IndexUpdate::Packing(pool) => self.nodes.repack(pool, state),
+            // The same entry has deleted the run, so its place in the queue is unknown.
+            IndexUpdate::Moved(run, from) if state.run(run).is_none() => {
+                self.refresh(IndexUpdate::Order(from), state)
+            }
             IndexUpdate::Moved(run, from) => {
                 self.remove_from_queue(run, from, state);
                 self.refresh(IndexUpdate::Run(run), state);

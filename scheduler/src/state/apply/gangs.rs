@@ -8,7 +8,9 @@ use crate::gpus::Gpus;
 use crate::ids::{Fence, NodeId, RunId, Slot};
 use crate::message::{Rendezvous, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
+use crate::policy::Topology;
 use crate::resources::Resources;
+use crate::version;
 use std::collections::BTreeMap;
 
 /// Ports on which the members of rank 0 listen.
@@ -29,6 +31,14 @@ impl State {
         }
         let crowds = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
         if (crowds && !mutants::is(Mutant::CrowdWorkspace)) || !self.placements_fit(id, places) {
+            return None;
+        }
+        // A provider may have named the domain of a node since the plan.
+        let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
+        if self.version >= version::GANG_DOMAINS
+            && run.gang()?.topology == Topology::Required
+            && places.windows(2).any(|pair| domain(&pair[0]) != domain(&pair[1]))
+        {
             return None;
         }
         if let Some(run) = self.runs.get_mut(id) {

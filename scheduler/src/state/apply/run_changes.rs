@@ -9,6 +9,7 @@ use crate::message::ToWorker;
 use crate::refusal::Refusal;
 use crate::state::names::check_name;
 use crate::state::runs::{Band, Run, RunExtras};
+use std::collections::BTreeSet;
 
 impl State {
     pub(super) fn hold(
@@ -112,6 +113,12 @@ impl State {
         let newest = self.runs.iter().rev().filter(|(_, run)| run.ended.is_none()).take(open);
         if let Some(by) = newest.map(|(_, run)| run).find(|run| needs(run)) {
             return Err(Refusal::StillNeeded { run: name.to_owned(), by: by.name.to_string() });
+        }
+        // A run that has ended in this entry may still be in the index, which cannot find it once it is gone.
+        if self.runs.get(id).is_some_and(|run| run.ended == Some(self.now)) {
+            let runs = self.descendants(id).into_iter().chain([id]).filter_map(|run| self.runs.get(run));
+            let pools: BTreeSet<_> = runs.filter(|run| run.has_pool()).map(|run| run.pool).collect();
+            pools.into_iter().for_each(|pool| context.touch(IndexUpdate::Order(pool)));
         }
         self.forget_runs(vec![id], context);
         Ok(Outcome::Done)
