@@ -51,7 +51,7 @@ pub(crate) enum PoolCommand {
     Drain(PoolDrainArgs),
     /// Let runs start in a drained pool again
     Resume(PoolShowArgs),
-    /// Delete pools
+    /// Delete pools, and release their nodes
     Delete(PoolDeleteArgs),
 }
 
