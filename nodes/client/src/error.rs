@@ -181,6 +181,8 @@ pub enum UploadError {
     Name(PathBuf),
     #[error("{0} changed during the upload; submit again when no program writes to it")]
     Changed(PathBuf),
+    #[error("{0} is a backup, with the keys of a cluster, so it is not uploaded; use another folder")]
+    Backup(PathBuf),
     #[error(transparent)]
     Scan(#[from] ScanError),
     #[error(transparent)]

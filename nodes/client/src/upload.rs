@@ -225,6 +225,10 @@ impl Upload {
         rules: CodeRules<'_>,
         report: UploadReporter<'_>,
     ) -> Result<String, UploadError> {
+        // A pipe of that name would block.
+        if path.join("manifest").is_file() && tidegate_store::StoredBackup::open(path).is_ok() {
+            return Err(UploadError::Backup(path.clone()));
+        }
         let scanned = scan_folder_by(path, options, rules)?;
         if *role == LocalPathRole::Code {
             report(UploadEvent::Code {

@@ -34,6 +34,9 @@ fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
     })?;
     cluster.restart()?;
     cluster.tidegate(["backup", "create", "nightly"])?.succeeded()?;
+    let job = json!({"command": "true", "code": cluster.home().path().join("nightly")});
+    let refused = cluster.tidegate(["submit", &cluster.job(&job.to_string())?])?.ended_with(2)?;
+    ensure!(refused.stderr.contains("is a backup"), "{refused}");
     cluster.tidegate(["backup", "restore", "nightly", "--data", "restored"])?.succeeded()?;
     let restored = TestCluster::options().data(cluster.home().path().join("restored")).up()?;
     for caller in [cluster.caller()?, restored.caller()?] {
