@@ -34,11 +34,9 @@ pub(crate) enum CliError {
     Untrusted(String),
     /// The command was ended with Ctrl-C.
     Interrupted,
-    /// The exit code of a failed simulation.
-    Simulated(u8),
     /// The exit code of a command inside a run.
     Command(u8),
-    /// The exit code of an error after which the command went on.
+    /// The exit code of a failed simulation, or of an error after which the command went on.
     Reported(u8),
     /// The connection to a command inside a run broke, so its result is not known.
     Broken(String),
@@ -57,7 +55,7 @@ impl CliError {
         match self {
             CliError::RunFailed => 1,
             CliError::Damaged(_) => DAMAGED,
-            CliError::Simulated(code) | CliError::Command(code) | CliError::Reported(code) => *code,
+            CliError::Command(code) | CliError::Reported(code) => *code,
             // As `ssh` does it. No shell gives this code to a command that a signal has ended.
             CliError::Broken(_) => 255,
             // Exit code 1 is only for failed runs: a script must not take a local error for one.
@@ -97,7 +95,6 @@ impl fmt::Display for CliError {
             | CliError::RunCanceled
             | CliError::Interrupted
             | CliError::OutputClosed
-            | CliError::Simulated(_)
             | CliError::Reported(_)
             | CliError::Command(_) => Ok(()),
             CliError::Usage(text)

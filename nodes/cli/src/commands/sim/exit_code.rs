@@ -12,5 +12,5 @@ pub(super) fn conclude(verdict: &SimulationVerdict) -> Result<(), CliError> {
 
 /// An error that was already reported, with its exit code.
 pub(super) fn exit_with(code: i32) -> CliError {
-    CliError::Simulated(u8::try_from(code).unwrap_or(u8::MAX))
+    CliError::Reported(u8::try_from(code).unwrap_or(u8::MAX))
 }
