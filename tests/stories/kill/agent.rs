@@ -1,6 +1,7 @@
 //! Agents are killed repeatedly while their runs continue.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -16,6 +17,8 @@ use crate::kill::{
 };
 
 const KILLS: usize = 20;
+/// The provider gives up a node whose agent dies ten times in quick succession, and then its runs are repeated.
+const KILLS_PER_NODE: usize = 8;
 const RUNS: usize = 500;
 const NODES: u32 = 4;
 
@@ -41,15 +44,21 @@ fn killing_agents_twenty_times_under_load_loses_or_repeats_no_run() -> Result<()
     let stop = AtomicBool::new(false);
     let seen = CompletedRuns::default();
     let mut caught = Vec::new();
+    let mut kills = BTreeMap::new();
     thread::scope(|scope| -> Result<()> {
         let watcher = scope.spawn(|| seen.watch(&caller, &tally, &stop));
         let killed: Result<()> = short.chunks(RUNS / KILLS).try_for_each(|batch| {
             batch.iter().try_for_each(|run| submit(&caller, &tally, run))?;
             thread::sleep(Duration::from_millis(chance.random_range(0..1000)));
-            // The agent that was killed last may not have been restarted yet, but the others run.
-            let agents =
-                wait::until_value("an agent to kill", || cluster.agents(), |agents| !agents.is_empty())?;
-            agents[chance.random_range(0..agents.len())].kill()?;
+            // The agent that was killed last may not have been restarted yet.
+            let agents = wait::until("an agent to kill", || {
+                let mut agents = cluster.agents()?;
+                agents.retain(|agent| kills.get(&agent.folder) != Some(&KILLS_PER_NODE));
+                Ok((!agents.is_empty()).then_some(agents))
+            })?;
+            let agent = &agents[chance.random_range(0..agents.len())];
+            agent.kill()?;
+            *kills.entry(agent.folder.clone()).or_insert(0) += 1;
             caught.push(tally.at_work("short-")?);
             Ok(())
         });
