@@ -117,10 +117,13 @@ impl Core {
             .member_info
             .iter()
             .filter(|(id, card)| self.state.controller(**id).is_some_and(|known| known.card != **card));
-        let changed: Vec<(ControllerId, ControllerCard)> =
-            changed.map(|(id, card)| (*id, card.clone())).collect();
-        for (id, card) in changed {
-            self.observe(Observation::ControllerSeen { id, card });
+        // Cards overtake requests: a learner's vote depends on its card, and must not wait for a backlog. So no older card
+        // may stay behind them.
+        self.waiting
+            .retain(|(command, _)| !matches!(command, Command::Observed(Observation::ControllerSeen { .. })));
+        for (id, card) in changed.rev() {
+            let seen = Observation::ControllerSeen { id: *id, card: card.clone() };
+            self.waiting.push_front((Command::Observed(seen), None));
         }
     }
 

@@ -257,6 +257,23 @@ fn a_gang_that_requires_one_domain_starts_only_in_one() {
     cluster.check();
 }
 
+#[test]
+fn a_gang_does_not_start_across_domains_that_arrive_with_its_start() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 2, 2));
+    cluster.automatic = false;
+    let train = gang_with_topology("train", 2, Need::WholeNode, Topology::Required);
+    cluster.send(ClientCommand::Submit(Box::new(train)));
+    for (node, domain) in [(1, "a"), (2, "b")] {
+        let event = ProviderEvent::Placed { domain: domain.into() };
+        cluster.step(Input::Provider { node: NodeId(node), event });
+    }
+    cluster.sync_all();
+    assert_eq!(cluster.core.state().refused(), 1, "the start was planned without the domains");
+    assert_eq!(cluster.executions.len(), 0);
+    cluster.check();
+}
+
 /// The provider creates nodes on different racks. One node is kept, and the other is replaced until both are on one rack.
 #[test]
 fn nodes_in_the_wrong_domain_are_replaced_one_by_one() {

@@ -4,6 +4,7 @@ use crate::manual_cluster::{ManualCluster, limit, pool, quota, run, select, vcpu
 use tidegate_scheduler::command::{
     After, ClientCommand, DependsOn, PoolSettings, QueueOrder, QuotaKey, RunLimits, Scheduling, Submit,
 };
+use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::{PoolPolicy, Preemption};
 use tidegate_scheduler::resources::Need;
@@ -326,4 +327,41 @@ fn a_pool_can_be_updated_after_a_price_change() {
     assert_eq!(found.settings, settings);
     settings.size.capacity.vcpu = 8;
     assert!(cluster.execute(ClientCommand::ApplyPool(Box::new(settings))).is_err());
+}
+
+#[test]
+fn the_newest_card_of_a_controller_overtakes_a_backlog_of_requests() {
+    let mut cluster = ManualCluster::with(Limits { commands_per_entry: 1, ..Limits::default() });
+    let peer = cluster.core.id();
+    let stored = |cluster: &ManualCluster| cluster.core.state().controller(peer).unwrap().card.clone();
+    cluster.automatic = false;
+    let requests: Vec<_> = (0..20).map(|vcpu| cluster.send(limit(Some(vcpu)))).collect();
+    for address in ["old", "new"] {
+        let card = ControllerCard { address: address.into(), ..stored(&cluster) };
+        cluster.step(Input::PeerSaid { peer, card });
+    }
+    while !cluster.replies.contains_key(&requests[1]) {
+        assert!(cluster.sync_one());
+        cluster.run_effects();
+    }
+    assert_eq!(stored(&cluster).address, "new");
+    cluster.sync_all();
+    assert_eq!(stored(&cluster).address, "new");
+}
+
+#[test]
+fn a_run_that_one_entry_cancels_and_deletes_leaves_the_queue() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 1));
+    cluster.submit(run("running", 1, Need::WholeNode));
+    cluster.submit(run("queued", 1, Need::WholeNode));
+    cluster.automatic = false;
+    // While this entry is in flight, the next two commands gather in one.
+    cluster.send(limit(Some(8)));
+    cluster.send(ClientCommand::Cancel(select("queued", None)));
+    let deleted =
+        cluster.send(ClientCommand::DeleteRun { workspace: "default".into(), run: "queued".into() });
+    cluster.sync_all();
+    assert_eq!(cluster.replies[&deleted], Ok(Outcome::Done));
+    cluster.check();
 }

@@ -17,14 +17,3 @@ fn trees_of_runs_keep_their_promises() {
         assert!(verdict.is_kept(), "seed {seed}: {verdict}");
     }
 }
-
-#[test]
-fn rare_orders_of_commands_keep_the_promises() {
-    for (seed, order) in [
-        (20_261_863, "one entry cancels a queued run and deletes it"),
-        (20_262_149, "the domains of a gang's nodes arrive between its plan and its start"),
-    ] {
-        let simulated = simulate(seed, &SimulationOptions::default());
-        assert!(simulated.verdict.is_kept(), "{order}: {simulated}");
-    }
-}
