@@ -181,7 +181,9 @@ pub enum UploadError {
     Name(PathBuf),
     #[error("{0} changed during the upload; submit again when no program writes to it")]
     Changed(PathBuf),
-    #[error("{0} is a backup, with the keys of a cluster, so it is not uploaded; use another folder")]
+    #[error(
+        "{0} is a backup, with the keys of a cluster, so it is not uploaded; move it away, or use another folder"
+    )]
     Backup(PathBuf),
     #[error(transparent)]
     Scan(#[from] ScanError),

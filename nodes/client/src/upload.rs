@@ -158,6 +158,14 @@ fn is_data_file(kind: Option<DataKind>) -> bool {
     matches!(kind, None | Some(DataKind::UriFile))
 }
 
+fn refuse_backup(folder: &Path) -> Result<(), UploadError> {
+    // A pipe of that name would block.
+    if folder.join("manifest").is_file() && tidegate_store::StoredBackup::open(folder).is_ok() {
+        return Err(UploadError::Backup(folder.to_owned()));
+    }
+    Ok(())
+}
+
 /// The name of a file if it is UTF-8.
 fn name(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()
@@ -225,11 +233,10 @@ impl Upload {
         rules: CodeRules<'_>,
         report: UploadReporter<'_>,
     ) -> Result<String, UploadError> {
-        // A pipe of that name would block.
-        if path.join("manifest").is_file() && tidegate_store::StoredBackup::open(path).is_ok() {
-            return Err(UploadError::Backup(path.clone()));
-        }
+        refuse_backup(path)?;
         let scanned = scan_folder_by(path, options, rules)?;
+        let mut folders = scanned.tree.files().filter_map(|(name, ..)| name.strip_suffix("/manifest"));
+        folders.try_for_each(|folder| refuse_backup(&path.join(folder)))?;
         if *role == LocalPathRole::Code {
             report(UploadEvent::Code {
                 files: scanned.tree.files().count(),

@@ -33,11 +33,17 @@ fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
         cluster.kill_controller().and(waited)
     })?;
     cluster.restart()?;
-    cluster.tidegate(["backup", "create", "nightly"])?.succeeded()?;
-    let job = json!({"command": "true", "code": cluster.home().path().join("nightly")});
-    let refused = cluster.tidegate(["submit", &cluster.job(&job.to_string())?])?.ended_with(2)?;
-    ensure!(refused.stderr.contains("is a backup"), "{refused}");
-    cluster.tidegate(["backup", "restore", "nightly", "--data", "restored"])?.succeeded()?;
+    let folder = cluster.home().path().join("kept");
+    std::fs::create_dir(&folder)?;
+    cluster.tidegate(["backup", "create", "kept/nightly"])?.succeeded()?;
+    for job in [
+        json!({"command": "true", "code": folder.join("nightly")}),
+        json!({"command": "ls ${{inputs.all}}", "inputs": {"all": {"type": "uri_folder", "path": folder}}}),
+    ] {
+        let refused = cluster.tidegate(["submit", &cluster.job(&job.to_string())?])?.ended_with(2)?;
+        ensure!(refused.stderr.contains("nightly is a backup"), "{refused}");
+    }
+    cluster.tidegate(["backup", "restore", "kept/nightly", "--data", "restored"])?.succeeded()?;
     let restored = TestCluster::options().data(cluster.home().path().join("restored")).up()?;
     for caller in [cluster.caller()?, restored.caller()?] {
         let found: Value = caller.get(&format!("/tracked-runs/{run}/metrics"))?.json()?;
