@@ -49,23 +49,11 @@ impl OutputFormat {
         self,
         names: &[T],
         client: Option<&Client>,
-        mut delete: impl FnMut(&T) -> Result<String, CliError>,
+        delete: impl FnMut(&T) -> Result<String, CliError>,
     ) -> Result<(), CliError> {
-        let (mut deleted, mut code) = (Vec::new(), None::<u8>);
-        for name in names {
-            match delete(name) {
-                Ok(name) => deleted.push(name),
-                Err(error) => {
-                    error.print_in(client.and_then(Client::workspace).as_deref());
-                    code = code.or(Some(error.code()));
-                    if !matches!(error, CliError::Refused(_) | CliError::Usage(_)) {
-                        break;
-                    }
-                }
-            }
-        }
+        let (deleted, result) = try_deleting(names, client, delete);
         self.print(&serde_json::json!({"deleted": deleted}), |_| String::new())?;
-        code.map_or(Ok(()), |code| Err(CliError::Reported(code)))
+        result
     }
 
     /// Refuses JSON and YAML for a command that only prints plain text. `reason` says why, and what to use instead.
@@ -77,6 +65,28 @@ impl OutputFormat {
         };
         Err(CliError::Usage(format!("-o {name}: {reason}")))
     }
+}
+
+/// Prints each error, and goes on after a refused name. Returns what was deleted, and the result of the command.
+pub(crate) fn try_deleting<'a, T, D>(
+    names: &'a [T],
+    client: Option<&Client>,
+    mut delete: impl FnMut(&'a T) -> Result<D, CliError>,
+) -> (Vec<D>, Result<(), CliError>) {
+    let (mut deleted, mut code) = (Vec::new(), None::<u8>);
+    for name in names {
+        match delete(name) {
+            Ok(name) => deleted.push(name),
+            Err(error) => {
+                error.print_in(client.and_then(Client::workspace).as_deref());
+                code = code.or(Some(error.code()));
+                if !matches!(error, CliError::Refused(_) | CliError::Usage(_)) {
+                    break;
+                }
+            }
+        }
+    }
+    (deleted, code.map_or(Ok(()), |code| Err(CliError::Reported(code))))
 }
 
 /// Prints text and a line break on standard output; nothing if the text is empty.

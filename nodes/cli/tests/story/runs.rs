@@ -110,7 +110,9 @@ fn a_run_over_quota_is_explained_and_starts_when_the_limit_is_lifted() {
     for command in ["list", "node list", "cancel"] {
         assert!(home.run(&format!("{command} -p nope")).err.contains("there is no pool nope"), "{command}");
     }
-    assert_eq!(home.run("pool delete default").code, 0);
+    let deleted = home.run("pool delete nope default -o json");
+    assert!(deleted.code == 3 && deleted.err.contains("nope"), "{deleted:?}");
+    assert!(deleted.out.contains("items") && deleted.out.contains("default"), "{deleted:?}");
 }
 
 /// The first runs that the README shows.

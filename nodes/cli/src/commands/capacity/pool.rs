@@ -5,7 +5,7 @@ use crate::commands::cluster::status::nodes;
 use crate::commands::submit::{scalar, set_all};
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
-use crate::output::{OutputFormat, note};
+use crate::output::{OutputFormat, note, try_deleting};
 use crate::table::{mib, pairs, span, table};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -221,17 +221,18 @@ struct DeletedPool<'a> {
 
 impl PoolDeleteArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let mut items = Vec::new();
-        for name in &self.names {
+        let (items, result) = try_deleting(&self.names, Some(client), |name| {
             client.delete_pool(name, self.force)?;
             note(format_args!("pool {name} will be deleted when its nodes are released"));
-            items.push(DeletedPool { name, deleting: true });
-        }
-        match items.as_slice() {
+            Ok(DeletedPool { name, deleting: true })
+        });
+        if self.names.len() == 1 {
             // Programs rely on this form, which earlier releases print.
-            [one] => format.print(one, |_| String::new()),
-            all => format.print(&serde_json::json!({"items": all}), |_| String::new()),
+            items.iter().try_for_each(|one| format.print(one, |_| String::new()))?;
+        } else {
+            format.print(&serde_json::json!({"items": items}), |_| String::new())?;
         }
+        result
     }
 }
 
