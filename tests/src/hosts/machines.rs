@@ -70,8 +70,11 @@ impl TestMachines {
                 booted => booted?,
             }
             if with_tidegate {
-                // As the Debian package does.
-                machine.run("useradd --system --create-home --home-dir /var/lib/tidegate tidegate")?;
+                // As the Debian package does. Machines inherit the users of a host that has it installed.
+                machine.run(
+                    "id tidegate && install -d -o tidegate -g tidegate /var/lib/tidegate || \
+                     useradd --system --create-home --home-dir /var/lib/tidegate tidegate",
+                )?;
             }
         }
         Ok(Some(machines))
