@@ -10,6 +10,8 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
 TOOLS := $(TARGET)/tools
 export PATH := $(TOOLS)/bin:$(PATH)
+# Most targets compile everything once, where incremental compilation only costs time.
+export CARGO_INCREMENTAL ?= 0
 # Reference data beside the repository. Tests that need it report by name when it is missing.
 export TIDEGATE_SHARED ?= $(abspath ..)/shared
 
@@ -70,15 +72,13 @@ demo: ## Take a model from data to endpoint on a local cluster, through faults (
 	cargo build --locked -p tidegate
 	demo/run.sh $(TARGET)/debug/tidegate
 
-# The quickest checks come first. All steps use one build profile, so code is compiled once to check it and once to run
-# it.
-test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints how long each took, and what was skipped
+test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test
-	.ci/phases lint test-build test-doc test-run
+	.ci/phases test-build test-doc test-run
 
 test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BATCH_AI_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
-	.ci/phases test-build test-clients-run test-python test-azure-sdk test-portal lint-embedded
+	.ci/phases test-build test-clients-run test-python test-azure-sdk test-portal
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -175,6 +175,7 @@ test-seeds:
 	$(SIMULATE)
 
 lint: ## Check format, lints and documentation; a warning is an error
+	.ci/needs
 	cargo fmt --all --check
 	rustfmt --edition 2024 --check fuzz/fuzz_targets/*.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings

@@ -17,7 +17,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         targets: [demo test, test-clients]
         include:
-          - {runner: ubuntu-24.04, targets: lint-workflows deny upgrade-test}
+          - {runner: ubuntu-24.04, targets: lint-workflows lint lint-embedded deny upgrade-test}
           # Nothing else compiles the fuzz targets.
           - {runner: ubuntu-24.04, targets: fuzz}
     runs-on: ${{ matrix.runner }}
