@@ -40,7 +40,8 @@ impl Core {
             Some(MembershipStep::Forget(id)) => {
                 let command = Command::Plan(PlanCommand::ForgetController { id });
                 if !self.waiting.iter().any(|(waiting, _)| *waiting == command) && self.in_flight.is_empty() {
-                    self.waiting.push_back((command, None));
+                    // Like the other steps, this one does not wait for a backlog of requests.
+                    self.waiting.push_front((command, None));
                 }
             }
             None => {}

@@ -5,6 +5,7 @@ use tidegate_scheduler::command::{
     After, ClientCommand, DependsOn, PoolSettings, QueueOrder, QuotaKey, RunLimits, Scheduling, Submit,
 };
 use tidegate_scheduler::controllers::ControllerCard;
+use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::{PoolPolicy, Preemption};
 use tidegate_scheduler::resources::Need;
@@ -347,6 +348,24 @@ fn the_newest_card_of_a_controller_overtakes_a_backlog_of_requests() {
     assert_eq!(stored(&cluster).address, "new");
     cluster.sync_all();
     assert_eq!(stored(&cluster).address, "new");
+}
+
+#[test]
+fn a_controller_that_has_left_is_forgotten_ahead_of_a_backlog_of_requests() {
+    let mut cluster = ManualCluster::with(Limits { commands_per_entry: 2, ..Limits::default() });
+    cluster.automatic = false;
+    // While this entry is in flight, the next two commands gather in one: the controller never becomes a member.
+    cluster.send(limit(Some(8)));
+    cluster.send(ClientCommand::AddController { voter: false, replaces: None });
+    let removed = cluster.send(ClientCommand::RemoveController { id: ControllerId(2) });
+    let requests: Vec<_> = (0..20).map(|vcpu| cluster.send(limit(Some(vcpu)))).collect();
+    for (reply, controllers) in [(removed, 2), (requests[4], 1)] {
+        while !cluster.replies.contains_key(&reply) {
+            assert!(cluster.sync_one());
+            cluster.run_effects();
+        }
+        assert_eq!(cluster.core.state().controllers().count(), controllers);
+    }
 }
 
 #[test]
