@@ -9,8 +9,9 @@ use std::sync::mpsc;
 /// Routes about the controller that answers, or that answer with a stream.
 const OWN: [&str; 9] =
     ["/vitals", "/metrics", "/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec", "/series"];
-/// Keys whose values change from one moment to the next.
-const MOMENTARY: [&str; 7] = ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s", "since"];
+/// Keys whose values change from one moment to the next. The leader surveys `missing` files in the background.
+const MOMENTARY: [&str; 8] =
+    ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s", "since", "missing"];
 
 fn without_momentary(value: &mut Value) {
     match value {
