@@ -63,6 +63,7 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     }
     assert!(said("run explain last")?.stderr.contains("`tidegate logs own`"), "an instance is not `last`");
     assert!(said("deployment list")?.stdout.contains("m:2"));
+    assert_eq!(cluster.json(["deployment", "list"])?["items"][0]["endpoint"], "m");
     assert!(said("model delete m@best")?.stderr.contains("endpoint m still has a deployment of it"));
     assert_eq!(cluster.json(["endpoint", "delete", "m", "-y"])?, json!({"deleted": ["m"]}));
     let left = || Ok(cluster.caller()?.get("/deployments")?.json::<Value>()?["items"].take());

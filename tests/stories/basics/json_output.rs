@@ -70,6 +70,8 @@ fn the_json_output_of_all_commands_has_the_documented_keys() -> Result<()> {
     let wait = cluster.tidegate(["submit", &file, "--wait", "-o", "json"])?.succeeded()?;
     assert_eq!(wait.json::<Value>()?["state"], "Completed");
     cluster.json(["pool", "apply", &cluster.job(POOL)?, "--name", "other"])?;
-    assert_eq!(cluster.json(["pool", "delete", "small", "other", "--force"])?["items"][1]["name"], "other");
+    assert_eq!(cluster.json(["pool", "delete", "small", "other", "--force"])?["deleted"][1], "other");
+    let deleted = cluster.json(["run", "delete", "shape"])?;
+    assert_eq!([&deleted["deleted"][0], &deleted["runs"][0]], ["shape"; 2]);
     Ok(())
 }

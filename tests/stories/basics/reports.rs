@@ -107,6 +107,7 @@ fn every_command_prints_json_or_refuses_to() -> Result<()> {
     assert_eq!(cluster.json(["run", "list"])?["items"].as_array().map(Vec::len), Some(1));
     let leader: Value = cluster.json(["controller", "lead", "1"])?;
     assert_eq!((&leader["id"], &leader["leader"]), (&1.into(), &true.into()));
-    assert_eq!(cluster.json(["pool", "delete", "small"])?["name"], "small");
+    let deleted = cluster.json(["pool", "delete", "small"])?;
+    assert_eq!([&deleted["deleted"][0], &deleted["name"]], ["small"; 2]);
     Ok(())
 }

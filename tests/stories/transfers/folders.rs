@@ -40,6 +40,7 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
         &["other"],
     )?;
     assert_eq!(fs::read_to_string(allowed.join("last/c"))?, "seen\n");
+    ensure!(lab.cluster.tidegate(["show", "next"])?.stdout.contains("data cp azureml://jobs/next/"));
     lab.run("direct", "echo at <in>.", &input("share/paths/set", "mode: direct"), &["/allowed/set."])?;
 
     let printed = |only: &str| lab.cluster.tidegate(["run", "logs", "again", "--only", only]);

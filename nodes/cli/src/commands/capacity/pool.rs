@@ -8,8 +8,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note, try_deleting};
 use crate::table::{mib, pairs, span, table};
 use clap::{Args, Subcommand};
-use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
@@ -212,26 +211,19 @@ impl PoolDrainArgs {
     }
 }
 
-/// The result of a request to delete a pool.
-#[derive(Serialize)]
-struct DeletedPool<'a> {
-    name: &'a str,
-    deleting: bool,
-}
-
 impl PoolDeleteArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (items, result) = try_deleting(&self.names, Some(client), |name| {
+        let (deleted, result) = try_deleting(&self.names, Some(client), |name| {
             client.delete_pool(name, self.force)?;
             note(format_args!("pool {name} will be deleted when its nodes are released"));
-            Ok(DeletedPool { name, deleting: true })
+            Ok(name)
         });
-        if self.names.len() == 1 {
-            // Programs rely on this form, which earlier releases print.
-            items.iter().try_for_each(|one| format.print(one, |_| String::new()))?;
-        } else {
-            format.print(&serde_json::json!({"items": items}), |_| String::new())?;
-        }
+        let answer = match (&self.names[..], &result) {
+            // Programs rely on the first two keys, which earlier releases print.
+            ([name], Ok(())) => json!({"name": name, "deleting": true, "deleted": deleted}),
+            _ => json!({"deleted": deleted}),
+        };
+        format.print(&answer, |_| String::new())?;
         result
     }
 }
@@ -368,7 +360,6 @@ fn preemption(pool: &PoolView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn pool_details() {

@@ -72,7 +72,7 @@ impl ProviderCommand {
                         "the cloud is deleting these; run the command again until nothing is left".to_owned()
                     }
                 });
-                format.print(&deleted, |deleted| deleted.items.join("\n"))
+                format.print(&serde_json::json!({"deleted": deleted.items}), |_| deleted.items.join("\n"))
             }
         }
     }

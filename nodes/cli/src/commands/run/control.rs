@@ -7,7 +7,7 @@ use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
-use serde::Serialize;
+use std::collections::BTreeMap;
 use tidegate_api::RunChange;
 use tidegate_client::Client;
 use tidegate_spec::clock_time;
@@ -52,7 +52,8 @@ impl RunNamesArgs {
     }
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        self.change(format, client, |name| {
+        // Each `delete` prints `deleted`; programs for earlier releases read `runs`.
+        self.change_and_list(&["deleted", "runs"], format, client, |name| {
             let words = kind_and_parts(client, name);
             match client.delete_run(name) {
                 Ok(()) if words == Some(("sweep", "trials")) => note(format_args!(
@@ -87,15 +88,26 @@ impl RunNamesArgs {
         &self,
         format: OutputFormat,
         client: &Client,
+        change: impl FnMut(&str) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        self.change_and_list(&["runs"], format, client, change)
+    }
+
+    fn change_and_list(
+        &self,
+        keys: &[&str],
+        format: OutputFormat,
+        client: &Client,
         mut change: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
-        let mut changed = ChangedRuns::default();
+        let mut changed = Vec::new();
         let result = for_each(client, &self.names, |name| {
             change(name)?;
-            changed.runs.push(name.to_owned());
+            changed.push(name.to_owned());
             Ok(())
         });
-        format.print(&changed, |_| String::new())?;
+        let answer: BTreeMap<_, _> = keys.iter().map(|key| (*key, &changed)).collect();
+        format.print(&answer, |_| String::new())?;
         result
     }
 }
@@ -122,12 +134,6 @@ impl RunMoveArgs {
             Ok(())
         })
     }
-}
-
-/// The names of runs that were changed.
-#[derive(Default, Serialize)]
-struct ChangedRuns {
-    runs: Vec<String>,
 }
 
 /// Calls `change` for each run. If a run is refused, the others are changed all the same; any other error ends the loop.

@@ -1,5 +1,6 @@
 //! `tidegate run show` shows the details of a run.
 
+use super::download::remote_outputs;
 use super::metrics::paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
 use super::tree;
@@ -17,7 +18,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tidegate_api::{
     AfterView, AttemptView, BandName, ChildView, DependsOnName, NeedView, ProgressView, RunDetails,
-    RunSettings, SweepView, Timestamp, TrackedRun,
+    RunSettings, RunState, SweepView, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_scheduler::forecast::in_workspace;
@@ -58,10 +59,16 @@ impl RunShowArgs {
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
         // Programs get element 0, as for runs without failures.
-        let details = match failures.iter().flatten().next() {
+        let mut details = match failures.iter().flatten().next() {
             Some(group) if is_table => client.run(&name, group.elements.first().copied())?,
             _ => details,
         };
+        if is_table && details.summary.state == RunState::Completed {
+            match remote_outputs(client, &details) {
+                Ok(hints) => details.notes.extend(hints.into_values()),
+                Err(error) => details.notes.push(format!("outputs in datastores are not shown: {error}")),
+            }
+        }
         // The instances of a distributed run share one tracked run.
         let element = if details.gang.is_some() { 0 } else { details.element };
         let tracked = tracked(client, &format!("{name}[{element}]"))?;

@@ -8,9 +8,10 @@ use crate::file_argument::FileArgument;
 use crate::log::{self, LogTarget};
 use crate::output::{OutputFormat, note};
 use clap::{Command, Subcommand};
+use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, TrafficChange};
+use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, Page, TrafficChange};
 use tidegate_client::{Client, LogAttempts};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::DeploymentSpec;
@@ -109,7 +110,7 @@ impl DeploymentSubcommand {
                 }
                 format.print(&status, |it| view::list(std::slice::from_ref(it)))
             }
-            DeploymentSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
+            DeploymentSubcommand::List => list(format, client),
             DeploymentSubcommand::Wait { name } => {
                 let (endpoint, name) = split(&name)?;
                 format.print(&wait(client, endpoint, name)?, |it| view::list(std::slice::from_ref(it)))
@@ -136,6 +137,22 @@ impl DeploymentSubcommand {
             }),
         }
     }
+}
+
+#[derive(Serialize)]
+struct ListedDeployment<'a> {
+    endpoint: &'a str,
+    #[serde(flatten)]
+    status: &'a DeploymentStatus,
+}
+
+fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    let mut endpoints = client.endpoints()?.items;
+    endpoints.retain(|it| !it.deployments.is_empty());
+    let items = endpoints.iter().flat_map(|it| {
+        it.deployments.iter().map(move |status| ListedDeployment { endpoint: &it.name, status })
+    });
+    format.print(&Page::whole(items.collect()), |_| view::list(&endpoints))
 }
 
 fn split(name: &str) -> Result<(&str, &str), CliError> {
