@@ -41,7 +41,7 @@ SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
 # The control plane of Kubernetes, from conda-forge.
 KUBERNETES := $(TOOLS)/kubernetes/installed
 
-# Where `make install` puts the program, and which one.
+# Where `make install` puts the program, and which one; `make deb` and `make soak` take it too.
 PREFIX ?= /usr/local
 PROGRAM ?= $(TARGET)/release/tidegate
 
@@ -58,7 +58,7 @@ FUZZ_SANITIZER ?= none
 SEEDS ?= 250
 FIRST_SEED ?= 1
 # How many minutes `make soak` searches, and its first seed.
-SOAK_MINUTES ?= 60
+export SOAK_MINUTES ?= 60
 SOAK_SEED ?= $(shell date +%s)
 # The release of Ray with which `make soak` makes a cluster for a run.
 RAY := 2.61.0
@@ -267,14 +267,14 @@ bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
-soak: build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
+# Servers and the simulator are optimised. The tests are those that `make test` has built: they mostly wait for PROGRAM.
+soak: $(PROGRAM) test-build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs in the simulator and by crashing real processes (SOAK_MINUTES each), and run the long tests
 	.ci/needs test clients soak node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
-	$(PORTAL) TIDEGATE_BIN=$(abspath $(TARGET))/release/tidegate npm run --silent soak
+	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
 	$(TOOLS)/python/bin/$(PIP_INSTALL) ray==$(RAY) optuna==5.1.0
-	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
-	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \
-		-p tidegate-gateway
+	$(PROGRAM) sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
+	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run --locked --workspace --tests --profile soak
 
 RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)
 RELEASED_SOURCE := $(TARGET)/released/source
