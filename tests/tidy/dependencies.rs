@@ -54,6 +54,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-transport", "transport", &["frame"]),
     ("tidegate-sim-base", "sim/base", &[]),
     ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
+    ("tidegate-sim-tests", "sim/tests", &[]),
     ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
     ("tidegate-sampler", "nodes/sampler", &[]),
     ("tidegate-spec", "nodes/spec", &["sampler", "scheduler"]),
