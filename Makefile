@@ -289,9 +289,8 @@ upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last releas
 		CARGO_TARGET_DIR=$(TARGET) cargo build --locked -p tidegate; \
 		cp $(TARGET)/debug/tidegate $(RELEASED_PROGRAM); \
 	fi
-	cargo build --locked -p tidegate
-	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) \
-		cargo nextest run --locked --profile upgrade -p tidegate-tests --test upgrade --no-capture
+	$(MAKE) --no-print-directory test-build
+	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --tests --profile upgrade --no-capture
 
 deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
