@@ -78,14 +78,12 @@ pub struct AccountSettings {
     /// Kubernetes: the `PriorityClass` for `tier: low_priority`. Default: as in the template.
     pub(crate) low_priority_class: Option<String>,
 
-    /// The address of the cloud's API. If it is on loopback, the next three default to it. Default: the cloud's.
+    /// The address of the cloud's API. If it is on loopback, it stands in for the other services too. Default: the cloud's.
     pub(crate) endpoint: Option<String>,
     /// Where the controller signs in. Default: the cloud's.
     pub(crate) login_endpoint: Option<String>,
     /// Where it reads the price list. Default: the cloud's.
     pub(crate) prices_endpoint: Option<String>,
-    /// Where it asks for its own identity. Default: the cloud's.
-    pub(crate) metadata: Option<String>,
     /// EC2 and Azure: where a VM asks for eviction notices; `{node}` is the number of its node.
     /// Default: the cloud's.
     pub(crate) notices: Option<String>,
@@ -285,7 +283,7 @@ impl AccountSettings {
     fn wrong_key(&self) -> Option<String> {
         use CloudKind::{Azure, Command, Ec2, Kubernetes};
         // Each key, whether it is given, the kinds that have it, and those that need it.
-        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 23] = [
+        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 22] = [
             ("region", self.region.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
             ("credentials", self.credentials.is_some(), &[Ec2, Azure, Kubernetes], &[Ec2, Azure, Kubernetes]),
             ("namespace", self.namespace.is_some(), &[Kubernetes], &[Kubernetes]),
@@ -307,7 +305,6 @@ impl AccountSettings {
             ("endpoint", self.endpoint.is_some(), &[Ec2, Azure], &[]),
             ("login_endpoint", self.login_endpoint.is_some(), &[Azure], &[]),
             ("prices_endpoint", self.prices_endpoint.is_some(), &[Ec2, Azure], &[]),
-            ("metadata", self.metadata.is_some(), &[Ec2, Azure], &[]),
             ("notices", self.notices.is_some(), &[Ec2, Azure], &[]),
         ];
         let kind = self.kind();

@@ -92,7 +92,7 @@ impl ArmApi {
             Some(Credentials::Keys(file)) => credentials::from_file(file)?,
             Some(Credentials::Command(words)) => credentials::from_command(words)?,
             Some(Credentials::Machine) => {
-                let base = self.settings.service(self.settings.metadata.as_ref(), METADATA);
+                let base = self.settings.service(None, METADATA);
                 let query = form(&[("api-version", "2018-02-01"), ("resource", &format!("{}/", self.base))]);
                 self.http
                     .send(

@@ -110,7 +110,7 @@ impl AwsApi {
             Some(Credentials::Profile(name)) => credentials::from_profile(name)?,
             Some(Credentials::Command(words)) => credentials::from_command(words)?,
             Some(Credentials::Machine) => {
-                let base = self.settings.service(self.settings.metadata.as_ref(), METADATA);
+                let base = self.settings.service(None, METADATA);
                 let ask = |role: &str| {
                     let found = self.http.ec2_metadata(&base, &format!("iam/security-credentials/{role}"))?;
                     found.ok_or_else(|| refused("the controller's VM has no instance profile"))

@@ -92,16 +92,9 @@ pub enum CondaFile {
 pub struct PythonProject {
     /// The text of `pyproject.toml`.
     pub pyproject: String,
-    /// The text of `uv.lock`, or the address of a long one: see [`PythonProject::lock_address`]. Empty if there is none.
+    /// The text of `uv.lock`, or the content address of a long one, `blob:sha256-...`. Empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub lock: String,
-}
-
-impl PythonProject {
-    /// The content address, `blob:sha256-...`, of a lock file that is too long to be part of a job.
-    pub fn lock_address(&self) -> Option<DataPath> {
-        long_texts::address(&self.lock)
-    }
 }
 
 pub(crate) const SCHEMA: MapSchema = MapSchema {

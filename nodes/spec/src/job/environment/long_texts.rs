@@ -9,7 +9,7 @@ pub(super) const MAX_BYTES: usize = 32 << 10;
 /// The same for each of the further files, of which there may be several.
 const MAX_FURTHER_BYTES: usize = 4 << 10;
 
-pub(super) fn address(text: &str) -> Option<DataPath> {
+fn address(text: &str) -> Option<DataPath> {
     Some(DataPath::parse(text)).filter(|path| matches!(path, DataPath::Blob(_)))
 }
 
