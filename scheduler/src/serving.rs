@@ -77,15 +77,20 @@ pub struct ScaleDecision {
     pub stop: Vec<usize>,
 }
 
-/// The most instances that were needed lately. Each entry is later and lower than the one before.
+/// What a deployment needed lately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecentNeed(VecDeque<(Millis, u32)>);
+pub struct RecentNeed {
+    /// The most instances. Each entry is later and lower than the one before.
+    peaks: VecDeque<(Millis, u32)>,
+    /// When it last needed an instance for more than to try a new build.
+    used_at: Millis,
+}
 
 impl RecentNeed {
     fn highest(&mut self, now: Millis, need: u32, within: Millis) -> u32 {
-        self.0.retain(|(at, earlier)| *earlier > need && now < at.after(within));
-        self.0.push_back((now, need));
-        self.0[0].1
+        self.peaks.retain(|(at, earlier)| *earlier > need && now < at.after(within));
+        self.peaks.push_back((now, need));
+        self.peaks[0].1
     }
 }
 
@@ -108,7 +113,9 @@ impl DeploymentFacts {
         let count =
             |all: &[(usize, &InstanceFacts)], least| all.iter().filter(|it| it.1.phase >= least).count();
         let missing = wanted as usize - count(&current, InstancePhase::Ready);
-        let kept = missing.saturating_sub(usize::from(self.rules.surge == 0));
+        // An update keeps no instance beyond its idle time: it may hold the capacity for which its successor waits.
+        let is_idle = self.rules.min == 0 && now > recent.used_at.after(self.rules.idle);
+        let kept = if is_idle { 0 } else { missing.saturating_sub(usize::from(self.rules.surge == 0)) };
         stop.extend(outdated.split_off(kept.min(count(&outdated, InstancePhase::Starting))));
         let room = (wanted + self.rules.surge).saturating_sub(outdated.len() as u32).min(wanted);
         let start = if self.is_pausing() { 0 } else { room.saturating_sub(current.len() as u32) };
@@ -121,11 +128,15 @@ impl DeploymentFacts {
         }
         let ScaleRules { min, max, target_load, idle, .. } = self.rules;
         let live = || self.instances.iter().filter(|it| it.phase != InstancePhase::Stopping);
-        if recent.0.is_empty() {
+        if recent.peaks.is_empty() {
+            recent.used_at = now;
             recent.highest(now, live().count() as u32, idle);
         }
         let load = self.instances.iter().fold(0, |sum: u64, it| sum.saturating_add(it.load));
         let is_starting = live().next().is_some() && live().all(|it| it.phase != InstancePhase::Ready);
+        if load > 0 || self.is_woken || is_starting {
+            recent.used_at = now;
+        }
         // A new build starts once even without requests, so that its faults show at once.
         let is_untried = self.proven != Some(self.latest) && !self.is_rejected;
         let least = u64::from(self.is_woken || is_starting || is_untried);

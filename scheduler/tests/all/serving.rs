@@ -41,6 +41,19 @@ fn an_old_instance_stops_after_its_successor_is_ready_unless_there_is_no_surge()
 }
 
 #[test]
+fn an_idle_instance_makes_room_for_its_successor() {
+    let stops = |min, load| {
+        let mut facts =
+            DeploymentFacts { proven: Some(1), ..deployment(min, 1, 1, &[(1, Ready), (2, Queued)]) };
+        facts.instances[0].load = load;
+        let mut recent = RecentNeed::default();
+        [0, 9, 11].map(|second| facts.decide(Millis::seconds(60 + second), &mut recent).stop)
+    };
+    assert_eq!(stops(0, 0), [vec![], vec![], vec![0]]);
+    assert!(stops(0, 1).iter().chain(&stops(1, 0)).all(Vec::is_empty));
+}
+
+#[test]
 fn a_rejected_build_gives_way_and_repeated_failures_slow_down() {
     let rejected = DeploymentFacts {
         proven: Some(1),
@@ -61,6 +74,8 @@ struct ServedWorld {
     now: Millis,
     /// Open requests, in thousandths.
     load: u64,
+    /// When a leader last saw a request.
+    asked_at: Millis,
     seed: u64,
     random: u64,
 }
@@ -130,7 +145,9 @@ impl ServedWorld {
         };
         let (ready, mut whole) = (count(&self.facts, Ready), self.facts.clone());
         decision.stop.iter().for_each(|at| whole.instances[*at].phase = Stopping);
-        let needed = decision.wanted.saturating_sub((rules.surge == 0).into());
+        self.asked_at = if self.load > 0 { self.now } else { self.asked_at };
+        let is_idle = rules.min == 0 && self.now > self.asked_at.after(IDLE);
+        let needed = if is_idle { 0 } else { decision.wanted.saturating_sub((rules.surge == 0).into()) };
         assert!(count(&whole, Ready) >= ready.min(needed), "a needed instance stops; {context}");
         assert!(count(&whole, Queued) + decision.start <= rules.max + rules.surge, "too many; {context}");
         assert!((rules.min..=rules.max).contains(&decision.wanted), "{context}");
@@ -168,7 +185,7 @@ fn instances_stay_within_their_bounds_serve_throughout_and_settle() {
         let facts =
             DeploymentFacts { proven: None, ..deployment(min, min.max(1) + seed as u32 / 9 % 4, surge, &[]) };
         let (recent, now) = Default::default();
-        let mut world = ServedWorld { facts, recent, now, load: 0, seed, random: seed };
+        let mut world = ServedWorld { facts, recent, now, load: 0, asked_at: now, seed, random: seed };
         for _ in 0..300 {
             world.disturb();
             world.pass_time();
