@@ -60,6 +60,8 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
     said("model delete m@champion")?;
     said(&format!("model register other {}", local.display()))?;
     assert_eq!(cluster.json(["model", "list", "m"])?["items"].as_array().map(Vec::len), Some(1));
+    let half = run(&format!("model register other {} --alias latest", local.display()))?;
+    assert!(half.stderr.contains("other:1 is registered") && half.stderr.contains("error"), "{half}");
     Ok(())
 }
 

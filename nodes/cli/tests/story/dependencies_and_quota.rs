@@ -127,6 +127,9 @@ fn two_teams_share_quota_of_a_family() {
     let more = format!("quota set {family} --for-workspace default --for-team nlp --budget 500/week -o json");
     let allowance = &home.run(&more).json()["allowance"];
     assert_eq!((&allowance["nominal"], &allowance["weight"]), (&json!(4), &json!(3)), "{allowance}");
+    let limit = || home.run(&format!("quota set {family} 8 --for-workspace default --for-team nlp")).err;
+    assert!(limit().contains("has replaced --nominal 4 --weight 3 --budget 500/week"));
+    assert!(!limit().contains("replaced"));
     fs::write(&gate, "").unwrap();
     for team in ["nlp", "vision"] {
         assert_eq!(home.run(&format!("run wait {team}")).code, 0);

@@ -190,11 +190,16 @@ impl ModelRegisterArgs {
             view.name, view.version
         ));
         let change = self.labels.change();
-        Ok(if change == ModelChange::default() {
-            view
-        } else {
-            client.set_model(&view.name, &view.version, &change)?
-        })
+        if change == ModelChange::default() {
+            return Ok(view);
+        }
+        let AssetView { name, version, .. } = &view;
+        Ok(client.set_model(name, version, &change).inspect_err(|_| {
+            note(format_args!(
+                "warning: {name}:{version} is registered and is the latest version, but its alias, stage, tags and \
+                 description are not set; `tidegate model set` sets them, and `tidegate model delete` removes it"
+            ));
+        })?)
     }
 }
 

@@ -150,13 +150,17 @@ impl QuotaSetArgs {
             limit: self.limit.and_then(|limit| limit.0),
             allowance: None,
         };
+        let granted =
+            client.quotas()?.items.iter().find(|quota| wanted.is_for(quota)).and_then(|it| it.allowance);
         if self.limit.is_none() {
-            let quotas = client.quotas()?;
-            let granted = quotas.items.iter().find(|quota| wanted.is_for(quota));
-            wanted.allowance = self.changed(granted.and_then(|quota| quota.allowance));
+            wanted.allowance = self.changed(granted);
         }
         let quota = client.set_quota(&wanted)?;
         format.print(&quota, |quota| quota_table(std::slice::from_ref(quota)))?;
+        if let Some(options) = granted.filter(|_| wanted.limit.is_some()).and_then(|it| self.beyond_limit(it))
+        {
+            note(format_args!("warning: the limit has replaced {options}"));
+        }
         ClusterNames::warn(client, |names| names.about_quota(&wanted, &quota));
         Ok(())
     }
@@ -173,6 +177,19 @@ impl QuotaSetArgs {
         Err(CliError::Usage(format!(
             "--workspace does not apply here; use --for-workspace {workspace}, or neither to set the quota of the whole region"
         )))
+    }
+
+    /// The options of an allowance that a plain limit lacks, if it has any.
+    fn beyond_limit(&self, granted: QuotaAllowance) -> Option<String> {
+        let QuotaAllowance { nominal, lending_limit, weight, budget, .. } = granted;
+        let options = [
+            // A region's limit is its nominal quota.
+            (nominal > 0 && self.for_workspace.is_some()).then(|| format!("--nominal {nominal}")),
+            lending_limit.map(|limit| format!("--lending-limit {limit}")),
+            (weight != 1).then(|| format!("--weight {weight}")),
+            budget.map(|it| format!("--budget {}/{:?}", it.vcpu_hours, it.period).to_lowercase()),
+        ];
+        Some(options.into_iter().flatten().collect::<Vec<_>>().join(" ")).filter(|all| !all.is_empty())
     }
 
     /// Applies the options to the current allowance. Returns `None` if there was only a budget and it is removed.
