@@ -372,6 +372,7 @@ class RunDetails(RunSummary, RunSettings):
     band: BandName
     checkpointed_at: NotRequired[Timestamp | None]
     cost: NotRequired[CostView | None]
+    datastores: NotRequired[list[str]]
     dedicated_after: NotRequired[int | None]
     description: NotRequired[str | None]
     due_at: NotRequired[Timestamp | None]
@@ -389,6 +390,7 @@ class RunDetails(RunSummary, RunSettings):
     priority: int
     properties: dict[str, str | None]
     protected: NotRequired[bool]
+    remote_outputs: NotRequired[list[str]]
     retries: int
     tags: dict[str, str | None]
     team: NotRequired[str | None]

@@ -26,5 +26,12 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
             ensure!(answer.status == status, "{answer:?}");
         }
     }
-    cluster.tidegate(["--token", &ann, "run", "download", "r"])?.succeeded().map(drop)
+    cluster.tidegate(["--token", &ann, "run", "download", "r"])?.succeeded()?;
+    // The plan of a pipeline is not readable, so no command may need it.
+    let pipeline =
+        cluster.job("{type: pipeline, jobs: {a: {command: 'mkdir -p outputs; echo a > outputs/a'}}}")?;
+    cluster.tidegate(["--token", &ann, "submit", &pipeline, "--name", "p", "--wait"])?.succeeded()?;
+    let shown = cluster.tidegate(["--token", &ann, "show", "p"])?.succeeded()?;
+    ensure!(!shown.stdout.contains("no blob"), "{shown}");
+    cluster.tidegate(["--token", &ann, "run", "download", "p", "--all"])?.succeeded().map(drop)
 }

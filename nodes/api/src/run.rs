@@ -267,6 +267,12 @@ pub struct RunDetails {
     pub attempts: Vec<AttemptView>,
     /// Names of the outputs that the accepted attempt stored.
     pub outputs: Vec<String>,
+    /// Names of the outputs of a pipeline that its steps write to datastores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remote_outputs: Vec<String>,
+    /// The datastores that the steps or trials name, until the run has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub datastores: Vec<String>,
     /// Messages for the user, such as why the run was cancelled in the queue, or which results were not kept.
     pub notes: Vec<String>,
 }

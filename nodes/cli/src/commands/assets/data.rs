@@ -3,7 +3,6 @@
 mod copy;
 
 use super::AssetFile;
-use crate::commands::run::download::plan_of;
 use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -232,8 +231,8 @@ pub(super) fn delete_datastore(name: &str, client: &Client) -> Result<(), CliErr
 fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
     const PAGE: usize = 1000;
     let address = format!("/datastores/{datastore}/");
-    let warn = |kind: &str, name: &str, keys: &Value| {
-        if keys.to_string().contains(&address) {
+    let warn = |kind: &str, name: &str, is_named: bool| {
+        if is_named {
             note(format_args!(
                 "warning: {kind} {name} names datastore {datastore}, and may fail until `tidegate datastore apply FILE` adds it again"
             ));
@@ -241,7 +240,7 @@ fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
     };
     for schedule in client.assets(AssetKind::SCHEDULE)?.items {
         let keys = client.asset(AssetKind::SCHEDULE, &schedule.name, LATEST)?.definition;
-        warn("schedule", &schedule.name, &keys.unwrap_or_default());
+        warn("schedule", &schedule.name, keys.unwrap_or_default().to_string().contains(&address));
     }
     let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
     let (open, mut cursor) = (RunSelection { states, ..RunSelection::default() }, None);
@@ -249,8 +248,7 @@ fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
         let page = client.runs(&open, PAGE, cursor)?;
         // Pipelines and sweeps have no pool.
         for run in page.items.iter().filter(|run| run.pool.is_empty()) {
-            let plan = plan_of(client, &client.run(&run.name, None)?)?;
-            warn("run", &run.name, &json!(plan));
+            warn("run", &run.name, client.run(&run.name, None)?.datastores.iter().any(|it| it == datastore));
         }
         cursor = page.next_cursor;
         if cursor.is_none() {

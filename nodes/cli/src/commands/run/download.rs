@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::{Client, ClientError, ServerBlobs};
-use tidegate_spec::{ArrayIndices, PipelineDocument, PipelinePlan};
+use tidegate_spec::{ArrayIndices, PipelineDocument};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 const EXAMPLES: &str = "\
@@ -304,14 +304,6 @@ fn why_absent(
     Ok(format!("run {} has no output `{output}`; it has: {has}", run.summary.name))
 }
 
-/// The job of a pipeline or sweep has only the digest of its steps.
-pub(crate) fn plan_of(client: &Client, run: &RunDetails) -> Result<Option<PipelinePlan>, CliError> {
-    let Some(digest) = run.job["plan"].as_str() else { return Ok(None) };
-    let bytes = list_blob(client, "the run's steps", digest.parse().map_err(anyhow::Error::from)?)?;
-    // It serves only hints, so the plan of a later release is no error.
-    Ok(serde_json::from_slice(&bytes).ok())
-}
-
 /// The outputs that went to a datastore, each with a sentence that says how to fetch it.
 pub(super) fn remote_outputs(
     client: &Client,
@@ -326,15 +318,8 @@ pub(super) fn remote_outputs(
         };
     }
     let of_command = run.job["tidegate"]["data"]["outputs"].as_object().into_iter().flatten();
-    let mut outputs: Vec<String> = of_command.map(|(output, _)| output.clone()).collect();
-    if let Some(plan) = plan_of(client, run)? {
-        for (output, from) in &plan.outputs {
-            if from.output.as_ref().is_some_and(|it| plan.steps[from.step].remote_output(it).is_some()) {
-                outputs.push(output.clone());
-            }
-        }
-    }
-    let hints = outputs.iter().map(|output| {
+    let outputs = of_command.map(|(output, _)| output).chain(&run.remote_outputs);
+    let hints = outputs.map(|output| {
         let copy = format!("tidegate data cp azureml://jobs/{name}/outputs/{output} {output}{workspace}");
         (output.clone(), format!("the output `{output}` is in a datastore; fetch it with `{copy}`"))
     });

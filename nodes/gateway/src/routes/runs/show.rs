@@ -8,12 +8,13 @@ use crate::routes::parameters::WorkspaceQuery;
 use crate::{trees, unused, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
-use serde_json::Value;
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_spec::PipelinePlan;
 use tidegate_store::{Digest, RunRow};
 use utoipa::IntoParams;
 
@@ -49,7 +50,7 @@ pub(crate) async fn show(
     details.cost = crate::routes::pools::costs::of_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
-        details.summary.steps = Some(trees::pipeline::plan_of(&app, &body).await?.children());
+        describe_plan(&mut details, &trees::pipeline::plan_of(&app, &body).await?);
     }
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));
@@ -74,6 +75,21 @@ pub(crate) async fn show(
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
+}
+
+/// Users cannot read the plan itself: like a job, it may have passwords.
+fn describe_plan(details: &mut RunDetails, plan: &PipelinePlan) {
+    details.summary.steps = Some(plan.children());
+    for (name, from) in &plan.outputs {
+        if from.output.as_ref().is_some_and(|it| plan.steps[from.step].remote_output(it).is_some()) {
+            details.remote_outputs.push(name.clone());
+        }
+    }
+    if !details.summary.state.is_over() {
+        let text = json!(plan).to_string();
+        let names = text.split("/datastores/").skip(1).filter_map(|rest| rest.split(['/', '"']).next());
+        details.datastores = BTreeSet::from_iter(names).into_iter().map(str::to_owned).collect();
+    }
 }
 
 fn details(
@@ -118,6 +134,8 @@ fn details(
         cost: None,
         attempts: on_nodes().map(|attempt| view(run, attempt, position)).collect(),
         outputs: accepted.map(HistoryAttempt::outputs).into_iter().flatten().map(|(name, _)| name).collect(),
+        remote_outputs: Vec::new(),
+        datastores: Vec::new(),
         notes: on_nodes().next_back().map(|attempt| attempt.notes.clone()).unwrap_or_default(),
         job,
     }
