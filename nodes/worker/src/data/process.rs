@@ -95,7 +95,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
             activity.change(|status| {
                 if status.keeps_outputs {
                     status.unsent.push(format!(
-                        "{reason}; the node keeps the files in {}",
+                        "{reason}; until the node is released, it keeps the files in {}",
                         activity.folder.outputs().display()
                     ));
                 } else {

@@ -45,7 +45,9 @@ impl DataStaging<'_> {
                     let kept = [self.place(item), self.cache(item).join("vfs")]
                         .into_iter()
                         .find(|kept| kept.read_dir().is_ok_and(|mut files| files.next().is_some()));
-                    let kept = kept.map(|kept| format!("; the node keeps the files in {}", kept.display()));
+                    let kept = kept.map(|kept| {
+                        format!("; until the node is released, it keeps the files in {}", kept.display())
+                    });
                     let reason = format!("{}{}", failure.of(item).reason, kept.unwrap_or_default());
                     activity.log(&reason);
                     activity.change(|status| status.unsent.push(reason));
