@@ -4,7 +4,7 @@ mod accounts;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::{Replicas, StandInCloud, wait};
+use tidegate_tests::{Replicas, StandInCloud, TestCluster, wait};
 
 /// Three controllers with the account `sky`, and its pools `spot` and `other`.
 struct RentingCluster {
@@ -223,6 +223,12 @@ fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
     }
     it.cluster.kill(0)?;
     std::fs::remove_dir_all(it.cluster.data(0))?;
+    let bare = it.cluster.home().path().join("without-config");
+    it.cluster
+        .tidegate(0, &["backup", "restore", "with-known", "--data", &bare.to_string_lossy()])?
+        .succeeded()?;
+    let doctor = TestCluster::options().data(bare).up()?.tidegate(["doctor"])?.ended_with(1)?;
+    ensure!(doctor.stdout.contains("no [providers.sky]"), "{doctor}");
     let data = it.cluster.data(0).display().to_string();
     it.cluster.tidegate(0, &["backup", "restore", "with-known", "--data", &data])?.succeeded()?;
     it.cluster.start_all()?;

@@ -204,6 +204,9 @@ impl BackupRestoreArgs {
             "start the cluster with `tidegate up --data {0}`, or with `tidegate controller run` and `data = \"{0}\"` in its file",
             data.display()
         ));
+        note(
+            "a backup has no configuration: give the former settings, such as providers, by `--config FILE`",
+        );
         if self.take_over {
             note("it takes over the workers and VMs when it starts: stop all former controllers first");
         } else {

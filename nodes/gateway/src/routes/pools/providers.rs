@@ -77,7 +77,12 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         vms: account.meter.vms,
         max_vms: account.terms.max_vms,
         spending: spending(&account.meter, account.terms.limits),
-        problem: account.problem.as_ref().map(|(_, problem)| problem.clone()),
+        problem: account.problem.as_ref().map(|(_, problem)| problem.clone()).or_else(|| {
+            // In standby no leader looks after the accounts.
+            (state.is_standby() && !app.controller.accounts().contains_key(name)).then(|| {
+                format!("the controller's file has no [providers.{name}]; add it before the take-over")
+            })
+        }),
         problem_since: account.problem.as_ref().and_then(|(since, _)| Timestamp::of(*since)),
     });
     views.collect()

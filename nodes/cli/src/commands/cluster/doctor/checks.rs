@@ -385,6 +385,7 @@ impl Examination<'_> {
     }
 
     fn capacity(&mut self) {
+        self.providers();
         if self.cluster.standby {
             let mend = "`tidegate backup restore --take-over`";
             return self.add("pools", Warning, "the cluster was restored, so no run starts", mend);
@@ -393,6 +394,9 @@ impl Examination<'_> {
             self.add("pools", Warning, "the cluster is drained, so no run starts", "`tidegate resume`");
         }
         self.cluster.pools.iter().for_each(|pool| self.pool(pool));
+    }
+
+    fn providers(&mut self) {
         for provider in &self.cluster.providers {
             let name = &provider.name;
             if let Some(problem) = &provider.problem {
