@@ -41,7 +41,6 @@ pub struct Controller(pub(crate) Arc<ControllerInner>);
 pub(crate) struct ControllerInner {
     pub(crate) handles: Arc<Handles>,
     pub(crate) clouds: CloudConfig,
-    pub(crate) program_digest: tokio::sync::OnceCell<tidegate_store::Digest>,
     pub(crate) folder: PathBuf,
     pub(crate) member: Membership,
     pub(crate) endpoint: Endpoint,
@@ -85,7 +84,6 @@ impl Controller {
         let inner = ControllerInner {
             handles,
             clouds,
-            program_digest: Default::default(),
             folder,
             member,
             endpoint,

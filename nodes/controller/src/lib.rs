@@ -28,6 +28,7 @@ mod membership;
 mod messages;
 mod pending_replies;
 mod process;
+mod program_digest;
 mod providers;
 mod recorder;
 mod rentals;
@@ -57,7 +58,8 @@ pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
 pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
 pub use process::{ProcessView, set_commit};
-pub use rentals::{digest_of, on_thread};
+pub use program_digest::program_digest;
+pub use rentals::on_thread;
 pub use replicate::blobs::ReplicatedBlobs;
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,

@@ -18,8 +18,6 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Input, Refusal, State, version};
 use tokio::sync::{mpsc, oneshot};
 
-pub use orders::digest_of;
-
 /// The longest pause between two steps.
 const TICK: Duration = Duration::from_millis(250);
 

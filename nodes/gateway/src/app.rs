@@ -19,8 +19,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
-use tidegate_store::{Digest, SeriesStore};
-use tokio::sync::OnceCell;
+use tidegate_store::SeriesStore;
 use tokio::time::timeout;
 
 /// How long a request with an unknown token or role waits for the leader's word on it.
@@ -41,8 +40,6 @@ pub(crate) struct App {
     pub(crate) series: Arc<SeriesStore>,
     /// The URL for clients on this machine.
     pub(crate) url: String,
-    /// SHA-256 of the program for machines, once it was needed.
-    pub(crate) program_digest: OnceCell<Digest>,
 }
 
 impl App {
@@ -68,7 +65,6 @@ impl App {
             serving: Serving::default(),
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
-            program_digest: OnceCell::new(),
             controller,
             config,
         }

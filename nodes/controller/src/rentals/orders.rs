@@ -2,17 +2,14 @@
 
 use super::on_thread;
 use crate::controller::Controller;
+use crate::program_digest::program_digest;
 use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::Path;
 use tidegate_api::JoinTokenText;
 use tidegate_cloud::{BootOrder, CloudAccount, VmOrder};
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
-use tidegate_store::{Digest, DigestWriter};
 
 fn refused(why: impl Display) -> CallFailure {
     CallFailure { kind: FailureKind::Refused, message: why.to_string() }
@@ -37,8 +34,8 @@ pub(super) async fn order(
     let token =
         JoinTokenText { servers: servers.clone(), authority: controller.authority_fingerprint(), secret };
     let token = token.encode().map_err(refused)?;
-    let program = controller
-        .program_digest()
+    let program = controller.0.clouds.program.clone();
+    let program = on_thread(move || program_digest(&program))
         .await
         .map_err(|error| refused(format!("cannot read the controller's program: {error}")))?;
     let user_data = account.user_data(&BootOrder {
@@ -71,23 +68,5 @@ impl Controller {
         };
         let listed: Vec<String> = self.read(listed).await?;
         Ok(listed.into_iter().filter(|url| !url.is_empty()).chain(self.0.clouds.local_url.clone()).collect())
-    }
-
-    async fn program_digest(&self) -> io::Result<Digest> {
-        let program = self.0.clouds.program.clone();
-        self.0.program_digest.get_or_try_init(|| on_thread(move || digest_of(&program))).await.copied()
-    }
-}
-
-/// SHA-256 of a file.
-pub fn digest_of(path: &Path) -> io::Result<Digest> {
-    let (mut file, mut writer, mut piece) = (File::open(path)?, DigestWriter::new(), vec![0; 1 << 20]);
-    loop {
-        match file.read(&mut piece) {
-            Ok(0) => return Ok(writer.finish()),
-            Ok(count) => writer.update(&piece[..count]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
     }
 }

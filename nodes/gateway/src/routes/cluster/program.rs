@@ -6,7 +6,7 @@ use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, get, web};
 use std::fs::File;
 use std::io;
-use tidegate_controller::digest_of;
+use tidegate_controller::program_digest;
 use tidegate_store::Digest;
 
 /// Returns the program `tidegate` of the answering controller. Needs no token.
@@ -31,11 +31,8 @@ pub(crate) async fn program(app: web::Data<App>) -> ApiResult {
 
 /// SHA-256 of the program that [`program`] returns.
 pub(super) async fn digest(app: &App) -> Result<Digest, ApiError> {
-    let compute = || async {
-        let path = app.config.program.clone();
-        blocking(move || Ok::<_, ProgramError>(digest_of(&path)?)).await
-    };
-    app.program_digest.get_or_try_init(compute).await.copied()
+    let path = app.config.program.clone();
+    blocking(move || Ok::<_, ProgramError>(program_digest(&path)?)).await
 }
 
 /// The program's file cannot be read.

@@ -1,0 +1,51 @@
+//! The SHA-256 of the program that machines and VMs download.
+
+use ring::digest::{Context, SHA256};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use tidegate_store::Digest;
+
+/// Reads the program once in this process, and blocks meanwhile.
+///
+/// The thread that computes the digest also keeps it: on a busy machine a client gives up before the answer, and asks again.
+pub fn program_digest(path: &Path) -> io::Result<Digest> {
+    static KNOWN: Mutex<BTreeMap<PathBuf, Digest>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    if !known.contains_key(path) {
+        known.insert(path.to_owned(), hash(File::open(path)?)?);
+    }
+    Ok(known[path])
+}
+
+/// ring has assembly also for processors without SHA instructions.
+fn hash(mut file: File) -> io::Result<Digest> {
+    let (mut context, mut piece) = (Context::new(&SHA256), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut piece) {
+            Ok(0) => break,
+            Ok(count) => context.update(&piece[..count]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Digest::from_bytes(context.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_is_read_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("program");
+        assert!(program_digest(&path).is_err());
+        std::fs::write(&path, "code").unwrap();
+        assert_eq!(program_digest(&path).unwrap(), Digest::of(b"code"));
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(program_digest(&path).unwrap(), Digest::of(b"code"));
+    }
+}
