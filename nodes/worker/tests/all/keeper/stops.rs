@@ -276,3 +276,21 @@ async fn sigterm_reaches_other_process_groups_sessions_and_daemons() {
         assert_eq!(names.map(|name| node.text(&format!("{name}.saved"))), ["saved\n"; 3], "{cgroups:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_program_below_timeout_gets_sigterm_only_from_there() {
+    for line in ["timeout 1h python3 waiter; echo done", "exec timeout 1h python3 waiter"] {
+        let mut node = KeeperNode::new(Cgroups::With).await;
+        let waiter = "import os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print(os.getpid(), file=open('ready', 'w'), flush=True)
+print(signal.sigwaitinfo([signal.SIGTERM]).si_pid == os.getppid(), file=open('by-parent', 'w'), flush=True)";
+        std::fs::write(node.path("waiter"), waiter).unwrap();
+        let request = node.shell(1, line);
+        node.start(request).await;
+        number_in(&node.path("ready"));
+        stop(&node, 1, 3_600_000).await;
+        node.exit(1).await;
+        assert_eq!(node.text("by-parent"), "True\n", "{line}");
+    }
+}
