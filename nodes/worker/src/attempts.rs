@@ -469,6 +469,7 @@ impl Attempts {
             assignment: attempt.assignment.clone(),
             record: attempt.record.clone(),
             notes: attempt.notes(&ending),
+            unsent: Vec::new(),
             ending,
         };
         self.actions.push(Action::Finish(Box::new(finish)));

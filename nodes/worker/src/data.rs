@@ -15,7 +15,9 @@ mod files;
 mod mounts;
 mod process;
 mod staging;
+mod unsent;
 
 pub(crate) use client::{finish, is_staged, release, stage, watch};
 pub(crate) use files::{MOUNTS, TransferStatus, output_key};
 pub use process::run_transfers;
+pub(crate) use unsent::UnsentOutput;

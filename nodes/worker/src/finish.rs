@@ -7,6 +7,7 @@ mod logs;
 mod outputs;
 mod report;
 mod tree_collector;
+mod unsent;
 mod upload;
 
 pub(crate) use beside::size;

@@ -77,13 +77,13 @@ fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
     relay.set(RelayMode::CutsAll);
     lab.home.write("cut", "")?;
     for name in ["mounted", "uploaded"] {
-        let told =
-            lab.expect(name, "Failed", &["`model` did not arrive", "the command itself has succeeded"])?;
-        let kept = told
-            .split("keeps the files in ")
-            .nth(1)
-            .and_then(|rest| rest.split(['"', ']']).next())
-            .context("no folder is named")?;
+        let says =
+            ["`model` did not arrive", "the command itself has succeeded", "--output-name unsent-output-out"];
+        lab.expect(name, "Failed", &says)?;
+        let kept = &lab.home.path().join(format!("{name}.kept")).display().to_string();
+        lab.cluster
+            .tidegate(["run", "download", name, "--output-name", "unsent-output-out", "--path", kept])?
+            .succeeded()?;
         let found = CommandResult::run(Command::new("grep").args(["-rl", "weights", kept]))?.succeeded()?;
         ensure!(Path::new(found.stdout.trim()).ends_with("model"), "{found}");
     }

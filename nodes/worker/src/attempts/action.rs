@@ -112,6 +112,8 @@ pub(crate) struct Finish {
     pub(crate) may_resume: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<String>,
+    /// What has not arrived in its datastores. Finishing the attempt finds it.
+    pub(crate) unsent: Vec<crate::data::UnsentOutput>,
 }
 
 /// A report on its way to the controller, with the small contents that it refers to.

@@ -24,6 +24,7 @@ use super::files::{
     ItemMode, ItemRole, StoreSecrets, TransferFailure, TransferFolder, TransferItem, TransferOrder,
     TransferPlan, TransferStatus,
 };
+use super::unsent;
 use crate::{
     attempts::Finish,
     environments::{EnvironmentUser, PreparationLog, once::note_use},
@@ -329,6 +330,16 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
         failure: Some(TransferFailure::passing(format!("cannot finish the run's data: {error}"))),
         ..TransferStatus::default()
     });
+    if !status.unsent.is_empty() {
+        let arrived = std::mem::take(&mut status.arrived);
+        match spawn_blocking(move || unsent::find(&folder, &arrived))
+            .await
+            .unwrap_or_else(|error| Err(error.into()))
+        {
+            Ok(found) => finish.unsent = found,
+            Err(error) => status.notes.push(format!("what has not arrived was not kept: {error}")),
+        }
+    }
     let end = &mut finish.ending.end;
     if let Some(TransferFailure { reason, .. }) = status.failure {
         *end = End::System { reason };

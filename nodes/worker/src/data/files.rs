@@ -114,6 +114,8 @@ pub(crate) struct TransferStatus {
     pub(super) failure: Option<TransferFailure>,
     /// Why files that the command has written have not arrived.
     pub(super) unsent: Vec<String>,
+    /// The keys of the items whose files have all arrived.
+    pub(super) arrived: Vec<String>,
     /// From the command's end until all has arrived.
     pub(super) keeps_outputs: bool,
 }
@@ -175,6 +177,16 @@ impl TransferFolder {
 
     pub(super) fn outputs(&self) -> PathBuf {
         self.0.join("outputs")
+    }
+
+    /// Where the item's files are copied to or from.
+    pub(super) fn place(&self, item: &TransferItem) -> PathBuf {
+        if item.is_written { self.outputs() } else { self.inputs() }.join(item.key())
+    }
+
+    /// The cache of the item's mount.
+    pub(super) fn cache(&self, item: &TransferItem) -> PathBuf {
+        self.place(item).with_extension("cache")
     }
 
     pub(super) fn plan(&self) -> io::Result<TransferPlan> {

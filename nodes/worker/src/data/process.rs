@@ -94,10 +94,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
             let reason = format!("{step}: it does not answer");
             activity.change(|status| {
                 if status.keeps_outputs {
-                    status.unsent.push(format!(
-                        "{reason}; until the node is released, it keeps the files in {}",
-                        activity.folder.outputs().display()
-                    ));
+                    status.unsent.push(reason);
                 } else {
                     status.failure.get_or_insert(TransferFailure::passing(reason));
                 }

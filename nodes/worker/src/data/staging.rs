@@ -64,13 +64,11 @@ impl<'a> DataStaging<'a> {
 
     /// A folder of the item on the node's disk.
     fn place(&self, item: &TransferItem) -> PathBuf {
-        let folder = &self.activity.folder;
-        if item.is_written { folder.outputs() } else { folder.inputs() }.join(item.key())
+        self.activity.folder.place(item)
     }
 
-    /// The cache of the item's mount.
     fn cache(&self, item: &TransferItem) -> PathBuf {
-        self.place(item).with_extension("cache")
+        self.activity.folder.cache(item)
     }
 
     pub(super) fn begin(&mut self, secrets: StoreSecrets) -> Staged<()> {

@@ -212,7 +212,7 @@ fn open_mark(folder: &Path) -> io::Result<File> {
 }
 
 /// The disk space of a folder. `only_own`: without files that have a second name elsewhere.
-pub(super) fn bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
+pub(crate) fn bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

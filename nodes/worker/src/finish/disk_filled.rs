@@ -71,7 +71,14 @@ mod tests {
             is_reproducible: true,
         };
         let assignment = Arc::new(assignment(1));
-        let finish = Finish { assignment, record: None, ending, may_resume: false, notes: Vec::new() };
+        let finish = Finish {
+            assignment,
+            record: None,
+            ending,
+            may_resume: false,
+            notes: Vec::new(),
+            unsent: Vec::new(),
+        };
         let mut found = without_results(Box::new(finish), "nothing");
         found.finish.ending.end = End::Succeeded;
         keep_ends_of_logs(&mut found, &folder, "no space left");

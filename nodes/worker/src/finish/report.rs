@@ -109,6 +109,8 @@ pub(crate) fn collect(
         ));
         CodeFiles::default()
     });
+    // The cache of a mount belongs to the agent, and the run cannot put a link there.
+    found.collect_unsent(true);
     let _acting = match folder.act_as_owner() {
         Ok(acting) => acting,
         Err(error) => return Ok(without_results(found.finish, &error.to_string())),
@@ -135,6 +137,7 @@ pub(crate) fn collect(
             Err(error) => found.notes.push(error.to_string()),
         }
     }
+    found.collect_unsent(false);
     found.note_full_disk(disk_space);
     Ok(found)
 }

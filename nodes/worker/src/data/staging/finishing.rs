@@ -40,15 +40,12 @@ impl DataStaging<'_> {
                 Err(TransferFailure::passing("the attempt was given up"))
             };
             match sent {
-                Ok(()) => activity.log(&format!("{} is complete in {}", item.title(), item.source.address)),
+                Ok(()) => {
+                    activity.log(&format!("{} is complete in {}", item.title(), item.source.address));
+                    activity.change(|status| status.arrived.push(item.key()));
+                }
                 Err(failure) => {
-                    let kept = [self.place(item), self.cache(item).join("vfs")]
-                        .into_iter()
-                        .find(|kept| kept.read_dir().is_ok_and(|mut files| files.next().is_some()));
-                    let kept = kept.map(|kept| {
-                        format!("; until the node is released, it keeps the files in {}", kept.display())
-                    });
-                    let reason = format!("{}{}", failure.of(item).reason, kept.unwrap_or_default());
+                    let reason = failure.of(item).reason;
                     activity.log(&reason);
                     activity.change(|status| status.unsent.push(reason));
                 }

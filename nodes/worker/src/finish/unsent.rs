@@ -1,0 +1,57 @@
+//! Stores with a run what has not arrived in its datastores: the node that has these files may be released at any time.
+
+use std::io;
+
+use tidegate_store::{Digest, FolderTree};
+
+use super::{beside::size, outputs::add_blob, report::CollectedResults, tree_collector::TreeCollector};
+use crate::{data::UnsentOutput, environments::once};
+
+/// What goes to a datastore can be far more than controllers have room for. `keep_files` replaces this limit.
+const KEEP_BYTES: u64 = 10 << 30;
+
+impl CollectedResults {
+    /// Adds the unsent outputs that are in the caches of mounts, or else all others.
+    pub(super) fn collect_unsent(&mut self, are_cached: bool) {
+        let all = self.finish.unsent.clone();
+        for output in all.iter().filter(|output| output.cached.is_some() == are_cached) {
+            let UnsentOutput { name, folder, .. } = output;
+            let note = match self.add_unsent(output) {
+                Ok(tree) => {
+                    self.artifacts.named.push((name.clone(), tree));
+                    let (run, workspace) = (&self.finish.assignment.run, &self.finish.assignment.workspace);
+                    format!(
+                        "the run keeps what has not arrived: `tidegate run download {run} --output-name {name} --workspace {workspace}`"
+                    )
+                }
+                Err(error) => format!(
+                    "what has not arrived is only in {}, until the node is released: {error}",
+                    folder.display()
+                ),
+            };
+            self.notes.push(note);
+        }
+    }
+
+    fn add_unsent(&mut self, UnsentOutput { name, folder, cached }: &UnsentOutput) -> io::Result<Digest> {
+        let bytes = match cached {
+            Some(files) => files.iter().map(|file| Ok(folder.join(file).metadata()?.len())).sum(),
+            None => once::bytes(folder, false),
+        }?;
+        let limit = self.finish.assignment.settings.keep_bytes.unwrap_or(KEEP_BYTES);
+        if bytes > limit {
+            let (bytes, limit) = (size(bytes), size(limit));
+            return Err(io::Error::other(format!(
+                "it has {bytes}, and `tidegate.keep_files` allows {limit}"
+            )));
+        }
+        let mut collector = TreeCollector::default();
+        match cached {
+            Some(files) => collector.add_files(folder, files, &mut self.contents),
+            None => collector.add(folder, "", &mut self.contents),
+        }
+        let tree = FolderTree::new(collector.finish(&format!("{name}/"), &mut self.notes))
+            .map_err(io::Error::other)?;
+        Ok(add_blob(tree.encode(), &mut self.contents))
+    }
+}
