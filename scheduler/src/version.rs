@@ -116,6 +116,8 @@ pub const SCHEDULES: u32 = 3;
 pub const ENDPOINTS: u32 = 3;
 /// The start of a gang that requires one domain is refused if its nodes are in several.
 pub const GANG_DOMAINS: u32 = 3;
+/// From this version on the use of a run that names no team counts for the team of its pool.
+pub const USAGE_OF_POOLS: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;

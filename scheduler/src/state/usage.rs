@@ -17,7 +17,7 @@ pub struct UsageKey {
     /// When the month begins, in UTC.
     pub month: WallMicros,
     pub workspace: WorkspaceId,
-    /// Empty for runs without a team.
+    /// That of the run, or else that of the pool; may be empty.
     pub team: Box<str>,
     pub user: Box<str>,
 }
@@ -91,6 +91,11 @@ impl State {
     /// What an attempt has used up to now, in each month that it ran in.
     fn used_by(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
+        let pool = self.node(attempt.node).and_then(|node| self.pool(node.pool));
+        let team = match pool.and_then(|pool| pool.settings.team.as_deref()) {
+            Some(team) if run.team().is_empty() && self.version() >= crate::version::USAGE_OF_POOLS => team,
+            _ => run.team(),
+        };
         // The cluster's time measures how long an attempt ran. The wall clock may have been set meanwhile.
         let ran = self.now.since(attempt.placed).0;
         let end = self.wall.0 / 1000;
@@ -103,7 +108,7 @@ impl State {
             let key = UsageKey {
                 month,
                 workspace: run.workspace,
-                team: run.team().into(),
+                team: team.into(),
                 user: self.owner(attempt.slot.run).into(),
             };
             let used = Used {

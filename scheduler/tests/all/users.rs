@@ -4,7 +4,9 @@ use crate::manual_cluster::{ManualCluster, pool, run, select};
 use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Act, Requester, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::command::{ClientCommand, Command, Entry, Observation, PlanCommand, QuotaKey};
+use tidegate_scheduler::command::{
+    ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
+};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::job::{Job, JobSettings, RunSetting};
@@ -245,9 +247,9 @@ fn the_audit_log_has_workspaces_and_values() {
 }
 
 #[test]
-fn use_is_counted_for_the_owner_of_a_run() {
+fn use_is_counted_for_the_owner_of_a_run_and_the_team_of_its_pool() {
     let mut cluster = ManualCluster::new();
-    cluster.apply_pool(pool("main", 4, 0, 1));
+    cluster.apply_pool(PoolSettings { team: Some("nlp".into()), ..pool("main", 4, 0, 1) });
     assert!(cluster.execute(by("admin", submit("ann", "first"))).is_ok());
     cluster.run_effects();
     cluster.boot(NodeId(1));
@@ -257,7 +259,7 @@ fn use_is_counted_for_the_owner_of_a_run() {
     cluster.end(node, fence, End::Succeeded);
     let usage = cluster.core.state().usage();
     let (key, used) = usage.first_key_value().expect("one user has used something");
-    assert_eq!((usage.len(), &*key.user, &*key.team), (1, "ann", ""));
+    assert_eq!((usage.len(), &*key.user, &*key.team), (1, "ann", "nlp"));
     assert!(used.time >= 2_000, "{used:?}");
     assert_eq!((used.vcpu, used.gpu), (4 * used.time, 0));
 }
