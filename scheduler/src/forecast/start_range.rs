@@ -47,6 +47,9 @@ impl StartRange {
         let Some(unknown) = self.unknown else {
             return if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
+            } else if estimate.futures > 1 && estimate.p90_ms.is_some() && !self.depends_on_domains {
+                // Durations were drawn from the pool's past, which may have had quite other runs.
+                format!("{estimate}, if the runs before it take as long as earlier ones on their pool")
             } else {
                 estimate.to_string()
             };

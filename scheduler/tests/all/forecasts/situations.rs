@@ -132,6 +132,16 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
     case("H1: a long run that has just started", &["run train", "take much longer"], &[], |cloud| {
         after_hello(cloud, 0)
     }),
+    case(
+        "H1: a run has just started after many short ones",
+        &["take as long as earlier ones"],
+        &[],
+        |cloud| {
+            history(cloud, &[2; 30]);
+            cloud.submit(whole("train"), 2);
+            cloud.submit(whole("mine"), LONG);
+        },
+    ),
     case("H1: a long run that is nearly over", &["longer than every run before it"], &["about"], |cloud| {
         after_hello(cloud, 25);
     }),
