@@ -61,6 +61,13 @@ fn nodes_that_always_exist_cost_their_168_hours() {
 }
 
 #[test]
+fn nodes_that_always_exist_are_paid_until_a_batch_is_done() {
+    let jobs = [job(0, 1, HOUR), job(0, 1, HOUR), job(0, 1, 5 * HOUR)];
+    let figure = figure(&jobs, &scenario(1, PlannedPool { min_nodes: 4, ..on_demand(4) }));
+    assert_eq!((figure(Figure::Cost) * 100.0).round(), 2000.0);
+}
+
+#[test]
 fn one_gpu_of_eight_leaves_seven_eighths_unused() {
     let needs = Resources { vcpu: 6, memory_mib: 0, gpu_milli: 1000 };
     let jobs: Vec<WorkloadJob> =
