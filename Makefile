@@ -266,6 +266,7 @@ bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/
 
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
+	cargo test --release --locked -p tidegate-sim-tests --features mutants --test all mutants::
 
 # Servers and the simulator are optimised. The tests are those that `make test` has built: they mostly wait for PROGRAM.
 soak: $(PROGRAM) test-build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs in the simulator and by crashing real processes (SOAK_MINUTES each), and run the long tests
