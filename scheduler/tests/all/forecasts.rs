@@ -134,3 +134,16 @@ fn explanations_are_true_in_every_situation() {
     let wrong: Vec<String> = [reasons, advice, times].into_iter().flat_map(|tally| tally.wrong).collect();
     assert!(SITUATIONS.len() >= 50 && wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
+
+#[test]
+fn an_estimate_says_that_it_rests_on_earlier_runs() {
+    let make = |cloud: &mut ForecastCloud| {
+        situations::history(cloud, &[2; 30]);
+        cloud.submit(situations::whole("train"), situations::LONG);
+        cloud.submit(situations::whole("mine"), situations::LONG);
+    };
+    let told = page(
+        &at_start(&WaitSituation { name: "after short runs", make, says: &[], omits: &[] }).explain("mine"),
+    );
+    assert!(told.contains("if the runs before it take as long as earlier ones"), "{told}");
+}

@@ -121,12 +121,9 @@ pub(crate) fn collect(
         return Err(found.finish);
     }
     found.checkpoint = checkpoint::collect(&found.finish, &folder, &mut found.notes);
-    let keep_bytes = found.finish.assignment.settings.keep_bytes;
-    let beside = if has_beside {
-        beside::select(&folder.work(), &code, keep_bytes, &mut found.notes)
-    } else {
-        Vec::new()
-    };
+    let limit = found.finish.assignment.settings.keep_bytes;
+    let beside =
+        if has_beside { beside::select(&folder.work(), &code, limit, &mut found.notes) } else { Vec::new() };
     match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
         Err(error) => found.notes.push(error.to_string()),

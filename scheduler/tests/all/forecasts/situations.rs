@@ -85,7 +85,7 @@ fn set_quota(cloud: &mut ForecastCloud, key: QuotaKey, allowance: Allowance) {
 }
 
 /// Runs of these lengths end one after another on a pool of one node.
-fn history(cloud: &mut ForecastCloud, lengths: &[u64]) {
+pub(super) fn history(cloud: &mut ForecastCloud, lengths: &[u64]) {
     cloud.pool(fast("main", 1));
     for (at, length) in lengths.iter().enumerate() {
         cloud.submit(whole(&format!("before-{at}")), *length);
@@ -132,16 +132,6 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
     case("H1: a long run that has just started", &["run train", "take much longer"], &[], |cloud| {
         after_hello(cloud, 0)
     }),
-    case(
-        "H1: a run has just started after many short ones",
-        &["take as long as earlier ones"],
-        &[],
-        |cloud| {
-            history(cloud, &[2; 30]);
-            cloud.submit(whole("train"), 2);
-            cloud.submit(whole("mine"), LONG);
-        },
-    ),
     case("H1: a long run that is nearly over", &["longer than every run before it"], &["about"], |cloud| {
         after_hello(cloud, 25);
     }),
