@@ -138,6 +138,11 @@ pub fn unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFault> {
 }
 
 impl Rclone {
+    /// Where the cache of a mount has the mounted path, below its folder for the remote.
+    pub(crate) fn cached_below(&self) -> &str {
+        self.target[REMOTE.len() + 1..].trim_matches('/')
+    }
+
     /// Uploads what a mount that has ended has left in its cache.
     pub(crate) fn upload_unsent(&self, cache: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
         let unsent = unsent_files(cache)?;
@@ -145,7 +150,7 @@ impl Rclone {
         let Some((remote, _)) = unsent.first().and_then(|(path, _)| path.split_once('/')) else {
             return Ok(());
         };
-        let root = Path::new(remote).join(self.target[REMOTE.len() + 1..].trim_matches('/'));
+        let root = Path::new(remote).join(self.cached_below());
         let below = |path: &String| {
             Path::new(path).strip_prefix(&root).map_or(path.clone(), |it| it.display().to_string())
         };
@@ -153,8 +158,12 @@ impl Rclone {
             unsent.iter().filter(|it| it.1 == whole).map(|it| below(&it.0)).collect()
         };
         self.upload_files(&cache.join("vfs").join(&root), names(true), false, on_moved)?;
-        let (files, cause) =
-            (names(false), Box::new(RemoteFault::failed("the mount ended before they were closed")));
+        let (files, cause) = (
+            names(false),
+            Box::new(RemoteFault::failed(
+                "they were not closed, or the store did not send their unchanged parts",
+            )),
+        );
         if files.is_empty() { Ok(()) } else { Err(RemoteFault::Unsent { files, cause }) }
     }
 }

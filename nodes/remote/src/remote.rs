@@ -194,6 +194,11 @@ impl Remote {
         mount.take_keys(rclone).map_err(|fault| self.error(fault))
     }
 
+    /// What precedes the names of files in the cache of a mount of this path, after the folder for the remote.
+    pub fn cached_below(&self) -> &str {
+        if let StoreDriver::Rclone(rclone) = &self.driver { rclone.cached_below() } else { "" }
+    }
+
     /// Uploads what a mount of this path, which has ended, has left in its cache.
     pub fn upload_unsent(&self, cache: &Path, on_moved: &mut dyn FnMut(Moved)) -> Result<(), RemoteError> {
         let StoreDriver::Rclone(rclone) = &self.driver else { return Ok(()) };

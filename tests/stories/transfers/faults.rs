@@ -81,11 +81,12 @@ fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
             ["`model` did not arrive", "the command itself has succeeded", "--output-name unsent-output-out"];
         lab.expect(name, "Failed", &says)?;
         let kept = &lab.home.path().join(format!("{name}.kept")).display().to_string();
-        lab.cluster
+        let said = lab
+            .cluster
             .tidegate(["run", "download", name, "--output-name", "unsent-output-out", "--path", kept])?
             .succeeded()?;
-        let found = CommandResult::run(Command::new("grep").args(["-rl", "weights", kept]))?.succeeded()?;
-        ensure!(Path::new(found.stdout.trim()).ends_with("model"), "{found}");
+        ensure!(!said.stderr.contains("data cp"), "{said}");
+        assert_eq!(fs::read_to_string(Path::new(kept).join("named/unsent-output-out/model"))?, "weights\n");
     }
     relay.set(RelayMode::Open);
 

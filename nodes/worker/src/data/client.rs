@@ -331,8 +331,8 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
         ..TransferStatus::default()
     });
     if !status.unsent.is_empty() {
-        let arrived = std::mem::take(&mut status.arrived);
-        match spawn_blocking(move || unsent::find(&folder, &arrived))
+        let known = status.clone();
+        match spawn_blocking(move || unsent::find(&folder, &known))
             .await
             .unwrap_or_else(|error| Err(error.into()))
         {

@@ -116,6 +116,8 @@ pub(crate) struct TransferStatus {
     pub(super) unsent: Vec<String>,
     /// The keys of the items whose files have all arrived.
     pub(super) arrived: Vec<String>,
+    /// By the key of an item, the folder of its files in the cache of its mount.
+    pub(super) cached_below: BTreeMap<String, PathBuf>,
     /// From the command's end until all has arrived.
     pub(super) keeps_outputs: bool,
 }

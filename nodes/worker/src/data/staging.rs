@@ -310,6 +310,8 @@ impl<'a> DataStaging<'a> {
             .create(&point)
             .and_then(|()| DirBuilder::new().mode(0o700).create(&cache))?;
         let keep_free_bytes = cache::disk_space(&cache)?.1;
+        self.activity
+            .change(|status| drop(status.cached_below.insert(item.key(), remote.cached_below().into())));
         let mut rclone = remote
             .mount(&MountPlaces { point: point.clone(), cache, socket, keep_free_bytes }, item.is_written)?;
         while !is_mounted(&point) {

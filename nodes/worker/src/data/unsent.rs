@@ -1,10 +1,13 @@
 //! Finds the files that a command has written for a datastore, and that have not arrived there.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use tidegate_remote::unsent_files;
 
-use super::files::TransferFolder;
+use super::files::{TransferFolder, TransferStatus};
 
 /// What is left on the node of one output or mount.
 #[derive(Debug, Clone)]
@@ -14,24 +17,27 @@ pub(crate) struct UnsentOutput {
     pub(crate) folder: PathBuf,
     /// If the folder is a mount's cache: its files that are whole. It also has what was only read, perhaps in parts.
     pub(crate) cached: Option<Vec<String>>,
+    /// Changed files of which the cache has only parts.
+    pub(crate) in_parts: usize,
 }
 
-/// Of all items but those whose keys are in `arrived`. Blocks.
-pub(super) fn find(transfer: &TransferFolder, arrived: &[String]) -> io::Result<Vec<UnsentOutput>> {
+/// Of all items that have not arrived. Blocks.
+pub(super) fn find(transfer: &TransferFolder, status: &TransferStatus) -> io::Result<Vec<UnsentOutput>> {
     let mut found = Vec::new();
-    for item in transfer.plan()?.items.iter().filter(|item| item.is_written && !arrived.contains(&item.key()))
-    {
-        let (name, folder) = (format!("unsent-{}", item.key().to_lowercase()), transfer.place(item));
-        let cache = transfer.cache(item);
+    let items = transfer.plan()?.items;
+    for item in items.iter().filter(|item| item.is_written && !status.arrived.contains(&item.key())) {
+        let (name, cache) = (format!("unsent-{}", item.key().to_lowercase()), transfer.cache(item));
         let files = unsent_files(&cache).map_err(io::Error::other)?;
-        // The cache has one folder for the remote.
-        let whole =
-            || files.iter().filter(|(_, is_whole)| *is_whole).filter_map(|(path, _)| path.split_once('/'));
-        if let Some((remote, _)) = whole().next() {
-            let cached = Some(whole().map(|(_, path)| path.to_owned()).collect());
-            found.push(UnsentOutput { name, folder: cache.join("vfs").join(remote), cached });
-        } else if folder.read_dir().is_ok_and(|mut files| files.next().is_some()) {
-            found.push(UnsentOutput { name, folder, cached: None });
+        if let Some((remote, _)) = files.first().and_then(|(path, _)| path.split_once('/')) {
+            let root =
+                Path::new(remote).join(status.cached_below.get(&item.key()).cloned().unwrap_or_default());
+            let below = |path: &String| Some(Path::new(path).strip_prefix(&root).ok()?.to_str()?.to_owned());
+            let whole: Vec<String> =
+                files.iter().filter(|file| file.1).filter_map(|file| below(&file.0)).collect();
+            let (folder, in_parts) = (cache.join("vfs").join(&root), files.len() - whole.len());
+            found.push(UnsentOutput { name, folder, cached: Some(whole), in_parts });
+        } else if transfer.place(item).read_dir().is_ok_and(|mut files| files.next().is_some()) {
+            found.push(UnsentOutput { name, folder: transfer.place(item), cached: None, in_parts: 0 });
         }
     }
     Ok(found)

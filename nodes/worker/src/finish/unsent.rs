@@ -15,7 +15,16 @@ impl CollectedResults {
     pub(super) fn collect_unsent(&mut self, are_cached: bool) {
         let all = self.finish.unsent.clone();
         for output in all.iter().filter(|output| output.cached.is_some() == are_cached) {
-            let UnsentOutput { name, folder, .. } = output;
+            let UnsentOutput { name, folder, cached, in_parts } = output;
+            if *in_parts > 0 {
+                self.notes.push(format!(
+                    "of {in_parts} changed files only the written parts are left, in {}, until the node is released",
+                    folder.display()
+                ));
+            }
+            if cached.as_ref().is_some_and(Vec::is_empty) {
+                continue;
+            }
             let note = match self.add_unsent(output) {
                 Ok(tree) => {
                     self.artifacts.named.push((name.clone(), tree));
@@ -33,7 +42,7 @@ impl CollectedResults {
         }
     }
 
-    fn add_unsent(&mut self, UnsentOutput { name, folder, cached }: &UnsentOutput) -> io::Result<Digest> {
+    fn add_unsent(&mut self, UnsentOutput { name, folder, cached, .. }: &UnsentOutput) -> io::Result<Digest> {
         let bytes = match cached {
             Some(files) => files.iter().map(|file| Ok(folder.join(file).metadata()?.len())).sum(),
             None => once::bytes(folder, false),

@@ -264,7 +264,7 @@ impl RunDownloadArgs {
             let yet = if run.summary.state.is_over() { "" } else { " yet" };
             note(format_args!("run {name} has no output files{yet}"));
         }
-        remote.values().for_each(note);
+        remote.values().filter(|_| self.output_name.is_none()).for_each(note);
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();
         for output in found.iter().map(|found| &found.output) {
             let sum = sums.entry(&output.name).or_default();
