@@ -45,7 +45,9 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
 #[test]
 fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
     let cluster = TestCluster::up()?;
-    cluster.apply("{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
+    cluster.apply(
+        "{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1, tidegate: {team: nlp}}",
+    )?;
     let file =
         cluster.job("{type: command, compute: one, command: sleep 600, tidegate: {expected_time: 10min}}")?;
     for run in ["runs", "waits"] {
@@ -55,8 +57,14 @@ fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
     let report = cluster.json(["plan", "--from-cluster", "1h", "--seeds", "1"])?;
     let backlog = &report["jobs"]["read"]["backlog"];
     assert_eq!([&report["jobs"]["jobs"], &backlog["running"], &backlog["waiting"]], [2, 1, 1], "{report}");
-    let said = cluster.tidegate(["plan", "--from-cluster", "1h", "--seeds", "1"])?.succeeded()?.stdout;
+    let jobs = format!("{file}-jobs.csv");
+    let said = cluster
+        .tidegate(["plan", "--from-cluster", "1h", "--seeds", "1", "--report", &jobs])?
+        .succeeded()?
+        .stdout;
     assert!(said.starts_with("Backlog: when the jobs were listed, 1 still waited"), "{said}");
+    let jobs = std::fs::read_to_string(jobs)?;
+    assert_eq!(jobs.matches(",nlp,").count(), 2, "runs count for the team of their pool: {jobs}");
     Ok(())
 }
 

@@ -66,6 +66,11 @@ impl History {
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         one_workspace(&pools.items)?;
+        // As in `usage` and `cost`.
+        for job in workload.jobs.iter_mut().filter(|job| job.team.is_none()) {
+            let pool = pools.items.iter().find(|pool| job.pool.as_deref() == Some(&pool.name));
+            job.team = pool.and_then(|pool| pool.team.as_deref()).map(Into::into);
+        }
         let mut assumptions = turnaround.note();
         let scenario = Scenario {
             sizes: priced_sizes(&pools.items, sizes),
