@@ -63,7 +63,7 @@ fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
         .succeeded()?
         .stdout;
     assert!(said.starts_with("Backlog: when the jobs were listed, 1 still waited"), "{said}");
-    let jobs = std::fs::read_to_string(jobs)?;
+    let jobs = fs::read_to_string(jobs)?;
     assert_eq!(jobs.matches(",nlp,").count(), 2, "runs count for the team of their pool: {jobs}");
     Ok(())
 }
