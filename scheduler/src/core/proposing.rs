@@ -11,12 +11,19 @@ use crate::state::nodes::Node;
 use crate::stored;
 use std::collections::BTreeSet;
 
+/// Requests are refused while more than this many entries would precede them. Clients repeat what is answered too late, and
+/// a queue without a limit would hold these copies long after the cause.
+const BACKLOG_ENTRIES: usize = 256;
+
 impl Core {
     pub(crate) fn client(&mut self, token: ClientToken, key: Option<RequestKey>, command: ClientCommand) {
         let submits = command.submission().is_some();
         let command = match &self.pressure {
             _ if self.leading.is_none() => Err(Refusal::NotLeader),
             Some(reason) if submits => Err(Refusal::Unavailable(reason.clone())),
+            _ if self.waiting.len() / BACKLOG_ENTRIES >= self.limits.commands_per_entry => {
+                Err(Refusal::Unavailable("the leader has too many requests; try again".to_owned()))
+            }
             _ => self.readable_by_all(command),
         };
         let command = command.and_then(|command| self.check_joining(command));

@@ -369,6 +369,25 @@ fn a_controller_that_has_left_is_forgotten_ahead_of_a_backlog_of_requests() {
 }
 
 #[test]
+fn a_flood_of_requests_is_refused_until_the_backlog_shrinks() {
+    let mut cluster = ManualCluster::with(Limits { commands_per_entry: 1, ..Limits::default() });
+    cluster.automatic = false;
+    let requests: Vec<_> = (0..300).map(|vcpu| cluster.send(limit(Some(vcpu)))).collect();
+    while !cluster.replies.contains_key(&requests[250]) {
+        assert!(cluster.sync_one());
+        cluster.run_effects();
+    }
+    assert!(cluster.replies[&requests[250]].is_ok());
+    assert!(matches!(cluster.replies[&requests[299]], Err(Refusal::Unavailable(_))));
+    let later = cluster.send(limit(None));
+    while !cluster.replies.contains_key(&later) {
+        assert!(cluster.sync_one());
+        cluster.run_effects();
+    }
+    assert!(cluster.replies[&later].is_ok());
+}
+
+#[test]
 fn a_run_that_one_entry_cancels_and_deletes_leaves_the_queue() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 1));

@@ -177,7 +177,10 @@ impl SimulatedWorld {
 
     pub(super) fn replied(&mut self, id: u64, token: ClientToken, answer: CommandAnswer) {
         if let Some((call, _)) = self.calls.remove(&token) {
-            if let Err(Refusal::Unavailable(_)) = &answer {
+            let core = self.controllers.get(&id).and_then(|controller| controller.core.as_ref());
+            if matches!(answer, Err(Refusal::Unavailable(_)))
+                && core.is_some_and(|core| core.pressure().is_some())
+            {
                 self.coverage.mark(Mark::FullDisk);
                 self.note_fault(FaultKind::FullDisk);
             }
