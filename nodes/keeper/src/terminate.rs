@@ -56,10 +56,21 @@ pub(super) fn is_tee(pid: Pid) -> bool {
 /// Whether a process is a `timeout` that passes SIGTERM on to the group that it leads.
 pub(super) fn is_timeout(pid: Pid) -> bool {
     let pid = pid.as_raw_nonzero();
-    let is_foreground = |word: &[u8]| word == b"-f" || word == b"--foreground";
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"timeout\n")
-        && fs::read(format!("/proc/{pid}/cmdline"))
-            .is_ok_and(|line| !line.split(|byte| *byte == 0).any(is_foreground))
+        && fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !is_foreground(&line))
+}
+
+/// The options of `timeout` end at its duration. Later words belong to its program.
+fn is_foreground(line: &[u8]) -> bool {
+    let mut words = line.split(|byte| *byte == 0).skip(1);
+    while let Some(option) = words.next().filter(|word| word.starts_with(b"-")) {
+        match option {
+            b"-f" | b"--foreground" => return true,
+            b"-k" | b"--kill-after" | b"-s" | b"--signal" => drop(words.next()),
+            _ => {}
+        }
+    }
+    false
 }
 
 /// A process, the session that it leads, the processes in `more`, and all their descendants.

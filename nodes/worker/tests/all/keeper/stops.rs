@@ -279,7 +279,7 @@ async fn sigterm_reaches_other_process_groups_sessions_and_daemons() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_program_below_timeout_gets_sigterm_only_from_there() {
-    for line in ["timeout 1h python3 waiter; echo done", "exec timeout 1h python3 waiter"] {
+    for line in ["timeout 1h python3 waiter; echo done", "exec timeout -k 1h 1h python3 waiter -f"] {
         let mut node = KeeperNode::new(Cgroups::With).await;
         let waiter = "import os, signal
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
