@@ -187,11 +187,11 @@ impl Rclone {
                 on_moved(all);
             });
             let Err(fault) = result else { return Ok(()) };
+            // The bytes of a try that has completed no file are moved again.
             if all.files > before.files {
-                pauses = PAUSES.iter();
+                (pauses, before) = (PAUSES.iter(), all);
             }
             std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
-            before = all;
         }
     }
 }

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -16,6 +16,10 @@ use crate::folder::scan;
 use crate::listing::ListDepth;
 use crate::rclone::{OwnedChild, Rclone, RcloneLine};
 use crate::settings::REMOTE;
+
+/// rclone lists a download for some seconds after its reader has paused.
+const LEAST_SILENCE_SECONDS: u64 = 10;
+const ANSWER_BYTES: u64 = 1 << 20;
 
 /// What a mount has on this machine. No other mount may use any of it.
 #[derive(Debug, Clone)]
@@ -34,6 +38,10 @@ pub struct RcloneMount {
     rclone: Rclone,
     log: Receiver<RcloneLine>,
     socket: PathBuf,
+    /// The names and bytes of the downloads at the last look.
+    downloads: (Vec<(String, u64)>, Instant),
+    /// How many looks have found the same downloads. A clock would also count a pause of the machine.
+    silent_seconds: u64,
 }
 
 impl RcloneMount {
@@ -65,13 +73,38 @@ impl RcloneMount {
             command.args([format!("--uid={}", user.user), format!("--gid={}", user.group)]);
         }
         let (child, log) = rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point))?;
-        Ok(Self { child, rclone, log, socket: places.socket.clone() })
+        let downloads = (Vec::new(), Instant::now());
+        Ok(Self { child, rclone, log, socket: places.socket.clone(), downloads, silent_seconds: 0 })
     }
 
     /// The first error since the last call.
     pub fn take_error(&mut self) -> Option<RemoteFault> {
         let errors: Vec<RcloneLine> = self.log.try_iter().filter(RcloneLine::is_error).collect();
         errors.first().map(|line| self.rclone.fault(line))
+    }
+
+    /// Fails once a reader has waited as long as three tries of a transfer. rclone itself would try about forty times.
+    ///
+    /// # Errors
+    ///
+    /// The store is silent.
+    pub fn check_downloads(&mut self) -> Result<(), RemoteFault> {
+        if self.downloads.1.elapsed() < Duration::from_secs(1) {
+            return Ok(());
+        }
+        // Without an answer nothing is known against the store, and the end of rclone is noticed elsewhere.
+        let stats = self.call("core/stats", &json!({})).unwrap_or_default();
+        let transfers = stats["transferring"].as_array().into_iter().flatten();
+        let mut now: Vec<(String, u64)> = transfers
+            .filter(|one| one["srcFs"].as_str().is_some_and(|from| from.starts_with(REMOTE)))
+            .map(|one| (one["name"].to_string(), one["bytes"].as_u64().unwrap_or(0)))
+            .collect();
+        now.sort();
+        let is_silent = !now.is_empty() && now == self.downloads.0;
+        self.silent_seconds = if is_silent { self.silent_seconds + 1 } else { 0 };
+        self.downloads = (now, Instant::now());
+        let limit = self.rclone.access.patience.as_secs().saturating_mul(3).max(LEAST_SILENCE_SECONDS);
+        if self.silent_seconds < limit { Ok(()) } else { Err(RemoteFault::Silent(limit)) }
     }
 
     /// How rclone has ended, if it has.
@@ -97,23 +130,28 @@ impl RcloneMount {
                 "a mount of this kind of store keeps the keys with which it began".to_owned(),
             ));
         }
-        let body = json!({"command": "set", "fs": self.rclone.folder, "opt": keys}).to_string();
+        self.rclone.secrets.extend(new.secrets.iter().cloned());
+        self.call("backend/command", &json!({"command": "set", "fs": self.rclone.folder, "opt": keys}))
+            .map(drop)
+    }
+
+    /// Calls the remote control of rclone. An error leaves out the answer, which repeats the request with its keys.
+    fn call(&self, path: &str, request: &Value) -> Result<Value, RemoteFault> {
+        let body = request.to_string();
         let head = format!(
-            "POST /backend/command HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}",
+            "POST /{path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}",
             body.len()
         );
-        let mut status = [0; 12];
-        let called = UnixStream::connect(&self.socket).and_then(|mut socket| {
+        let answer = UnixStream::connect(&self.socket).and_then(|mut socket| {
             socket.set_read_timeout(Some(Duration::from_secs(10)))?;
-            write!(socket, "{head}\r\n\r\n{body}").and_then(|()| socket.read_exact(&mut status))
+            write!(socket, "{head}\r\n\r\n{body}")?;
+            std::io::read_to_string(socket.take(ANSWER_BYTES))
         });
-        called.map_err(RemoteFault::at(&self.socket))?;
-        self.rclone.secrets.extend(new.secrets.iter().cloned());
-        if status.ends_with(b"200") {
-            Ok(())
-        } else {
-            Err(RemoteFault::failed("rclone has refused the new keys"))
-        }
+        let answer = answer.map_err(RemoteFault::at(&self.socket))?;
+        let parts = answer.split_once("\r\n\r\n").filter(|_| answer.split(' ').nth(1) == Some("200"));
+        parts
+            .and_then(|(_, body)| serde_json::from_str(body).ok())
+            .ok_or_else(|| RemoteFault::failed(format!("rclone has refused the call `{path}`")))
     }
 }
 

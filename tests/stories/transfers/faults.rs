@@ -65,6 +65,19 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
 }
 
 #[test]
+fn a_reader_of_a_mount_does_not_wait_for_a_silent_store_for_ever() -> Result<()> {
+    let Some((lab, _store, relay)) = lab("a_reader_of_a_mount_does_not_wait_for_a_silent_store_for_ever")?
+    else {
+        return Ok(());
+    };
+    hang_in_the_middle(&lab, &relay, "reads", &(input("s3/paths/a", "") + "tidegate: {data_timeout: 4}"))?;
+    lab.wait_until_told("reads", "s3/paths/a: the store has not answered for 12 s")?;
+    relay.set(RelayMode::Open);
+    lab.expect("reads", "Completed", &[])?;
+    Ok(())
+}
+
+#[test]
 fn a_run_is_completed_only_when_its_files_have_arrived() -> Result<()> {
     let Some((lab, store, relay)) = lab("a_run_is_completed_only_when_its_files_have_arrived")? else {
         return Ok(());

@@ -72,7 +72,10 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
                 staging.begin(secrets).unwrap_or_else(fail);
             }
             Ok(TransferOrder::Finish(secrets)) => staging.finish(secrets),
-            Ok(TransferOrder::Release) | Err(_) => staging.check_mounts().unwrap_or_else(fail),
+            Ok(TransferOrder::Release) | Err(_) => {
+                staging.check_mounts().unwrap_or_else(fail);
+                staging.check_stores().unwrap_or_else(fail);
+            }
         }
         activity.rest();
         // A process that waits for a mount cannot be killed until that mount answers or ends.

@@ -343,6 +343,18 @@ impl<'a> DataStaging<'a> {
         lost.map_or(Ok(()), |item| Err(died(item, "its process was killed")))
     }
 
+    /// Ends a mount whose store is silent, since a process that waits for it cannot even be killed.
+    pub(super) fn check_stores(&mut self) -> Staged<()> {
+        for at in 0..self.by_rclone.len() {
+            if let Err(fault) = self.by_rclone[at].rclone.check_downloads() {
+                let item = self.by_rclone.remove(at).item;
+                let error = RemoteError { address: item.source.address.clone(), fault };
+                return Err(TransferFailure::from(error).of(item));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn check_mounts(&mut self) -> Staged<()> {
         for mount in &mut self.by_rclone {
             // The command sees only an I/O error.

@@ -41,7 +41,12 @@ impl DataStaging<'_> {
             };
             match sent {
                 Ok(()) => {
-                    activity.log(&format!("{} is complete in {}", item.title(), item.source.address));
+                    let (title, address) = (item.title(), &item.source.address);
+                    activity.log(&if activity.is_stopped() || activity.status().failure.is_some() {
+                        format!("{title}: what the command wrote before its stop is in {address}")
+                    } else {
+                        format!("{title} is complete in {address}")
+                    });
                     activity.change(|status| status.arrived.push(item.key()));
                 }
                 Err(failure) => {
