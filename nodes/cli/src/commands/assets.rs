@@ -6,7 +6,7 @@ pub(crate) mod endpoint;
 mod environment;
 mod file;
 pub(super) mod model;
-pub(super) mod schedule;
+mod schedule;
 mod subcommands;
 mod webhook;
 

@@ -33,7 +33,13 @@ fn two_people_share_a_server() {
     let refused = run_as(&home, &ben, "run exec long -- true");
     assert!(refused.code == 3 && refused.err.contains("belongs to ann"), "{refused:?}");
     assert_eq!(run_as(&home, &ann, "run exec long -- echo inside").ok(), "inside\n");
+    home.write(
+        "yearly.yml",
+        "name: yearly\ntrigger: {type: cron, expression: 0 0 1 1 *}\ncreate_job: train.yml\n",
+    );
+    run_as(&home, &ann, "schedule apply yearly.yml").ok();
     let revoked = home.run("user revoke ann");
+    assert!(revoked.err.contains("schedule yearly in workspace default belongs to ann"), "{revoked:?}");
     assert!(revoked.err.contains("ann has open runs in workspace default: long."), "{revoked:?}");
     home.run("user grant ann contributor").ok();
     let still_allowed = home.run("user grant ann reader --in default");

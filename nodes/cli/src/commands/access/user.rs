@@ -202,10 +202,6 @@ impl UserCommand {
                     client.delete_user(name)?;
                     note(format_args!("user {name} is deleted, and its token is refused from now on"));
                     warn_of_remains(client, name, |_| true);
-                    // The server may be too old for schedules, and users may have deleted themselves.
-                    if let Err(error) = crate::commands::assets::schedule::name_those_of(name, client) {
-                        note(format_args!("warning: the schedules of {name} could not be listed: {error}"));
-                    }
                     Ok(())
                 })
             }
@@ -289,7 +285,9 @@ fn warn_of_remains(client: &Client, user: &str, is_lost: impl Fn(&str) -> bool) 
         lost.try_for_each(|workspace| name_remains(client, user, &workspace.name))
     });
     if let Err(error) = listed {
-        note(format_args!("warning: the runs and endpoints of {user} could not be listed: {error}"));
+        note(format_args!(
+            "warning: the runs, endpoints and schedules of {user} could not all be listed: {error}"
+        ));
     }
 }
 
@@ -312,6 +310,12 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
             "warning: endpoint {0} of {user} stays, and its keys stay valid; `tidegate --workspace {workspace} endpoint show {0}` \
              lists them. A deployment of {user} gets no new instance until an operator applies it again",
             endpoint.name
+        ));
+    }
+    for schedule in client.schedule_statuses()?.items.iter().filter(|schedule| schedule.owner == user) {
+        note(format_args!(
+            "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing until an operator applies it again",
+            schedule.name
         ));
     }
     Ok(())

@@ -185,16 +185,3 @@ fn show(status: &ScheduleStatus) -> String {
     lines.extend(status.next_times.iter().map(|time| format!("  {time}  to come")));
     lines.join("\n")
 }
-
-/// Names the schedules that a deleted user leaves, in the workspaces that the caller may read.
-pub(crate) fn name_those_of(user: &str, client: &Client) -> Result<(), CliError> {
-    for workspace in client.workspaces()?.items {
-        let all = client.in_workspace(Some(workspace.name)).schedule_statuses()?.items;
-        for ScheduleStatus { name, workspace, .. } in all.iter().filter(|it| it.owner == user) {
-            note(format_args!(
-                "warning: schedule {name} in workspace {workspace} belongs to {user}, and submits nothing until an operator applies it again"
-            ));
-        }
-    }
-    Ok(())
-}
