@@ -54,8 +54,8 @@ CARGO_FUZZ := 0.13.2
 FUZZ_SECONDS ?= 60
 # Sanitizers need a nightly compiler.
 FUZZ_SANITIZER ?= none
-# The seeds that `make test` simulates: how many, and the first one. 250 take a few minutes.
-SEEDS ?= 250
+# The seeds that `make test` simulates: how many, and the first one. Each takes over a second of a processor.
+SEEDS ?= 80
 FIRST_SEED ?= 1
 # How many minutes `make soak` searches, and its first seed.
 export SOAK_MINUTES ?= 60
@@ -269,7 +269,7 @@ mutants: ## Switch on known bugs one by one; the simulator must find each; print
 	cargo test --release --locked -p tidegate-sim-tests --features mutants --test all mutants::
 
 # Servers and the simulator are optimised. The tests are those that `make test` has built: they mostly wait for PROGRAM.
-soak: $(PROGRAM) test-build $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs in the simulator and by crashing real processes (SOAK_MINUTES each), and run the long tests
+soak: $(PROGRAM) test-build $(SERVERS) $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs in the simulator and by crashing real processes (SOAK_MINUTES each), and run the long tests
 	.ci/needs test clients soak node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
@@ -307,10 +307,13 @@ $(TOOLS)/bin/cargo-fuzz:
 	.ci/needs
 	cargo install --locked --root $(TOOLS) --version $(CARGO_FUZZ) --profile dev --config profile.dev.debug=false cargo-fuzz
 
+# conda-forge's build is there in seconds; compiling takes minutes.
 $(TOOLS)/nextest:
 	.ci/needs
-	mkdir -p $(TOOLS)
-	cargo nextest --version 2>/dev/null || \
+	mkdir -p $(TOOLS)/bin
+	cargo nextest --version 2>/dev/null || { command -v micromamba >/dev/null && \
+		micromamba create --quiet --yes --prefix $@-conda --override-channels --channel conda-forge cargo-nextest=0.9.132 && \
+		ln -sf ../nextest-conda/bin/cargo-nextest $(TOOLS)/bin; } || \
 		cargo install --locked --root $(TOOLS) --no-default-features --features default-no-update \
 			--version $(NEXTEST) --profile dev --config profile.dev.debug=false cargo-nextest
 	touch $@

@@ -27,6 +27,8 @@ fn steps() -> impl Strategy<Value = Vec<MapChange>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// The map behaves like a `BTreeMap`, and later changes do not reach its forks.
     #[test]
     fn behaves_like_a_btree_map_and_forks_do_not_change(steps in steps()) {

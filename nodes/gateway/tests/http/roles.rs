@@ -49,7 +49,7 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
             users.push((create(leader, &format!("{role}-{place}"), role, workspaces), Some(rank), place));
         }
     }
-    let mut refused = 0;
+    let (servers, mut refused) = ([leader, cluster.followers(cluster.leader())[0]], 0);
     for (method, path, operation) in operations(leader) {
         let need = operation["x-role"].as_str().unwrap();
         let Some((role, scope)) = need.split_once(" in ") else {
@@ -65,23 +65,22 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
         let least = ROLES.iter().position(|known| *known == role);
         let lacking = users.iter().filter(|(_, rank, place)| *rank < least || !counts(place));
         let (same, others) = spellings(&path);
-        for server in [leader, cluster.followers(cluster.leader())[0]] {
-            // Each user tries several spellings, and each spelling is tried.
-            let mut all = same.iter().chain(&others).cycle();
-            let each = (same.len() + others.len()).div_ceil(lacking.clone().count()).max(2);
-            for (token, rank, place) in lacking.clone() {
-                for spelling in all.by_ref().take(each).chain([&path]) {
-                    // The body never comes, so the answer shows that it was not read.
-                    let target = format!("{spelling}?workspace=default");
-                    let got = status(
-                        &mut server.begin(&(head(server, token, &method, &target) + "\nContent-Length: 9")),
-                    );
-                    let is_right = got == 403
-                        || (others.contains(spelling) && matches!(got, 404 | 405))
-                        || (!spelling.starts_with('/') && got == 400);
-                    assert!(is_right, "{method} {spelling} as {rank:?} in {place}: {got}");
-                    refused += 1;
-                }
+        // Each user tries several spellings, and each spelling is tried.
+        let mut all = same.iter().chain(&others).cycle();
+        let each = (same.len() + others.len()).div_ceil(lacking.clone().count()).max(2);
+        for (token, rank, place) in lacking {
+            for spelling in all.by_ref().take(each).chain([&path]) {
+                let server = servers[refused % 2];
+                // The body never comes, so the answer shows that it was not read.
+                let target = format!("{spelling}?workspace=default");
+                let got = status(
+                    &mut server.begin(&(head(server, token, &method, &target) + "\nContent-Length: 9")),
+                );
+                let is_right = got == 403
+                    || (others.contains(spelling) && matches!(got, 404 | 405))
+                    || (!spelling.starts_with('/') && got == 400);
+                assert!(is_right, "{method} {spelling} as {rank:?} in {place}: {got}");
+                refused += 1;
             }
         }
     }

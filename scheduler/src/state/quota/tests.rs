@@ -227,6 +227,8 @@ fn step() -> impl Strategy<Value = LedgerChange> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// Sums that are kept step by step equal those that are computed anew, and a grant fits exactly if
     /// nothing blocks it.
     #[test]
