@@ -152,7 +152,7 @@ impl RunControl {
         let others = terminate::processes_of(pid, self.group.as_deref(), self.mark.as_deref());
         let (tees, mut rest): (Vec<Pid>, Vec<Pid>) =
             others.iter().flatten().partition(|one| terminate::is_tee(**one));
-        if (!tees.is_empty() || terminate::is_timeout(pid)) && rest.contains(&pid) {
+        if (!tees.is_empty() || rest.iter().copied().any(terminate::is_timeout)) && rest.contains(&pid) {
             // A signal to the group would reach those that are spared. The shell comes first, or it would start its next command.
             rest.sort_by_key(|one| *one != pid);
             return terminate::outside_groups(&rest, &[]);

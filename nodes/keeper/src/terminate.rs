@@ -53,24 +53,10 @@ pub(super) fn is_tee(pid: Pid) -> bool {
             .is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
 }
 
-/// Whether a process is a `timeout` that passes SIGTERM on to the group that it leads.
+/// Whether a process is a `timeout`, which ends with its program. With SIGTERM it would send a second one to that program, end
+/// a `tee` below it, and shorten the grace period to its `--kill-after`.
 pub(super) fn is_timeout(pid: Pid) -> bool {
-    let pid = pid.as_raw_nonzero();
-    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"timeout\n")
-        && fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !is_foreground(&line))
-}
-
-/// The options of `timeout` end at its duration. Later words belong to its program.
-fn is_foreground(line: &[u8]) -> bool {
-    let mut words = line.split(|byte| *byte == 0).skip(1);
-    while let Some(option) = words.next().filter(|word| word.starts_with(b"-")) {
-        match option {
-            b"-f" | b"--foreground" => return true,
-            b"-k" | b"--kill-after" | b"-s" | b"--signal" => drop(words.next()),
-            _ => {}
-        }
-    }
-    false
+    fs::read(format!("/proc/{}/comm", pid.as_raw_nonzero())).is_ok_and(|name| name == b"timeout\n")
 }
 
 /// A process, the session that it leads, the processes in `more`, and all their descendants.
@@ -83,22 +69,20 @@ pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     Ok(more.into_iter().filter_map(Pid::from_raw).collect())
 }
 
-/// Sends SIGTERM to these processes, except for this one, for those in process groups that have had it, and for those that a
-/// `timeout` passes it to: a second signal can interrupt a program that saves its work.
+/// Sends SIGTERM to these processes, except for this one, for those in process groups that have had it, and for each
+/// `timeout`: a second signal can interrupt a program that saves its work.
 ///
 /// # Errors
 ///
 /// The last refusal of the system. All other processes have got the signal.
 pub fn outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
-    let is_told = |pid: Pid, group: Pid| {
-        groups.contains(&group) || (pid != group && processes.contains(&group) && is_timeout(group))
+    let is_missed = |pid: &&Pid| {
+        **pid != getpid()
+            && !is_timeout(**pid)
+            && getpgid(Some(**pid)).is_ok_and(|group| !groups.contains(&group))
     };
-    let is_missed =
-        |pid: &&Pid| **pid != getpid() && getpgid(Some(**pid)).is_ok_and(|group| !is_told(**pid, group));
-    // Listed first, since a `timeout` may end as soon as it has the signal.
-    let missed: Vec<&Pid> = processes.iter().filter(is_missed).collect();
     let mut result = Ok(());
-    for pid in missed {
+    for pid in processes.iter().filter(is_missed) {
         // A stopped process handles SIGTERM only after SIGCONT.
         match kill_process(*pid, Signal::TERM).and_then(|()| kill_process(*pid, Signal::CONT)) {
             Ok(()) | Err(Errno::SRCH) => {}

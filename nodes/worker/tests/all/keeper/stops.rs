@@ -278,19 +278,25 @@ async fn sigterm_reaches_other_process_groups_sessions_and_daemons() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_program_below_timeout_gets_sigterm_only_from_there() {
-    for line in ["timeout 1h python3 waiter; echo done", "exec timeout -k 1h 1h python3 waiter -f"] {
+async fn a_program_below_timeout_gets_sigterm_once_and_keeps_its_tee() {
+    for line in [
+        "timeout 1h python3 waiter > second; echo done",
+        "exec timeout -k 0.001 1h python3 waiter > second",
+        "timeout --foreground 1h python3 waiter > second; echo done",
+        "timeout 1h sh -c 'python3 waiter | tee second'",
+    ] {
         let mut node = KeeperNode::new(Cgroups::With).await;
         let waiter = "import os, signal
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 print(os.getpid(), file=open('ready', 'w'), flush=True)
-print(signal.sigwaitinfo([signal.SIGTERM]).si_pid == os.getppid(), file=open('by-parent', 'w'), flush=True)";
+signal.sigwaitinfo([signal.SIGTERM])
+print(signal.sigtimedwait([signal.SIGTERM], 0.2))";
         std::fs::write(node.path("waiter"), waiter).unwrap();
         let request = node.shell(1, line);
         node.start(request).await;
         number_in(&node.path("ready"));
         stop(&node, 1, 3_600_000).await;
         node.exit(1).await;
-        assert_eq!(node.text("by-parent"), "True\n", "{line}");
+        assert_eq!(node.text("second"), "None\n", "{line}");
     }
 }
