@@ -19,6 +19,8 @@ use crate::settings::REMOTE;
 
 /// rclone lists a download for some seconds after its reader has paused.
 const LEAST_SILENCE_SECONDS: u64 = 10;
+/// Begins the line that rclone logs when it gives a program `EIO`.
+const IO_ERROR: &str = "IO error";
 const ANSWER_BYTES: u64 = 1 << 20;
 
 /// What a mount has on this machine. No other mount may use any of it.
@@ -42,6 +44,8 @@ pub struct RcloneMount {
     downloads: (Vec<(String, u64)>, Instant),
     /// How many looks have found the same downloads. A clock would also count a pause of the machine.
     silent_seconds: u64,
+    /// Why a program has first got an I/O error that another attempt might not get.
+    io_error: Option<RemoteFault>,
 }
 
 impl RcloneMount {
@@ -74,13 +78,29 @@ impl RcloneMount {
         }
         let (child, log) = rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point))?;
         let downloads = (Vec::new(), Instant::now());
-        Ok(Self { child, rclone, log, socket: places.socket.clone(), downloads, silent_seconds: 0 })
+        Ok(Self {
+            child,
+            rclone,
+            log,
+            socket: places.socket.clone(),
+            downloads,
+            silent_seconds: 0,
+            io_error: None,
+        })
     }
 
     /// The first error since the last call.
     pub fn take_error(&mut self) -> Option<RemoteFault> {
         let errors: Vec<RcloneLine> = self.log.try_iter().filter(RcloneLine::is_error).collect();
+        let passed_on = errors.iter().filter(|line| line.msg.starts_with(IO_ERROR));
+        let mut passing = passed_on.map(|line| self.rclone.fault(line)).filter(|fault| !fault.is_lasting());
+        self.io_error = self.io_error.take().or_else(|| passing.next());
         errors.first().map(|line| self.rclone.fault(line))
+    }
+
+    /// Why a program has got an I/O error, among the errors that were taken.
+    pub fn take_io_error(&mut self) -> Option<RemoteFault> {
+        self.io_error.take()
     }
 
     /// Fails once a reader has waited as long as three tries of a transfer. rclone itself would try about forty times.

@@ -41,6 +41,7 @@ const DENIALS: [&str; 10] = [
     "permission denied",
     "invalid_grant",
 ];
+const TIMEOUTS: [&str; 2] = ["i/o timeout", "timeout awaiting response"];
 const ABSENCES: [&str; 4] = ["directory not found", "object not found", "nosuchbucket", "containernotfound"];
 
 /// Checks the release of `program`, or else of the rclone in `PATH`.
@@ -295,6 +296,7 @@ impl Rclone {
             None if says(&["symlinks not supported"]) => {
                 RemoteFault::Invalid("this store cannot keep links; copy the file instead".to_owned())
             }
+            None if says(&TIMEOUTS) => RemoteFault::Silent(self.access.patience.as_secs()),
             None if says(&ABSENCES) => RemoteFault::Missing,
             None if says(&["doesn't belong in directory"]) => RemoteFault::Name(line.object.clone()),
             None => RemoteFault::Failed(said),

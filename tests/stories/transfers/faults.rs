@@ -65,15 +65,24 @@ fn a_store_that_hangs_or_breaks_off_concerns_only_its_run() -> Result<()> {
 }
 
 #[test]
-fn a_reader_of_a_mount_does_not_wait_for_a_silent_store_for_ever() -> Result<()> {
-    let Some((lab, _store, relay)) = lab("a_reader_of_a_mount_does_not_wait_for_a_silent_store_for_ever")?
-    else {
+fn a_run_whose_mount_cannot_read_or_list_gets_another_attempt() -> Result<()> {
+    let Some((lab, store, relay)) = lab("a_run_whose_mount_cannot_read_or_list_gets_another_attempt")? else {
         return Ok(());
     };
     hang_in_the_middle(&lab, &relay, "reads", &(input("s3/paths/a", "") + "tidegate: {data_timeout: 4}"))?;
     lab.wait_until_told("reads", "s3/paths/a: the store has not answered for 12 s")?;
     relay.set(RelayMode::Open);
     lab.expect("reads", "Completed", &[])?;
+
+    store.put("b/below/small", "")?;
+    let command = format!("echo > HOME/lists; {}; echo has $(ls <in>/below)", gate("cut"));
+    lab.submit("lists", &command, &input("s3/paths/b", ""))?;
+    lab.line("lists")?;
+    relay.set(RelayMode::CutsAll);
+    lab.home.write("cut", "")?;
+    lab.wait_until_told("lists", "s3/paths/b: ")?;
+    relay.set(RelayMode::Open);
+    lab.expect("lists", "Completed", &["has small"])?;
     Ok(())
 }
 

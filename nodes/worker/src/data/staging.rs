@@ -357,8 +357,14 @@ impl<'a> DataStaging<'a> {
 
     pub(super) fn check_mounts(&mut self) -> Staged<()> {
         for mount in &mut self.by_rclone {
+            let fault = mount.rclone.take_error();
+            // Programs take a folder that cannot be listed for an empty one, so their success would mean nothing.
+            if let Some(fault) = mount.rclone.take_io_error() {
+                let error = RemoteError { address: mount.item.source.address.clone(), fault };
+                return Err(TransferFailure::from(error).of(mount.item));
+            }
             // The command sees only an I/O error.
-            if let Some(fault) = mount.rclone.take_error().filter(|_| !mount.has_failed) {
+            if let Some(fault) = fault.filter(|_| !mount.has_failed) {
                 mount.has_failed = true;
                 self.activity.note(format!("{}: {}: {fault}", mount.item.title(), mount.item.source.address));
             }
