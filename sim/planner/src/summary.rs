@@ -6,7 +6,7 @@ mod figure;
 mod group;
 mod of_cluster;
 mod of_policy;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod rate;
 pub mod words;
 

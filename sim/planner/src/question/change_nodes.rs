@@ -90,14 +90,14 @@ impl NodeSearch<'_, '_> {
             findings.notes.push("Many jobs never start, or still wait when the scenario ends.".to_owned());
         }
         for pool in &pools {
-            let (plan, mean) = (&changed.pools[*pool], self.survey.demands[*pool].mean);
+            let (plan, demand) = (&changed.pools[*pool], &self.survey.demands[*pool]);
             let quota = changed.size(&plan.size).and_then(|size| changed.within_quota(plan, size));
             let nodes = quota.unwrap_or(u64::MAX).min(plan.max_nodes.into());
-            if mean > nodes as f64 && plan.policy.fallbacks.is_empty() {
+            if demand.overloads(nodes) && plan.policy.fallbacks.is_empty() {
                 findings.is_overloaded = true;
                 findings.notes.push(format!(
-                    "Pool {} is overloaded: its jobs keep {mean:.1} nodes busy on average, and it can have {nodes}.",
-                    plan.name
+                    "Pool {} is overloaded: its jobs keep {:.1} nodes busy on average, and it can have {nodes}.",
+                    plan.name, demand.mean
                 ));
             }
         }

@@ -7,6 +7,7 @@ use tidegate_scheduler::resources::Resources;
 
 use super::subject::Subject;
 use super::target::Target;
+use crate::summary::overload::is_batch;
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
@@ -55,6 +56,7 @@ pub(super) struct PoolDemand {
     pub(super) mean: f64,
     /// How many nodes the largest job needs at once.
     pub(super) least: u32,
+    is_batch: bool,
 }
 
 impl PoolDemand {
@@ -65,7 +67,14 @@ impl PoolDemand {
         let jobs: Vec<_> = numbers.map(of).collect();
         let work: f64 = jobs.iter().map(|(_, runs, part)| runs.0 as f64 / 1e6 * *part as f64).sum();
         let least = jobs.iter().map(|(.., part)| part.div_ceil(WHOLE) as u32).max().unwrap_or(1);
-        PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), least }
+        let runs: f64 = jobs.iter().map(|(_, runs, _)| runs.0 as f64 / 1e6).sum();
+        let is_batch = is_batch(subject.seconds(), runs / jobs.len() as f64);
+        PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), least, is_batch }
+    }
+
+    /// Whether the queue of so many nodes grows for as long as jobs come.
+    pub(super) fn overloads(&self, nodes: u64) -> bool {
+        !self.is_batch && self.mean > nodes as f64
     }
 
     /// Where a search begins: at the mean demand, or as far above it as a plain queue needs to keep the targets.

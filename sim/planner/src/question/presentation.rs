@@ -242,8 +242,8 @@ fn with_overload(mut near: Choice, survey: &Survey) -> Choice {
     let is_overloaded = |number: &usize| {
         let pool = &pools[*number];
         let further = pools.iter().filter(|other| pool.policy.fallbacks.contains(&other.name));
-        survey.demands[*number].mean
-            > f64::from(pool.max_nodes + further.map(|other| other.max_nodes).sum::<u32>())
+        let nodes = pool.max_nodes + further.map(|other| other.max_nodes).sum::<u32>();
+        survey.demands[*number].overloads(nodes.into())
     };
     if survey.pools.iter().any(is_overloaded) {
         near.nodes.push_str(", overloaded");

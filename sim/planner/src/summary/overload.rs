@@ -7,6 +7,11 @@ use crate::workload::Workload;
 /// A backlog of less than this part of the jobs, or of their work, may be chance.
 const LEAST: f64 = 0.02;
 
+/// Whether jobs come within twice their mean run time. Their rate then says nothing about the nodes that they need.
+pub(crate) fn is_batch(window: f64, mean_run_time: f64) -> bool {
+    window < 2.0 * mean_run_time
+}
+
 /// The jobs of a pool that came in the window. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PoolLoad {
@@ -14,6 +19,8 @@ pub(super) struct PoolLoad {
     came: (f64, f64),
     /// The same for those that still waited at the end of the window.
     left: (f64, f64),
+    /// The sum of the run times of all.
+    runs: f64,
     /// The last time during which some job waited without a break.
     queue: (u64, u64),
     window: u64,
@@ -34,7 +41,8 @@ impl PoolLoad {
             let pool = simulated.pool.map(usize::from).filter(|_| (from..until).contains(&submitted));
             let Some((pool, size)) = pool.and_then(|pool| Some((pool, sizes[pool]?))) else { continue };
             let vms = part_of_vm(job, &size.capacity) as f64 / 1000.0 * f64::from(job.instances);
-            let work = vms * work_of(job, scenario).0 as f64;
+            let runs = work_of(job, scenario).0 as f64;
+            let work = vms * runs;
             // More nodes would boot no faster, so a boot is no backlog.
             let waited = simulated.waits.total().since(simulated.waits.of(Limit::Boot)).0;
             let starts = match simulated.outcome.started {
@@ -43,6 +51,7 @@ impl PoolLoad {
             };
             let load = &mut loads[pool];
             load.came = (load.came.0 + 1.0, load.came.1 + work);
+            load.runs += runs;
             if starts >= until {
                 load.left = (load.left.0 + 1.0, load.left.1 + work);
             }
@@ -58,10 +67,11 @@ impl PoolLoad {
     }
 
     /// The part of the work that still waits at the end of the window. It is 0 if that queue lasts for less than half a
-    /// window: a peak is no overload.
+    /// window, or if the jobs are a batch: a peak is no overload.
     pub(super) fn overload(&self) -> f64 {
         let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
         let is_large = self.left.0 > LEAST * self.came.0 && self.left.1 > LEAST * self.came.1;
-        if lasts && is_large { self.left.1 / self.came.1 } else { 0.0 }
+        let is_batch = is_batch(self.window as f64, self.runs / self.came.0);
+        if lasts && is_large && !is_batch { self.left.1 / self.came.1 } else { 0.0 }
     }
 }

@@ -96,6 +96,12 @@ fn the_demand_begins_with_the_jobs() {
 }
 
 #[test]
+fn a_batch_is_no_overload() {
+    let jobs = workload((0..20).map(|number| job(number * MINUTE, 1, HOUR)));
+    assert_eq!(verdict(&jobs, scenario(1, pool(4, MINUTE))).overload, None);
+}
+
+#[test]
 fn a_peak_at_the_end_is_no_overload() {
     let jobs = workload((0..110).map(|number: u64| job(number.min(100) * HOUR, 1, 30 * MINUTE)));
     assert_eq!(verdict(&jobs, scenario(1, pool(1, MINUTE))).overload, None);
