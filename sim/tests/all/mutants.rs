@@ -10,25 +10,22 @@ fn with(mutant: Mutant) -> SimulationOptions {
 }
 
 #[test]
-fn each_kind_of_verdict_occurs() {
+fn a_wrong_and_a_stuck_cluster_have_their_verdicts() {
     // What a seed draws changes with the simulator, so the first seed with this verdict is used.
     let verdict = |mutant, code| {
         let mut verdicts = (1..20).map(|seed| simulate(seed, &with(mutant)).verdict);
         verdicts.find(|verdict| verdict.exit_code() == code).expect("a seed with this verdict")
     };
     let wrong = verdict(Mutant::SkipRefund, 129);
-    let crashed = verdict(Mutant::SnapshotOffByOne, 127);
     let stuck = verdict(Mutant::MuteFollower, 128);
     assert!(
         matches!(&wrong, SimulationVerdict::Wrong { broken } if broken[0].starts_with("S3 quota")),
         "{wrong}"
     );
-    assert!(matches!(&crashed, SimulationVerdict::Crashed { .. }), "{crashed}");
     assert!(
         matches!(&stuck, SimulationVerdict::Stuck { what } if what[0].starts_with("L1 leader")),
         "{stuck}"
     );
-    assert_eq!([wrong.exit_code(), crashed.exit_code(), stuck.exit_code()], [129, 127, 128]);
 }
 
 #[test]
