@@ -314,7 +314,7 @@ fn name_remains(client: &Client, user: &str, workspace: &str) -> Result<(), CliE
     }
     for schedule in client.schedule_statuses()?.items.iter().filter(|schedule| schedule.owner == user) {
         note(format_args!(
-            "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing until an operator applies it again",
+            "warning: schedule {} in workspace {workspace} belongs to {user}, and submits nothing now; an operator takes it over by applying it again",
             schedule.name
         ));
     }
