@@ -207,13 +207,15 @@ pub(crate) fn has_caught_up(progress: &Progress, committed: u64) -> bool {
     progress.active && progress.matched > 0 && progress.matched + CAUGHT_UP >= committed
 }
 
-/// The voter that leads after the present leader: an active one, with the most entries.
+/// The voter that leads after the present leader: one that stays, with the most entries. Any voter can end joint consensus.
+/// It must have caught up: Raft refuses all proposals during a transfer, and a failed one is repeated at once.
 fn successor(state: &State, standing: &LeaderView<'_>) -> Option<ControllerId> {
-    let stays = |id: &ControllerId| {
-        *id != standing.own && state.controller(*id).is_some_and(|other| other.wish == DesiredRole::Voter)
+    let rank = |id: ControllerId| {
+        let progress =
+            (standing.progress)(id).filter(|progress| has_caught_up(progress, standing.committed))?;
+        let stays = state.controller(id).is_some_and(|other| other.wish == DesiredRole::Voter);
+        (stays || standing.members.is_joint()).then_some((stays, progress.matched, id))
     };
-    let voters = standing.members.voters.iter().copied().map(ControllerId).filter(stays);
-    let progress =
-        |id: &ControllerId| (standing.progress)(*id).map(|progress| (progress.active, progress.matched));
-    voters.max_by_key(progress)
+    let others = standing.members.voters.iter().copied().map(ControllerId).filter(|id| *id != standing.own);
+    others.filter_map(rank).max().map(|(.., id)| id)
 }

@@ -123,6 +123,31 @@ impl TestMembership {
 }
 
 #[test]
+fn a_leaving_leader_waits_for_a_connected_successor() {
+    let mut cluster = TestMembership::of(&[1, 2, 3]);
+    cluster.connected.remove(&3);
+    for id in [1, 2].map(ControllerId) {
+        cluster.execute(ClientCommand::RemoveController { id }).expect("a voter remains");
+    }
+    assert_eq!(cluster.take_all_steps(), [""; 0]);
+    assert_eq!(cluster.delay_of(1), "a majority of the remaining voters must be connected");
+    cluster.connected.insert(3, 500);
+    assert_eq!(cluster.take_all_steps()[0], "c3 leads");
+    assert_eq!(cluster.members.voters, [3]);
+}
+
+#[test]
+fn a_leaving_voter_ends_joint_consensus_if_no_other_is_connected() {
+    let mut cluster = TestMembership::of(&[1, 2, 3, 4]);
+    cluster.connected.remove(&4);
+    for id in [1, 2, 3].map(ControllerId) {
+        cluster.execute(ClientCommand::RemoveController { id }).expect("a voter remains");
+    }
+    cluster.members = Members { outgoing: vec![1, 2, 3], ..Members::of(&[2, 3, 4]) };
+    assert_eq!(cluster.take_all_steps(), ["c3 leads", "[]", "forget c1"]);
+}
+
+#[test]
 fn a_single_controller_can_be_replaced() {
     let mut membership = TestMembership::of(&[1]);
     membership.add(true, Some(1)).unwrap();
