@@ -4,6 +4,9 @@
 //! EASY backfill reserves for the first run only, conservative backfill for each run in turn. Reservations are
 //! computed anew in each pass, from when the nodes should be free, or ready if they are on their way: an attempt that
 //! ends early or late moves them.
+//!
+//! Nodes that do not exist yet count only for what the existing ones leave missing, since a pool requests no more than
+//! that. An idle node that is not reserved would be released, and be missing when the new ones are ready.
 
 use super::node_count::{elements_per_node, room_on};
 use super::pass::Situation;
@@ -236,27 +239,29 @@ impl<A: Iterator<Item = NodeFreeAt>, B: Iterator<Item = NodeFreeAt>> Iterator fo
     }
 }
 
-/// The moment at which enough nodes are free, and the last of the nodes that are free by then: earlier ones are left
-/// to other runs.
+/// The moment at which enough nodes are free, and the last of the existing nodes that are free by then: earlier ones
+/// are left to other runs.
 fn first_clear(
     free: impl Iterator<Item = NodeFreeAt>,
     wanted: WantedRoom<'_>,
 ) -> Option<(Millis, Vec<NodeId>)> {
     let mut free = free.peekable();
-    let mut taken: VecDeque<(Option<NodeId>, u64)> = VecDeque::new();
-    let (mut from, mut room) = (Millis::default(), 0);
+    let mut taken: VecDeque<(NodeId, u64)> = VecDeque::new();
+    let (mut from, mut room, mut taken_room) = (Millis::default(), 0, 0);
     while let Some((clears, node)) =
         free.next_if(|(clears, _)| room < wanted.members || (from != Millis::NEVER && *clears <= from))
     {
         let holds = (wanted.on)(node);
         (from, room) = (clears, room + holds);
+        let Some(node) = node else { continue };
         taken.push_back((node, holds));
-        while let Some((_, holds)) = taken.front().filter(|(_, holds)| room - holds >= wanted.members) {
-            room -= holds;
+        taken_room += holds;
+        while let Some((_, holds)) = taken.front().filter(|(_, holds)| taken_room - holds >= wanted.members) {
+            taken_room -= holds;
             taken.pop_front();
         }
     }
-    (room >= wanted.members).then(|| (from, taken.into_iter().filter_map(|(node, _)| node).collect()))
+    (room >= wanted.members).then(|| (from, taken.into_iter().map(|(node, _)| node).collect()))
 }
 
 /// The first gap between reservations in which enough nodes are free for `time`.
@@ -275,20 +280,12 @@ fn first_gap(
         let named: BTreeSet<NodeId> =
             taken.iter().flat_map(|reservation| reservation.nodes.iter().copied()).collect();
         // Nodes that do not exist yet have no id, so only their number counts.
-        let mut unnamed: usize = taken.iter().map(|reservation| reservation.unnamed).sum();
-        let open = free.iter().rev().filter(|(clears, node)| {
-            *clears <= from
-                && match node {
-                    Some(node) => !named.contains(node),
-                    None if unnamed > 0 => {
-                        unnamed -= 1;
-                        false
-                    }
-                    None => true,
-                }
-        });
+        let unnamed: usize = taken.iter().map(|reservation| reservation.unnamed).sum();
+        let in_time = free.iter().rev().filter(|(clears, _)| *clears <= from).map(|(_, node)| node);
+        let existing = in_time.clone().filter(|node| node.is_some_and(|node| !named.contains(&node)));
+        let new = in_time.filter(|node| node.is_none()).skip(unnamed);
         let (mut nodes, mut room) = (Vec::new(), 0);
-        for (_, node) in open {
+        for node in existing.chain(new) {
             nodes.extend(*node);
             room += (wanted.on)(*node);
             if room >= wanted.members {
@@ -339,7 +336,8 @@ mod tests {
         let gap = |count, time| first_gap(&nodes, &made, whole(count), Millis(time));
         assert_eq!(gap(1, 100), Some((Millis(0), ids(&[1]))));
         assert_eq!(gap(2, 5), Some((Millis(0), ids(&[2, 1]))));
-        assert_eq!(gap(2, 6), Some((Millis(9), ids(&[2]))), "with one node that does not exist yet");
+        assert_eq!(gap(2, 6), Some((Millis(9), ids(&[2, 1]))), "existing nodes come first");
+        assert_eq!(gap(3, 6), Some((Millis(9), ids(&[2, 1]))), "with one node that does not exist yet");
         assert_eq!(gap(4, 1), None);
     }
 }

@@ -44,6 +44,37 @@ fn a_gang_requests_all_missing_nodes_and_starts_when_all_are_ready() {
 }
 
 #[test]
+fn a_gang_keeps_its_idle_nodes_while_the_missing_one_boots() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(PoolSettings {
+        idle_time_before_scale_down: Millis::seconds(10),
+        ..pool("main", 4, 0, 9)
+    });
+    cluster.automatic = false;
+    cluster.send(ClientCommand::Submit(Box::new(gang("first", 2, Need::WholeNode))));
+    cluster.sync_all();
+    cluster.send(ClientCommand::Cancel(select("first", None)));
+    cluster.advance(Millis::seconds(30));
+    cluster.sync_all();
+    cluster.boot(NodeId(1));
+    cluster.boot(NodeId(2));
+    cluster.sync_all();
+    // The gang arrives in the pass in which the idle time ends.
+    cluster.send(ClientCommand::Submit(Box::new(gang("train", 3, Need::WholeNode))));
+    cluster.advance(Millis::seconds(10));
+    cluster.sync_all();
+    assert!(cluster.releasing.is_empty(), "{}", cluster.layout());
+    cluster.automatic = true;
+    cluster.run_effects();
+    insta::assert_snapshot!(cluster.layout(), @r"
+    n1 Ready free 0: train/0
+    n2 Ready free 0: train/1
+    n3 Ready free 0: train/2
+    ");
+    cluster.check();
+}
+
+#[test]
 fn a_gang_requests_no_nodes_if_it_cannot_get_all() {
     let mut cluster = ManualCluster::new();
     cluster.apply_pool(pool("main", 4, 0, 2));

@@ -51,7 +51,7 @@ impl NaiveReservations {
     }
 
     /// The earliest time at which nodes with room for all members are free together for so long. Of the nodes that are
-    /// free by then, those that are free last are reserved.
+    /// free by then, the existing ones that are free last are reserved, and new ones for the rest.
     pub(crate) fn earliest(
         &self,
         free: &[NodeAvailability],
@@ -88,6 +88,7 @@ impl NaiveReservations {
                 open.truncate(enough(&open)?);
                 open.reverse();
             }
+            open.sort_by_key(Option::is_none);
             open.truncate(enough(&open)?);
             return Some(NaiveReservation { from, to: from.after(time), nodes: open });
         }
