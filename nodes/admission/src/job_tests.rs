@@ -81,6 +81,18 @@ fn scheduling_settings_are_taken_from_the_job() {
 }
 
 #[test]
+fn a_grace_period_is_a_duration_of_up_to_a_day() {
+    let grace = |written: Value| {
+        let read = read_one(request(job(json!({"tidegate": {"grace_period": written}}))));
+        read.ok().map(|read| read.submit.grace)
+    };
+    for written in [json!(110), json!(110.0), json!("110"), json!("110s"), json!("1m50s")] {
+        assert_eq!(grace(written), Some(Millis::seconds(110)));
+    }
+    assert_eq!([json!("25h"), json!(86_401), json!(-1), json!("soon")].map(grace), [None; 4]);
+}
+
+#[test]
 fn only_a_job_that_says_continue_survives_silence() {
     let read = |settings| read_one(request(job(json!({"tidegate": settings})))).unwrap();
     let (silent, explicit) = (read(json!({})), read(json!({"on_disconnect": "continue"})));

@@ -160,6 +160,15 @@ impl<'a> Field<'a> {
             .ok_or_else(|| self.invalid("a duration such as 90s, 45m or 1h30m; a bare number is seconds"))
     }
 
+    /// Up to `most` seconds: all that [`Field::integer`] takes, or text such as `1h30m`.
+    pub(crate) fn seconds(&self, most: i64) -> Result<i64, SpecError> {
+        let with_units = || i64::try_from(self.duration(0).ok()?).ok().filter(|seconds| *seconds <= most);
+        self.integer(0, most).ok().or_else(with_units).ok_or_else(|| {
+            let limit = if most < MAX_SECONDS as i64 { format!(", up to {most}") } else { String::new() };
+            self.invalid(format!("a duration such as 90s, 45m or 1h30m; a bare number is seconds{limit}"))
+        })
+    }
+
     /// A date or a date with a time, as written.
     pub(crate) fn moment(&self) -> Result<String, SpecError> {
         let text = self.text()?;

@@ -210,7 +210,7 @@ impl PoolSpec {
             min_instances: fields.read("min_instances", |field| field.count(0))?,
             max_instances: fields.read("max_instances", |field| field.count(0))?,
             idle_time_before_scale_down: fields
-                .read("idle_time_before_scale_down", |field| field.integer(0, MAX_SECONDS as i64))?
+                .read("idle_time_before_scale_down", |field| field.seconds(MAX_SECONDS as i64))?
                 .map(i64::unsigned_abs),
             tags: fields.read("tags", tags)?,
             identity: fields.read("identity", PoolIdentity::read)?,

@@ -159,7 +159,9 @@ impl TidegateSettings {
         Ok(TidegateSettings {
             retries: number("retries", 1000)?.and_then(|n| u32::try_from(n).ok()).unwrap_or_default(),
             on_disconnect: fields.read("on_disconnect", |field| field.choice(&words, str::to_lowercase))?,
-            grace_period: number("grace_period", 86_400)?.and_then(|n| u32::try_from(n).ok()),
+            grace_period: fields
+                .read("grace_period", |field| field.seconds(86_400))?
+                .and_then(|n| u32::try_from(n).ok()),
             priority: number("priority", 100)?.and_then(|n| u8::try_from(n).ok()),
             team: fields.read("team", |field| field.name("the name of a team"))?,
             after: fields.read("after", after::read_all)?.unwrap_or_default(),

@@ -207,6 +207,7 @@ fn a_pool_has_azure_mls_defaults() {
         vms("")["scaleSettings"],
         json!({"maxNodeCount": 4, "minNodeCount": 0, "nodeIdleTimeBeforeScaleDown": "PT2M"})
     );
+    assert_eq!(vms("idle_time_before_scale_down: 10m"), vms("idle_time_before_scale_down: 600"));
     assert_eq!(
         vms("idle_time_before_scale_down: 0")["scaleSettings"],
         json!({"maxNodeCount": 4, "minNodeCount": 0})
