@@ -58,6 +58,7 @@ fn a_gang_keeps_its_idle_nodes_while_the_missing_one_boots() {
     cluster.sync_all();
     cluster.boot(NodeId(1));
     cluster.boot(NodeId(2));
+    cluster.run_effects();
     cluster.sync_all();
     // The gang arrives in the pass in which the idle time ends.
     cluster.send(ClientCommand::Submit(Box::new(gang("train", 3, Need::WholeNode))));
