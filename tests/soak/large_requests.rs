@@ -48,6 +48,12 @@ fn request(cluster: &TestCluster, line: &str, body: &[u8]) -> Result<ApiResponse
     cluster.long_request(line, &[("Host", &cluster.address().to_string()), ("Authorization", &bearer)], body)
 }
 
+fn peak_kib(cluster: &TestCluster) -> Result<usize> {
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.server_pid().context("no server")?))?;
+    let peak = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default();
+    Ok(peak.split_whitespace().nth(1).context("no peak")?.parse()?)
+}
+
 /// Sends the bodies at once, and prints the statuses and the server's peak memory so far.
 fn send_all(
     cluster: &TestCluster,
@@ -64,10 +70,8 @@ fn send_all(
     });
     statuses.sort_unstable();
     cluster.tidegate(["status"])?.succeeded().with_context(|| format!("after {what}: {}", cluster.log()))?;
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.server_pid().context("no server")?))?;
-    let peak = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default();
-    println!("{what}: {statuses:?} in {:.1?}; {peak}", begun.elapsed());
-    let kib: usize = peak.split_whitespace().nth(1).context("no peak")?.parse()?;
+    let kib = peak_kib(cluster)?;
+    println!("{what}: {statuses:?} in {:.1?}; peak {kib} KiB", begun.elapsed());
     ensure!(kib < MIB, "{what}: the server has used more than 1 GiB");
     ensure!(!statuses.contains(&500) && statuses.iter().any(|status| (200..500).contains(status)), "{what}");
     Ok(())
@@ -104,4 +108,18 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
     let folder: Value = request(&cluster, "POST /api/v1/folders", &archive)?.json()?;
     let code = folder["path"].as_str().with_context(|| folder.to_string())?;
     send_all(&cluster, "a large folder as code", "POST /api/v1/runs", |_| with_code(code).into())
+}
+
+#[test]
+fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
+    let (cluster, archive) = (TestCluster::up()?, archive("200")?);
+    let mut peaks = Vec::new();
+    for _ in 0..12 {
+        // These keep many threads of the server alive.
+        send_all(&cluster, "empty folders", "POST /api/v1/folders", |_| vec![0; 10_240])?;
+        ensure!(request(&cluster, "POST /api/v1/folders", &archive)?.status == 201);
+        peaks.push(peak_kib(&cluster)?);
+    }
+    ensure!(peaks[11] < peaks[0] * 7 / 5, "the peak grows with each folder: {peaks:?} KiB");
+    Ok(())
 }

@@ -37,7 +37,11 @@ pub(crate) async fn upload(
     let stored = store_body(&app, &request, body, ("an uploaded folder", limit), async |mut reader| {
         let memory = app.memory.unpack(reader.peek().await?, request.headers()).await?;
         // The thread keeps the memory, since it goes on if the client disconnects.
-        blocking(move || store.put_archive(reader, limit).inspect(|_| drop(memory))).await
+        blocking(move || {
+            let _memory = memory;
+            on_own_thread(move || store.put_archive(reader, limit))?.map_err(ApiError::from)
+        })
+        .await
     })
     .await?;
     app.controller.blobs().spread(&stored.contents).await?;
@@ -48,6 +52,13 @@ pub(crate) async fn upload(
         bytes: stored.bytes,
     };
     Ok(HttpResponse::Created().json(folder))
+}
+
+/// The allocator keeps freed memory for a thread until it ends. Each thread of a pool would hold that of a list of files,
+/// outside the budget.
+fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+    let thread = std::thread::Builder::new().spawn(work).map_err(problem::internal)?;
+    thread.join().map_err(|_| problem::internal("the thread that unpacks the archive has panicked"))
 }
 
 impl From<ArchiveError> for ApiError {
