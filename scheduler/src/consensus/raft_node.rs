@@ -14,9 +14,12 @@ use crate::limits::Limits;
 use crate::stored::Unreadable;
 use crate::time::Millis;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{Config, RawNode, SnapshotStatus, StateRole};
+use raft::{Config, ProgressState, RawNode, SnapshotStatus, StateRole};
 use std::collections::{BTreeSet, VecDeque};
 use thiserror::Error;
+
+/// The most bytes of entries that stay in memory for a snapshot whose transfer does not end.
+const TRANSFER_BYTES: u64 = 1 << 30;
 
 /// What a controller reads back from its disk when it starts.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -316,11 +319,22 @@ impl Consensus {
             let dropped = self.node.store().dropped();
             let behind =
                 self.node.raft.prs().iter().any(|(_, other)| other.recent_active && other.matched < dropped);
+            let sent = self.node.raft.prs().iter().filter_map(|(_, other)| match other.state {
+                ProgressState::Snapshot => Some(other.pending_snapshot),
+                // The snapshot has arrived, but the follower has not confirmed it yet.
+                ProgressState::Probe if other.recent_active && other.matched < dropped => {
+                    other.next_idx.checked_sub(1)
+                }
+                ProgressState::Probe | ProgressState::Replicate => None,
+            });
+            let sent = sent.filter(|sent| *sent >= dropped).min().unwrap_or(index);
             let store = self.node.mut_store();
             // Entries after the snapshot that a follower waits for must stay. Otherwise that snapshot is outdated
             // when it is ready.
             let last = if behind { index.min(store.snapshot_reaches()) } else { index };
-            store.trim(last, limits.lagging_bytes.max(keep));
+            // A newer snapshot may be saved while an older one is on its way.
+            store.trim(last.min(sent), limits.lagging_bytes.max(keep));
+            store.trim(last, limits.lagging_bytes.max(keep).max(TRANSFER_BYTES));
             floor = floor.min(slowest.unwrap_or(index));
         }
         self.node.mut_store().trim(floor, keep);

@@ -219,14 +219,13 @@ impl ControllerPair {
     }
 }
 
-/// The bug: snapshots were made again and again. While one was written, the log entries after it were dropped from memory.
-#[test]
-fn a_new_controller_needs_few_snapshots() {
+/// A leader that keeps no applied entries, and a controller that has just been added.
+fn joining_pair(entries_per_snapshot: u64) -> ControllerPair {
     let limits = Limits {
         tail_bytes: 1,
         replicated_tail_bytes: 1,
         lagging_bytes: 1,
-        entries_per_snapshot: 1_000_000,
+        entries_per_snapshot,
         ..Limits::default()
     };
     let mut pair = ControllerPair {
@@ -242,6 +241,25 @@ fn a_new_controller_needs_few_snapshots() {
     pair.grow_log();
     let command = ClientCommand::AddController { voter: true, replaces: None };
     pair.step(1, Input::Client { token: ClientToken(0), key: None, command });
+    pair
+}
+
+#[test]
+fn a_snapshot_that_travels_while_newer_ones_are_saved_is_enough() {
+    let mut pair = joining_pair(10);
+    for _ in 0..10 {
+        pair.grow_log();
+        pair.finish_snapshot();
+    }
+    pair.deliver_snapshot();
+    pair.advance(500);
+    assert_eq!(pair.applied(2), pair.applied(1));
+}
+
+/// The bug: snapshots were made again and again. While one was written, the log entries after it were dropped from memory.
+#[test]
+fn a_new_controller_needs_few_snapshots() {
+    let mut pair = joining_pair(1_000_000);
     let votes = |pair: &ControllerPair| pair.cores[&1].members().voters.contains(&2);
     for _ in 0..20 {
         // The log grows while a snapshot is written, and while it is sent.
