@@ -86,6 +86,12 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     });
     if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
         growth_limits(&state, present.moment(), (found.pool, pool), lacks, &mut of_growth);
+        // A gang that stayed incomplete has a back-off of its own.
+        for reason in &mut of_growth {
+            if let Blocker::BootFailed { retry_in_ms, .. } | Blocker::Scarce { retry_in_ms, .. } = reason {
+                *retry_in_ms = found.gang_at().since(present.now()).0.max(*retry_in_ms);
+            }
+        }
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {

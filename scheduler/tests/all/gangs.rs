@@ -3,6 +3,7 @@
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, Scheduling, Submit};
 use tidegate_scheduler::event::{Ending, What};
+use tidegate_scheduler::forecast::{self, Blocker, Fork};
 use tidegate_scheduler::ids::{ContentId, NodeId};
 use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::{Gang, Scarcity, Topology};
@@ -180,6 +181,12 @@ fn an_incomplete_gang_requests_nodes_at_growing_intervals() {
         }
     }
     assert!((4..=16).contains(&made), "{made} nodes were created in an hour");
+    let (id, waiting) = cluster.core.state().find_run("default", "train").expect("the run waits");
+    let pause = waiting.gang_at().since(cluster.core.cluster_now()).0;
+    let reasons = forecast::explain(Fork::of(&cluster.core), id).reasons;
+    let names_it =
+        |reason: &_| matches!(reason, Blocker::BootFailed { retry_in_ms, .. } if *retry_in_ms == pause);
+    assert!(pause > 0 && reasons.iter().any(names_it), "the next try is in {pause} ms: {reasons:?}");
     cluster.check();
 }
 
