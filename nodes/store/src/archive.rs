@@ -12,7 +12,9 @@ mod zip_file;
 #[cfg(test)]
 mod tests;
 
-use std::io::{Cursor, Read, Seek};
+use std::io::{self, Cursor, Read, Seek};
+
+use flate2::read::MultiGzDecoder;
 
 pub use error::ArchiveError;
 pub use store_files::StoredFolder;
@@ -22,6 +24,8 @@ use entries::ArchiveEntries;
 
 /// The largest zip file, in bytes. Its list of files is kept in memory.
 const MAX_ZIP_BYTES: u64 = 1 << 30;
+/// The most bytes after the end of a compressed tar file.
+const MAX_PADDING_BYTES: u64 = 16 << 20;
 
 /// Where the content of an archive goes.
 pub trait ArchiveStore {
@@ -64,9 +68,23 @@ pub fn read_archive(
             zip_file::read(kept, &mut entries, store)?;
         }
         [0x1f, 0x8b, ..] => {
-            tar_file::read(flate2::read::MultiGzDecoder::new(archive), &mut entries, store)?;
+            let mut tar = MultiGzDecoder::new(archive);
+            tar_file::read(&mut tar, &mut entries, store)?;
+            check_gzip(tar)?;
         }
         _ => tar_file::read(&mut archive, &mut entries, store)?,
     }
     entries.into_tree()
+}
+
+/// Reads on to the checksum, which follows the padding of the tar file.
+fn check_gzip(mut rest: MultiGzDecoder<impl Read>) -> Result<(), ArchiveError> {
+    match io::copy(&mut rest.by_ref().take(MAX_PADDING_BYTES), &mut io::sink()) {
+        Ok(MAX_PADDING_BYTES) => {
+            Err(ArchiveError::Broken("too much follows the end of the tar file".to_owned()))
+        }
+        // Without a header the last checksum was right. bsdtar writes zeros after it.
+        Err(error) if rest.header().is_some() => Err(ArchiveError::broken(error)),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }

@@ -22,7 +22,11 @@ pub(super) fn read(
     let mut is_first = true;
     for entry in archive.entries().map_err(ArchiveError::broken)? {
         let entry = entry.map_err(|error| {
-            if is_first { ArchiveError::Unknown(error.to_string()) } else { ArchiveError::broken(error) }
+            // The error may quote the bytes of a header.
+            let text = error.to_string();
+            let is_readable = text.chars().all(|letter| matches!(letter, ' '..='~'));
+            let text = if is_readable { text } else { "a header is not valid".to_owned() };
+            if is_first { ArchiveError::Unknown(text) } else { ArchiveError::Broken(text) }
         })?;
         is_first = false;
         left.set(u64::MAX);
@@ -56,6 +60,10 @@ fn add(
     let (size, kind) = (entry.size(), entry.header().entry_type());
     let refuse = |reason| Err(ArchiveError::entry(&name, reason));
     match kind {
+        // The `tar` crate would take the map of such a file for its content.
+        EntryType::Regular if is_pax_sparse(&mut entry)? => {
+            refuse("it is a sparse file in pax format; use `tar --format=gnu`")
+        }
         // Old archives mark folders only by their names.
         EntryType::Regular if size == 0 && name.ends_with(b"/") => entries.add_folder(&name),
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
@@ -74,4 +82,9 @@ fn add(
         EntryType::XGlobalHeader => Ok(()),
         _ => refuse("a folder can have only files, folders and links"),
     }
+}
+
+fn is_pax_sparse(entry: &mut Entry<'_, impl Read>) -> Result<bool, ArchiveError> {
+    let keys = entry.pax_extensions().map_err(ArchiveError::broken)?;
+    Ok(keys.into_iter().flatten().flatten().any(|key| key.key_bytes().starts_with(b"GNU.sparse.")))
 }

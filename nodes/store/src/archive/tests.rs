@@ -146,6 +146,30 @@ fn other_and_incomplete_files_are_refused() {
 }
 
 #[test]
+fn a_damaged_tar_gz_file_never_gives_another_folder() {
+    let (tar, whole) = (sample(), read(&sample()).unwrap());
+    let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+    gz.write_all(&tar).unwrap();
+    let gz = gz.finish().unwrap();
+    for at in 0..gz.len() {
+        assert!(read(&gz[..at]).is_err(), "cut at {at}");
+        let mut flipped = gz.clone();
+        flipped[at] ^= 1;
+        assert!(read(&flipped).ok().is_none_or(|tree| tree == whole), "flipped at {at}");
+    }
+    for zeros in [1, 9000] {
+        assert_eq!(read(&[gz.clone(), vec![0; zeros]].concat()).unwrap(), whole, "as bsdtar pads");
+    }
+}
+
+#[test]
+fn refusals_of_other_formats_are_readable() {
+    let sparse = [(EntryType::XHeader, "x", "", 0o644, &b"22 GNU.sparse.major=1\n"[..]), file("a", b"map")];
+    assert!(read(&tar_of(&sparse)).unwrap_err().to_string().contains("--format=gnu"));
+    assert!(read(&[0xfd; 2000]).unwrap_err().to_string().is_ascii());
+}
+
+#[test]
 fn size_limits_hold_for_compressed_files_and_headers() {
     let zeros = vec![0; 2 << 20];
     for large in [
