@@ -9,7 +9,7 @@ use std::{
     time::{Instant, SystemTime},
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Pid;
 use tidegate_os::{clock::boot_us, env_vars, unix_user::RunUser};
 
 use super::{
@@ -150,23 +150,6 @@ impl RunControl {
         };
         // Listed first: what a handler of the signal starts must not get it too.
         let others = terminate::processes_of(pid, self.group.as_deref(), self.mark.as_deref());
-        let (tees, mut rest): (Vec<Pid>, Vec<Pid>) =
-            others.iter().flatten().partition(|one| terminate::is_tee(**one));
-        if (!tees.is_empty() || rest.iter().copied().any(terminate::is_timeout)) && rest.contains(&pid) {
-            // A signal to the group would reach those that are spared. The shell comes first, or it would start its next command.
-            rest.sort_by_key(|one| *one != pid);
-            return terminate::outside_groups(&rest, &[]);
-        }
-        group_signal(pid, Signal::TERM)?;
-        // A stopped process handles SIGTERM only after SIGCONT.
-        group_signal(pid, Signal::CONT)?;
-        terminate::outside_groups(&others?, &[pid])
-    }
-}
-
-fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
-    match kill_process_group(pid, signal) {
-        Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-        Err(error) => Err(error.into()),
+        terminate::all(&[pid], others)
     }
 }

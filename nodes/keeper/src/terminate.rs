@@ -1,10 +1,10 @@
-//! SIGTERM for the processes of a run that a signal to its process group misses: those below `timeout` or `setsid`, and daemons.
+//! One SIGTERM for each process of a run, also for those outside its process group: below `timeout` or `setsid`, and daemons.
 
 use std::{fs, io};
 
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, getpgid, getpid, kill_process},
+    process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_group},
 };
 use tidegate_os::env_vars;
 
@@ -46,7 +46,7 @@ fn is_launcher_of_ranks(pid: i32) -> bool {
 }
 
 /// Whether a process is a `tee` that reads a pipe. It ends by itself after the writer, whose last lines it must pass on.
-pub(super) fn is_tee(pid: Pid) -> bool {
+fn is_tee(pid: Pid) -> bool {
     let pid = pid.as_raw_nonzero();
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"tee\n")
         && fs::read_link(format!("/proc/{pid}/fd/0"))
@@ -55,7 +55,7 @@ pub(super) fn is_tee(pid: Pid) -> bool {
 
 /// Whether a process is a `timeout`, which ends with its program. With SIGTERM it would send a second one to that program, end
 /// a `tee` below it, and shorten the grace period to its `--kill-after`.
-pub(super) fn is_timeout(pid: Pid) -> bool {
+fn is_timeout(pid: Pid) -> bool {
     fs::read(format!("/proc/{}/comm", pid.as_raw_nonzero())).is_ok_and(|name| name == b"timeout\n")
 }
 
@@ -69,13 +69,36 @@ pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     Ok(more.into_iter().filter_map(Pid::from_raw).collect())
 }
 
-/// Sends SIGTERM to these processes, except for this one, for those in process groups that have had it, and for each
-/// `timeout`: a second signal can interrupt a program that saves its work.
+/// Sends SIGTERM to the process groups of `leaders` and to all `listed` processes, but to no `tee` or `timeout`.
 ///
 /// # Errors
 ///
-/// The last refusal of the system. All other processes have got the signal.
-pub fn outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
+/// That of the list, or a refusal of the system. All other processes have got the signal.
+pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
+    let (tees, mut rest): (Vec<Pid>, Vec<Pid>) = listed.iter().flatten().partition(|one| is_tee(**one));
+    // A signal to a group would reach those that are spared.
+    let spares = !tees.is_empty() || rest.iter().copied().any(is_timeout);
+    let groups: Vec<Pid> =
+        leaders.iter().copied().filter(|leader| !(spares && rest.contains(leader))).collect();
+    let mut result = listed.map(drop);
+    for group in &groups {
+        result = result.and(group_signal(*group, Signal::TERM)).and(group_signal(*group, Signal::CONT));
+    }
+    // A shell comes first, or it would start its next command.
+    rest.sort_by_key(|one| !leaders.contains(one));
+    result.and(outside_groups(&rest, &groups))
+}
+
+fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
+    match kill_process_group(pid, signal) {
+        Ok(()) | Err(Errno::SRCH) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Sends SIGTERM to these processes, except for this one, for those in process groups that have had it, and for each
+/// `timeout`: a second signal can interrupt a program that saves its work.
+fn outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
     let is_missed = |pid: &&Pid| {
         **pid != getpid()
             && !is_timeout(**pid)

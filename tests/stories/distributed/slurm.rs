@@ -53,3 +53,18 @@ fn tasks_of_a_cancelled_run_can_save_their_work() -> Result<()> {
     ensure!(said.stdout.matches("saved\n").count() == 2, "{said}");
     Ok(())
 }
+
+#[test]
+fn ranks_below_timeout_get_one_sigterm_and_keep_their_tee() -> Result<()> {
+    let said = on_cluster(
+        r#"mkfifo ../begun; exec 3<>../begun
+        echo "import signal as s; t = [s.SIGTERM]; s.pthread_sigmask(s.SIG_BLOCK, t)
+print(file=open('$PWD/../begun', 'w'), flush=True); s.sigwaitinfo(t); print('second:', s.sigtimedwait(t, 0.2))" > rank.py
+        echo "{name: ranks, code: ., compute: lab, resources: {instance_count: 2}, distribution: {type: pytorch},
+          command: exec timeout 1h sh -c 'python3 rank.py | tee log'}" > job.yml
+        tidegate submit job.yml >&2
+        read -u 3; read -u 3; tidegate cancel ranks >&2; tidegate run wait ranks >&2 || tidegate logs ranks --all"#,
+    )?;
+    ensure!(said.stdout.matches("second: None\n").count() == 2, "{said}");
+    Ok(())
+}

@@ -145,10 +145,8 @@ impl Processes {
             return;
         }
         let others = terminate::family(std::process::id().cast_signed(), Vec::new());
-        self.signal(Signal::TERM);
-        self.signal(Signal::CONT);
         let groups: Vec<Pid> = self.running.keys().copied().collect();
-        if let Err(error) = others.and_then(|others| terminate::outside_groups(&others, &groups)) {
+        if let Err(error) = terminate::all(&groups, others) {
             tracing::warn!(%error, "cannot signal all processes that the ranks have started");
         }
     }
@@ -161,11 +159,7 @@ impl Processes {
     }
 
     pub(super) fn kill(&self) {
-        self.signal(Signal::KILL);
-    }
-
-    fn signal(&self, signal: Signal) {
-        self.running.keys().for_each(|pid| signal_group(*pid, signal));
+        self.running.keys().for_each(|pid| signal_group(*pid, Signal::KILL));
     }
 }
 
