@@ -91,14 +91,15 @@ async fn supervise(supervisor: Rc<Supervisor>, number: u32) {
     }
 }
 
-/// Changes the HTTP address of the first controller if another one is given.
+/// Changes the HTTP address of the first remaining controller if none has the given one.
 fn with_http_address(
     mut cluster_file: ClusterFile,
     http: Option<SocketAddr>,
     folder: &Path,
 ) -> anyhow::Result<ClusterFile> {
-    if let (Some(http), Some(slot)) = (http.filter(|http| http.port() != 0), cluster_file.slot(1))
-        && slot.http != http
+    if let Some(http) = http.filter(|http| http.port() != 0)
+        && cluster_file.active_slots().all(|slot| slot.http != http)
+        && let Some(slot) = cluster_file.seats.iter_mut().find(|slot| !slot.removed)
     {
         slot.http = http;
         cluster_file.save(folder)?;
@@ -175,4 +176,19 @@ async fn wait_until_up(supervisor: &Supervisor) -> Result<String, CliError> {
         tokio::time::sleep(POLL_PAUSE).await;
     }
     Ok(pool)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_given_address_is_served_after_the_first_controller_was_removed() {
+        let (folder, address) =
+            (tempfile::tempdir().unwrap(), |port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let mut file = ClusterFile::create(folder.path(), 3, address(0)).unwrap();
+        file.seats[0].removed = true;
+        with_http_address(file, Some(address(80)), folder.path()).unwrap();
+        assert_eq!(ClusterFile::load(folder.path()).unwrap().unwrap().seats[1].http, address(80));
+    }
 }
