@@ -227,7 +227,12 @@ fn a_machine_can_leave_after_the_only_controller_was_replaced() {
     home.run("controller add --out c2.join").ok();
     let c2 = start("c2", at[1], "c2.join");
     home.until("controller list -o json", |list| table(list) == voters(&[1, 2]));
-    home.run("controller remove 1").ok();
+    home.run("controller add --replaces 1 --out c3.join").ok();
+    let both = home.run("controller remove 3");
+    assert!(
+        both.code == 0 && both.err.contains("c1, which c3 was to replace, will be removed too"),
+        "{both:?}"
+    );
     assert_eq!(c1.ended(), 0);
     login(&c2.server);
     home.run("submit job.yml --wait").ok();

@@ -3,6 +3,7 @@
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
+use crate::prompt;
 use crate::table::table;
 use anyhow::Context as _;
 use clap::Args;
@@ -116,6 +117,15 @@ struct NewLeader {
 impl ControllerRemoveArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut others = client.controllers()?.items;
+        if let Some(old) = left_without_successor(&others, self.id) {
+            note(format_args!(
+                "warning: c{old}, which c{} was to replace, will be removed too, unless it first gets another successor",
+                self.id
+            ));
+            if prompt::confirm("A removal cannot be undone. Go on?")? == Some(false) {
+                return Err(CliError::Usage("nothing was changed".to_owned()));
+            }
+        }
         others.retain(|other| other.id != self.id);
         client.remove_controller(self.id)?;
         warn_of_two(&others);
@@ -126,6 +136,14 @@ impl ControllerRemoveArgs {
         ));
         format.print(&RemovedController { id: self.id, removing: true }, |_| String::new())
     }
+}
+
+/// The leaving controller that waits for this one alone.
+fn left_without_successor(all: &[ControllerView], id: u64) -> Option<u64> {
+    let stays = |it: &&ControllerView| it.role != ControllerRole::Leaving;
+    let old = all.iter().filter(stays).find(|it| it.id == id)?.replaces?;
+    let successors = all.iter().filter(stays).filter(|it| it.replaces == Some(old));
+    (successors.count() == 1 && all.iter().any(|it| it.id == old)).then_some(old)
 }
 
 impl ControllerLeadArgs {
