@@ -90,7 +90,7 @@ pub(crate) fn plan_ahead(
             scale::drain(situation, index.pool_nodes(*id), &mut plan);
             continue;
         }
-        let limit = limits.of(situation, (index, &mut growth), pool.workspace);
+        let limit = limits.of(situation, (index, &mut growth), pool.workspace, &plan.over_quota);
         let (queues, nodes) = index.parts_mut();
         let mut unplaced = Unplaced::default();
         if let Some(queue) = queues.get(id).filter(|_| !pool.deleting) {

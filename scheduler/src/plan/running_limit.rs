@@ -7,7 +7,7 @@ use super::node_count::elements_per_node;
 use super::pass::Situation;
 use super::pool_growth::Growth;
 use crate::demand::Demand;
-use crate::ids::{RunId, WorkspaceId};
+use crate::ids::{NodeId, RunId, WorkspaceId};
 use crate::index::{DemandBounds, Index, PoolNodes};
 use crate::policy::Topology;
 use crate::state::State;
@@ -15,7 +15,7 @@ use crate::state::pools::Pool;
 use crate::state::runs::Band;
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many more elements a workspace may run, and the gang for which some are reserved.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,6 +70,7 @@ impl RunningLimits {
         situation: &Situation<'_>,
         (index, growth): (&Index, &mut Growth<'_>),
         workspace: WorkspaceId,
+        released: &BTreeSet<NodeId>,
     ) -> &mut RunningLimit {
         self.0.entry(workspace).or_insert_with(|| {
             let state = situation.state;
@@ -78,8 +79,9 @@ impl RunningLimits {
             };
             // A workspace that may run nothing more has nothing to reserve.
             let most = limits.limits.max_running.filter(|_| limits.room() > 0);
-            let gang =
-                most.and_then(|most| gang_to_reserve_for(situation, (index, growth), (workspace, most)));
+            let gang = most.and_then(|most| {
+                gang_to_reserve_for(situation, (index, growth), (workspace, most), released)
+            });
             RunningLimit { all: limits.room(), gang }
         })
     }
@@ -92,16 +94,22 @@ pub(crate) fn reserved_for_gang(
     workspace: WorkspaceId,
 ) -> Option<(RunId, u32)> {
     let most = situation.state.workspace_of(workspace)?.limits.max_running?;
-    let gang = gang_to_reserve_for(situation, (index, &mut Growth::of(situation)), (workspace, most))?;
+    let gang = gang_to_reserve_for(
+        situation,
+        (index, &mut Growth::of(situation)),
+        (workspace, most),
+        &BTreeSet::new(),
+    )?;
     Some((gang.run, gang.members))
 }
 
 /// The first gang of a workspace that has waited long and would start but for this limit. A gang that lacks nodes
-/// waits for those: other runs are not in its way.
+/// waits for those: other runs are not in its way. Nodes that this pass has `released` do not count.
 fn gang_to_reserve_for(
     situation: &Situation<'_>,
     (index, growth): (&Index, &mut Growth<'_>),
     (workspace, most): (WorkspaceId, u32),
+    released: &BTreeSet<NodeId>,
 ) -> Option<WaitingGang> {
     let state = situation.state;
     let mut found: Option<WaitingGang> = None;
@@ -118,7 +126,8 @@ fn gang_to_reserve_for(
             }
             // A larger gang may wait for new nodes where the least one is scattered.
             let demand = if demands.is_item() { least } else { Demand { topology: Topology::Any, ..least } };
-            let fits = fits_pool(situation, (pool, index.pool_nodes(id)), &demand, growth.nodes(id, pool));
+            let fits =
+                fits_pool(situation, (pool, index.pool_nodes(id)), &demand, growth.nodes(id, pool), released);
             if fits
                 && demands.is_item()
                 && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= situation.now)
@@ -139,8 +148,10 @@ fn fits_pool(
     (pool, nodes): (&Pool, Option<&PoolNodes>),
     demand: &Demand,
     growth: u64,
+    released: &BTreeSet<NodeId>,
 ) -> bool {
-    let excluded = excluded_nodes(situation, pool, nodes);
+    let mut excluded = excluded_nodes(situation, pool, nodes);
+    excluded.extend(released);
     let there = nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
     if there >= demand.members {
         // There are enough nodes, if they are near enough to each other. It is unknown whether others would be.
