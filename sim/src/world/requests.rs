@@ -237,6 +237,10 @@ impl SimulatedWorld {
             }
             return;
         }
+        // This refusal is in no log, so a later attempt may succeed. A real client has closed the earlier one's connection.
+        if answer == Err(Refusal::NotUpgraded) && request.attempt != attempt {
+            return;
+        }
         self.preferred.insert(client, by);
         let is_new = !std::mem::replace(&mut request.answered, true);
         let (what, replaces) = (request.what.clone(), request.replaces);
