@@ -91,6 +91,10 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
     let run = |at, n| format!(r#"{{"job":{{"compute":"none","command":"echo {at} {n:06600}"}}}}"#);
     send_all(&cluster, "10,000 runs", batches, |at| batch((0..10_000).map(|n| run(at, n))))?;
 
+    // Up to 200,000 runs are queued now, as many as the machine has managed. Their memory is not that of requests.
+    drop(cluster);
+    let cluster = TestCluster::up()?;
+    cluster.apply("{name: none, type: amlcompute, max_instances: 0}")?;
     let blob = vec![7; 256 * MIB];
     let digest = Digest::of(&blob);
     send_all(&cluster, "blobs", &format!("PUT /api/v1/blobs/{digest}"), |_| blob.clone())?;
