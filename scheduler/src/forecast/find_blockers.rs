@@ -86,12 +86,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     });
     if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
         growth_limits(&state, present.moment(), (found.pool, pool), lacks, &mut of_growth);
-        // A gang that stayed incomplete has a back-off of its own.
-        for reason in &mut of_growth {
-            if let Blocker::BootFailed { retry_in_ms, .. } | Blocker::Scarce { retry_in_ms, .. } = reason {
-                *retry_in_ms = found.gang_at().since(present.now()).0.max(*retry_in_ms);
-            }
-        }
+        delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
@@ -370,6 +365,15 @@ fn reservations(
                 run: first.name.to_string(),
                 until_ms: (kept.from != Millis::NEVER).then(|| kept.from.since(now).0),
             });
+        }
+    }
+}
+
+/// A gang that stayed incomplete has a back-off of its own, which may outlast that of its pool.
+fn delay_retries(reasons: &mut [Blocker], back_off: Millis) {
+    for reason in reasons {
+        if let Blocker::BootFailed { retry_in_ms, .. } | Blocker::Scarce { retry_in_ms, .. } = reason {
+            *retry_in_ms = back_off.0.max(*retry_in_ms);
         }
     }
 }
