@@ -72,7 +72,12 @@ pub fn read_archive(
             tar_file::read(&mut tar, &mut entries, store)?;
             check_gzip(tar)?;
         }
-        _ => tar_file::read(&mut archive, &mut entries, store)?,
+        // Without a checksum, only the mark shows that no entry is missing.
+        _ => {
+            if !tar_file::read(&mut archive, &mut entries, store)? {
+                return Err(ArchiveError::Broken("the tar file ends before its end mark".to_owned()));
+            }
+        }
     }
     entries.into_tree()
 }

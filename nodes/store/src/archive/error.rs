@@ -10,6 +10,8 @@ pub enum ArchiveError {
     Unknown(String),
     #[error("the archive ends early or is damaged: {0}; send it again")]
     Broken(String),
+    #[error("{0}; make the zip file with deflate and without a password, or send a tar.gz file")]
+    ZipUnsupported(String),
     /// An entry that a folder cannot have.
     #[error("entry {path:?}: {reason}")]
     Entry { path: String, reason: &'static str },

@@ -12,13 +12,14 @@ use super::{ArchiveError, ArchiveStore};
 /// The most bytes of headers before one entry. The `tar` crate keeps long names and extended attributes in memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
+/// Returns whether the block that marks the end was found. The `tar` crate also stops where the input ends between entries.
 pub(super) fn read(
     archive: impl Read,
     entries: &mut ArchiveEntries,
     store: &mut dyn ArchiveStore,
-) -> Result<(), ArchiveError> {
+) -> Result<bool, ArchiveError> {
     let left = Rc::new(Cell::new(MAX_HEADER_BYTES));
-    let mut archive = Archive::new(LimitedReader { archive, left: Rc::clone(&left) });
+    let mut archive = Archive::new(LimitedReader { archive, left: Rc::clone(&left), has_ended: false });
     let mut is_first = true;
     for entry in archive.entries().map_err(ArchiveError::broken)? {
         let entry = entry.map_err(|error| {
@@ -33,18 +34,20 @@ pub(super) fn read(
         add(entry, entries, store)?;
         left.set(MAX_HEADER_BYTES);
     }
-    Ok(())
+    Ok(!archive.into_inner().has_ended)
 }
 
 /// Reads an archive up to a limit that its owner changes meanwhile.
 struct LimitedReader<R> {
     archive: R,
     left: Rc<Cell<u64>>,
+    has_ended: bool,
 }
 
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let count = self.archive.read(into)?;
+        self.has_ended |= count == 0 && !into.is_empty();
         let left = self.left.get().checked_sub(count as u64);
         self.left.set(left.ok_or_else(|| io::Error::other("the header of an entry has more than 1 MiB"))?);
         Ok(count)

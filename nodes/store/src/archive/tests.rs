@@ -146,6 +146,14 @@ fn other_and_incomplete_files_are_refused() {
 }
 
 #[test]
+fn a_tar_file_that_is_cut_never_gives_another_folder() {
+    let (tar, whole) = (sample(), read(&sample()).unwrap());
+    for at in 0..tar.len() {
+        assert!(read(&tar[..at]).ok().is_none_or(|tree| tree == whole), "cut at {at}");
+    }
+}
+
+#[test]
 fn a_damaged_tar_gz_file_never_gives_another_folder() {
     let (tar, whole) = (sample(), read(&sample()).unwrap());
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
@@ -167,6 +175,19 @@ fn refusals_of_other_formats_are_readable() {
     let sparse = [(EntryType::XHeader, "x", "", 0o644, &b"22 GNU.sparse.major=1\n"[..]), file("a", b"map")];
     assert!(read(&tar_of(&sparse)).unwrap_err().to_string().contains("--format=gnu"));
     assert!(read(&[0xfd; 2000]).unwrap_err().to_string().is_ascii());
+}
+
+#[test]
+fn a_zip_file_with_a_password_or_bzip2_is_not_called_damaged() {
+    let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    zip.start_file("a", zip::write::SimpleFileOptions::default()).unwrap();
+    let zip = zip.finish().unwrap().into_inner();
+    let listed = zip.windows(4).position(|bytes| bytes == b"PK\x01\x02").unwrap();
+    for (field, value) in [(8, 1), (10, 12)] {
+        let mut zip = zip.clone();
+        zip[listed + field] = value;
+        assert!(matches!(read(&zip), Err(ArchiveError::ZipUnsupported(_))), "{:?}", read(&zip));
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use zip::ZipArchive;
 use zip::result::ZipError;
+use zip::{CompressionMethod, ZipArchive};
 
 use super::entries::ArchiveEntries;
 use super::{ArchiveError, ArchiveStore, MAX_ZIP_BYTES, SeekableArchive};
@@ -57,6 +57,10 @@ pub(super) fn read(
         let (name, size) = (file.name_raw().to_vec(), file.size());
         if file.is_dir() {
             entries.add_folder(&name)?;
+        } else if ![CompressionMethod::STORE, CompressionMethod::DEFLATE].contains(&file.compression()) {
+            return Err(ArchiveError::ZipUnsupported(
+                "the method of compression is not supported".to_owned(),
+            ));
         } else if file.is_symlink() {
             entries.add_link(&name, file)?;
         } else {
@@ -70,6 +74,7 @@ pub(super) fn read(
 fn error(error: ZipError) -> ArchiveError {
     match error {
         ZipError::Io(error) => ArchiveError::broken(error),
+        ZipError::UnsupportedArchive(_) => ArchiveError::ZipUnsupported(error.to_string()),
         other => ArchiveError::Broken(other.to_string()),
     }
 }
