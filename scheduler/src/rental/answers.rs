@@ -55,11 +55,7 @@ impl Reconciler {
             if answered.contains(&vm.node) || self.nodes.get(&vm.node).is_some_and(|it| it.is_in_flight) {
                 continue;
             }
-            let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm {
-                vm: vm.clone(),
-                settles: now,
-                delete_at: None,
-            });
+            let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm::new(vm.clone(), now));
             known.settles = known.settles.min(now);
             if known.vm.state != VmState::Gone {
                 // EC2 lists a VM that has ended without its address.
@@ -84,7 +80,7 @@ impl Reconciler {
                 let ago = if rental.uncertain.is_some() { Millis::NEVER } else { now.since(asked) };
                 self.announce(&vm, ago);
                 let settles = now.after(pacing.settle);
-                self.vms.entry(vm.id.clone()).or_insert(KnownVm { vm, settles, delete_at: None });
+                self.vms.entry(vm.id.clone()).or_insert(KnownVm::new(vm, settles));
                 return;
             }
         };
@@ -116,7 +112,7 @@ impl Reconciler {
         let Some(known) = self.vms.get_mut(&vm) else { return };
         known.delete_at = Some(now.after(self.pacing.repeat()));
         match result {
-            Ok(true) if known.settles <= now => known.vm.state = VmState::Gone,
+            Ok(true) if known.was_settled => known.vm.state = VmState::Gone,
             Ok(_) => {}
             Err(failure) => self.delete_failure = Some((vm, failure.message)),
         }

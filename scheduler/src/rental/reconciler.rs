@@ -81,6 +81,14 @@ pub(super) struct KnownVm {
     pub(super) settles: Millis,
     /// When to ask for its deletion again; never while that call is in flight.
     pub(super) delete_at: Option<Millis>,
+    /// It had settled when its deletion was last asked for. The answer may come much later, or after a newer listing.
+    pub(super) was_settled: bool,
+}
+
+impl KnownVm {
+    pub(super) fn new(vm: ListedVm, settles: Millis) -> KnownVm {
+        KnownVm { vm, settles, delete_at: None, was_settled: false }
+    }
 }
 
 /// A node with its pool and its VMs, without leftovers.
@@ -167,7 +175,7 @@ impl Reconciler {
                 notice: None,
             };
             let settles = node.requested.after(self.pacing.settle);
-            self.vms.insert(vm.id.clone(), KnownVm { vm, settles, delete_at: None });
+            self.vms.insert(vm.id.clone(), KnownVm::new(vm, settles));
         }
     }
 
@@ -209,7 +217,7 @@ impl Reconciler {
             && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
             && let Some(known) = self.vms.get_mut(&vm.id)
         {
-            known.delete_at = Some(Millis::NEVER);
+            (known.delete_at, known.was_settled) = (Some(Millis::NEVER), known.settles <= now);
         }
     }
 

@@ -275,3 +275,36 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
     let next = step(&mut reconciler, later);
     assert_eq!((next.calls, next.events), (vec![create("b")], Vec::new()));
 }
+
+#[test]
+fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    let renting = RentingPool { zones: vec!["a".into()], boot_timeout: Millis::seconds(600) };
+    let (pools, node, poll) = ([(PoolId(1), renting)].into(), NodeId(1), Millis::seconds(5));
+    let mut reconciler = Reconciler::new(Pacing::every(poll));
+    reconciler.step(Millis(0), cluster.core.state(), &pools);
+    reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(Vec::new())));
+    reconciler.step(Millis(0), cluster.core.state(), &pools);
+    let (zone, address) = ("a".into(), String::new());
+    let vm = ListedVm { id: "i-1".into(), node, state: VmState::Live, zone, address, notice: None };
+    reconciler.answer(Millis(0), CloudAnswer::Created { node, result: Ok(vm.clone()) });
+    let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };
+    cluster.send(delete);
+    cluster.sync_all();
+
+    let step = |reconciler: &mut Reconciler, now| reconciler.step(now, cluster.core.state(), &pools);
+    let delete = CloudCall::Delete { vm: vm.id.clone() };
+    assert_eq!(
+        step(&mut reconciler, poll).calls,
+        [CloudCall::List { with_leftovers: false }, delete.clone()]
+    );
+    reconciler.answer(poll, CloudAnswer::Listed(Ok(vec![vm.clone()])));
+    reconciler.answer(poll, CloudAnswer::Deleted { vm: vm.id.clone(), result: Ok(true) });
+    let later = Millis::seconds(15);
+    let next = step(&mut reconciler, later);
+    assert!(next.calls.contains(&delete) && !next.events.contains(&(node, ProviderEvent::Gone)), "{next:?}");
+    reconciler.answer(later, CloudAnswer::Deleted { vm: vm.id, result: Ok(true) });
+    assert_eq!(step(&mut reconciler, later).events, [(node, ProviderEvent::Gone)]);
+}
