@@ -75,6 +75,9 @@ pub enum CloudEvent {
     Gone { vm: u64 },
 }
 
+/// The longest time for which a new VM is denied. The reconciler's `settle` must outlast it, also by a clock at twice the speed.
+const MAX_DENIAL: Micros = Micros::seconds(4);
+
 /// A simulated provider of VMs.
 #[derive(Debug)]
 pub struct Cloud {
@@ -192,8 +195,8 @@ impl Cloud {
 
     /// Deletes a VM. Returns whether it is gone, which the cloud also says of one that it does not list yet.
     pub fn delete(&mut self, now: Micros, vm: u64) -> bool {
-        let is_found =
-            |vm: &Vm| vm.ended_at.is_none() && vm.billed_since <= now.since(self.settings.list_lag);
+        let lag = self.settings.list_lag.min(MAX_DENIAL);
+        let is_found = |vm: &Vm| vm.ended_at.is_none() && vm.billed_since <= now.since(lag);
         if !self.vms.get(&vm).is_some_and(is_found) {
             return true;
         }

@@ -10,7 +10,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, ProviderEvent, State};
 use tidegate_sim_base::Micros;
 
-/// Shorter than with a real cloud, so that a simulation sees much of it. No listing lags for as long as `settle`.
+/// Shorter than with a real cloud, so that a simulation sees much of it. See `MAX_DENIAL` in `cloud.rs` for `settle`.
 const PACING: Pacing = Pacing {
     list_busy: Millis::seconds(2),
     list_idle: Millis::seconds(4),

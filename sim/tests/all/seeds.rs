@@ -19,6 +19,12 @@ fn a_gang_counts_on_no_released_node_and_a_client_on_no_late_refusal() {
 }
 
 #[test]
+fn a_fast_clock_does_not_end_the_time_for_which_a_new_vm_is_denied() {
+    let simulated = simulate(20_261_701_544, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
