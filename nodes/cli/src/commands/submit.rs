@@ -315,6 +315,7 @@ impl SubmitArgs {
         if !self.wait && !self.stream {
             format.print(answer, |_| format!("{}{name}", self.before_name))?;
             self.warn(client, answer, job);
+            run_warnings::warn_about_gang(client, name, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {

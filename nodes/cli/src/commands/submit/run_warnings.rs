@@ -24,6 +24,19 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
     }
 }
 
+/// Warns about a gang that is larger than its pool or a limit allows. It is accepted, since those can be raised.
+pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
+    if job.resources.as_ref().and_then(|it| it.instance_count).is_some_and(|count| count > 1)
+        && job.tidegate.hold != Some(true)
+        && let Ok(explanation) = client.clone().without_retries().explain_run(name)
+        && explanation.advice.estimate.and_then(|it| it.unsure).is_some_and(|unsure| unsure["why"] == "never")
+    {
+        for reason in explanation.advice.reasons {
+            note(format_args!("warning: run {name} cannot start unless something changes: {}", reason.text));
+        }
+    }
+}
+
 /// The warning for an environment that the server neither knows nor makes.
 pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
     let status = (!job.environment.is_host()).then(|| status_for(client, job))??;
