@@ -68,3 +68,45 @@ print(file=open('$PWD/../begun', 'w'), flush=True); s.sigwaitinfo(t); print('sec
     ensure!(said.stdout.matches("second: None\n").count() == 2, "{said}");
     Ok(())
 }
+
+/// A program below a shell, which dies of SIGTERM at once. It prints while it saves, for longer than a launcher waits for the
+/// last output of a process that has ended.
+const SAVES_SLOWLY: &str = r#"mkfifo ../begun; exec 3<>../begun; begun=$PWD/../begun
+    echo "trap 'sleep 3 && echo saving && sleep 0.5 && echo saved; exit' TERM; echo > $begun; sleep 1000 & wait" > save.sh
+    echo 'sh save.sh; echo not reached' > shell.sh
+    ranks() { echo "{name: ranks, code: ., compute: lab, command: '$1',
+      distribution: {type: pytorch, process_count_per_instance: 2}}" > job.yml; tidegate submit job.yml >&2; }
+"#;
+
+#[test]
+fn programs_below_the_shells_of_ranks_and_tasks_have_the_grace_period() -> Result<()> {
+    let said = on_cluster(&format!(
+        r#"{SAVES_SLOWLY} ranks 'sh shell.sh'
+        tasks=$(sbatch --parsable -p lab -n2 -o out --wrap 'srun sh shell.sh')
+        for _ in 1 2 3 4; do read -u 3; done; tidegate cancel ranks $tasks >&2
+        for run in ranks $tasks; do tidegate run wait $run >&2 || tidegate logs $run; done"#
+    ))?;
+    ensure!(said.stdout.matches("saved\n").count() == 4, "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_program_below_a_shell_has_the_grace_period_when_another_rank_fails() -> Result<()> {
+    let said = on_cluster(&format!(
+        r#"{SAVES_SLOWLY} ranks "if [ \$RANK = 0 ]; then read _ < $begun; exit 7; fi; sh shell.sh"
+        tidegate run wait ranks >&2 || tidegate logs ranks"#
+    ))?;
+    ensure!(said.stdout.contains("[rank 1] saved\n"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_gang_that_is_larger_than_its_pool_gets_a_warning() -> Result<()> {
+    let said =
+        on_cluster("tidegate submit -n fits -p lab -N2 -- true; tidegate submit -n wide -p lab -N3 -- true")?;
+    ensure!(
+        said.stderr.contains("run wide cannot start") && !said.stderr.contains("run fits cannot"),
+        "{said}"
+    );
+    Ok(())
+}

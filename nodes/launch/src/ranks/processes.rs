@@ -8,7 +8,10 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tidegate_keeper::terminate;
+use tidegate_keeper::{
+    procfs::{self, ProcfsProcess},
+    terminate,
+};
 use tokio::{
     fs::File,
     process::{Child, Command},
@@ -53,6 +56,8 @@ pub(super) struct Processes {
     /// Standard output and error, if lines are to say which rank has printed them.
     logs: Option<(SharedLog, SharedLog)>,
     is_terminated: bool,
+    /// What the processes had started when they were asked to end, and they themselves.
+    terminated: Vec<ProcfsProcess>,
 }
 
 impl Processes {
@@ -74,6 +79,7 @@ impl Processes {
             rests: Vec::new(),
             logs,
             is_terminated: false,
+            terminated: Vec::new(),
         })
     }
 
@@ -138,13 +144,24 @@ impl Processes {
         self.running.is_empty()
     }
 
+    /// Whether a process that was asked to end still runs, and has not been given up by [`Self::kill`].
+    pub(super) fn is_any_ending(&self) -> bool {
+        self.terminated.iter().any(|then| {
+            procfs::process(then.pid)
+                .is_some_and(|now| !now.zombie && now.started_boot_us == then.started_boot_us)
+        })
+    }
+
     /// Asks all processes to end, also those that are stopped or have left their group. A second signal could interrupt one
     /// that saves its work, so this is done once.
     pub(super) fn terminate(&mut self) {
         if std::mem::replace(&mut self.is_terminated, true) {
             return;
         }
-        let others = terminate::family(std::process::id().cast_signed(), Vec::new());
+        let own = std::process::id().cast_signed();
+        let others = terminate::family(own, Vec::new());
+        let pids = others.iter().flatten().map(|pid| pid.as_raw_nonzero().get());
+        self.terminated = pids.filter(|pid| *pid != own).filter_map(procfs::process).collect();
         let groups: Vec<Pid> = self.running.keys().copied().collect();
         if let Err(error) = terminate::all(&groups, others) {
             tracing::warn!(%error, "cannot signal all processes that the ranks have started");
@@ -158,7 +175,9 @@ impl Processes {
         }
     }
 
-    pub(super) fn kill(&self) {
+    /// Kills the running processes with their groups. The keeper kills the rest when the launcher has ended.
+    pub(super) fn kill(&mut self) {
+        self.terminated.clear();
         self.running.keys().for_each(|pid| signal_group(*pid, Signal::KILL));
     }
 }

@@ -31,6 +31,8 @@ use super::{
 };
 
 const CLUSTER_WORKER: &str = "a worker of the cluster";
+/// How often the launcher looks for processes that are not its children.
+const GRACE_POLL: Duration = Duration::from_millis(50);
 
 /// An instance whose ranks run.
 pub(super) struct InstanceWork {
@@ -177,7 +179,7 @@ impl InstanceWork {
 
     /// Runs until nothing is left to do.
     pub(super) async fn run(&mut self, terminate: &mut Signal) {
-        while !(self.ending && self.processes.is_empty()) {
+        while !(self.ending && self.processes.is_empty()) || self.is_in_grace_period() {
             let stand_in = async {
                 match &mut self.mpi {
                     Some((_, stand_ins)) => stand_ins.next().await,
@@ -200,9 +202,17 @@ impl InstanceWork {
                     self.kill_at = None;
                     self.processes.kill();
                 }
+                () = tokio::time::sleep(GRACE_POLL), if self.ending => {}
             }
         }
         self.processes.finish_output().await;
+    }
+
+    /// The shell of a rank ends at once with SIGTERM, while its program saves its work. That program would lose its output
+    /// with the launcher, or be killed by the keeper.
+    fn is_in_grace_period(&self) -> bool {
+        let is_cut_short = self.stopped || self.cause.is_some() || self.end != RankEnd::SUCCESS;
+        is_cut_short && self.processes.is_any_ending()
     }
 
     fn on_end(&mut self, pid: Pid, role: &ProcessPurpose, end: RankEnd) {

@@ -49,14 +49,18 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         .stderr(to_stderr)
         .spawn();
     let mut child = child.map_err(|error| SlurmError::Path { path: program.clone(), error })?;
-    let copies = join_all([
+    let mut copies = join_all([
         spawn_blocking(|| copy(stdout, io::stdout(), output_file)),
         spawn_blocking(|| copy(stderr, io::stderr(), error_file)),
     ]);
     let status = child.wait().await?;
-    // A shell ends at once when the run is stopped, but its programs have the grace period.
-    let is_stopped = terminate.recv().now_or_never().is_some();
-    let copied = if is_stopped { copies.await } else { timeout(REST, copies).await.unwrap_or_default() };
+    let copied = match timeout(REST, &mut copies).await {
+        Ok(copied) => copied,
+        // A shell ends at once when the run is stopped, but its programs have the grace period. Its end may be known here
+        // before the signal is.
+        Err(_) if terminate.recv().now_or_never().is_some() => copies.await,
+        Err(_) => Vec::new(),
+    };
     copied.into_iter().try_for_each(|result| result?)?;
     Ok(status.into())
 }

@@ -1,6 +1,6 @@
 //! The supervisor of one task: gets it from `srun`, starts it in its own process group, and carries its input and output.
 
-use std::{fs, io, path::Path, process::Stdio};
+use std::{fs, io, path::Path, process::Stdio, time::Duration};
 
 use futures_util::FutureExt;
 use rustix::process::{Signal, kill_current_process_group};
@@ -80,7 +80,7 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
     let (to, (input, pieces)) = (Mutex::new(to), mpsc::unbounded_channel());
     let supervise = async {
         let end = match start(job, &task) {
-            Ok(child) => watch_task(child, pieces, &to).await?,
+            Ok(child) => watch_task(child, pieces, &to, Duration::from_millis(job.plan.grace_ms)).await?,
             Err(error) => {
                 let (program, node) = (&task.command[0], &job.nodes[job.plan.instance as usize]);
                 let text = format!("srun: error: cannot start {program} on {node}: {error}\n").into_bytes();
@@ -166,6 +166,7 @@ async fn watch_task(
     mut child: Child,
     pieces: mpsc::UnboundedReceiver<Vec<u8>>,
     to: &Mutex<SealedSender>,
+    grace: Duration,
 ) -> io::Result<RankEnd> {
     let (Some(stdin), Some(stdout), Some(stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
@@ -176,8 +177,8 @@ async fn watch_task(
     let (status, ..) = tokio::try_join!(
         child.wait().inspect(|_| drop(running)),
         feed(stdin, pieces, to, ended.clone()),
-        copy(stdout, false, to, ended.clone()),
-        copy(stderr, true, to, ended),
+        copy(stdout, false, to, ended.clone(), grace),
+        copy(stderr, true, to, ended, grace),
     )?;
     Ok(status.into())
 }
@@ -207,8 +208,17 @@ async fn copy(
     is_error: bool,
     to: &Mutex<SealedSender>,
     mut ended: watch::Receiver<()>,
+    grace: Duration,
 ) -> io::Result<()> {
-    let mut too_late = std::pin::pin!(ended.changed().then(|_| sleep(REST)));
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut too_late = std::pin::pin!(async {
+        let _ended = ended.changed().await;
+        sleep(REST).await;
+        // A shell ends at once with SIGTERM, but its programs have the grace period.
+        if terminate.recv().now_or_never().is_some() {
+            sleep(grace).await;
+        }
+    });
     let mut held = Vec::with_capacity(PIECE_BYTES);
     loop {
         let count = tokio::select! {
