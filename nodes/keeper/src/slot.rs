@@ -143,11 +143,12 @@ fn wait_for_end(
         // This needs a bug: another part of this process reaped the command. `reap` reports that the exit status is lost.
         tracing::error!(fence, %error, "cannot wait for a command");
     }
-    let ended_unix_us = unix_us();
     if let Err(error) = clear_leftovers(keeper, slot, run, &mut started.output) {
         tracing::error!(fence, %error, "cannot kill the processes that a run left behind: its slot is not used again");
         *usable = false;
     }
+    // Not before: programs below a shell may have used the grace period.
+    let ended_unix_us = unix_us();
     let (outcome, cause, used) = reap(run, started.pid);
     let cause = if cause == Cause::Natural { stop_signals::cause(keeper, &outcome) } else { cause };
     let oom_killed = slot.group.new_oom_kills().unwrap_or_else(|error| {

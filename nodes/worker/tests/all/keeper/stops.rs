@@ -102,14 +102,15 @@ async fn a_child_of_the_command_uses_the_grace_period_too() {
     for cgroups in [Cgroups::With, Cgroups::Without] {
         let mut node = KeeperNode::new(cgroups).await;
         // The shell dies of SIGTERM at once. The program that it waits for saves its work first.
-        let line = "sh -c 'trap \"sleep 0.3; echo saved > checkpoint; exit 0\" TERM; echo $$ > ready; while :; do sleep 0.05; done'; echo not reached";
+        let line = "sh -c 'trap \"sleep 0.3; date +%s%6N > checkpoint; exit 0\" TERM; echo $$ > ready; while :; do sleep 0.05; done'; echo not reached";
         let request = node.shell(1, line);
         node.start(request).await;
         number_in(&node.path("ready"));
         stop(&node, 1, 30_000).await;
         let exit = node.exit(1).await;
         assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Signal(libc::SIGTERM), Cause::Stopped));
-        assert_eq!(node.text("checkpoint"), "saved\n");
+        let saved_unix_us: u64 = node.text("checkpoint").trim().parse().unwrap();
+        assert!(saved_unix_us <= exit.ended_unix_us, "the attempt ends with its last process");
     }
 }
 
