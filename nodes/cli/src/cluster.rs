@@ -69,6 +69,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
         Some(cluster_file) => with_http_address(cluster_file, http, &data)?,
         None => ClusterFile::create(&data, count, http.unwrap_or(DEFAULT_HTTP))?,
     };
+    refuse_all_removed(&cluster_file, &data)?;
     let retention = (config.limits().retention, config.outputs_retention());
     let supervisor = Rc::new(Supervisor::new(data, config, cluster_file, token.clone())?);
     supervisor.refuse_lost_majority()?;
@@ -83,6 +84,16 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
         task.await.map_err(|error| anyhow!("the task that supervises a controller failed: {error}"))?;
     }
     outcome
+}
+
+fn refuse_all_removed(cluster_file: &ClusterFile, folder: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        cluster_file.active_slots().next().is_some(),
+        "all controllers in {} were removed from their cluster; use `tidegate login` with one of its other controllers, or \
+         another --data for a new cluster",
+        folder.display()
+    );
+    Ok(())
 }
 
 async fn supervise(supervisor: Rc<Supervisor>, number: u32) {
@@ -142,6 +153,10 @@ async fn serve(
         server::announce_login(&urls.join(","), fingerprint, &data.join("token"));
     }
     let signal = signals.next().await;
+    // The cluster has moved to other controllers, and is not this process's to drain.
+    if supervisor.active_slots().is_empty() {
+        return Ok(());
+    }
     drain::drain(supervisor, signal, stop, signals).await?;
     let status = ask(supervisor.client(), |client| client.status()).await;
     // Commands about runs that are left must not reach another server.
@@ -190,5 +205,16 @@ mod tests {
         file.seats[0].removed = true;
         with_http_address(file, Some(address(80)), folder.path()).unwrap();
         assert_eq!(ClusterFile::load(folder.path()).unwrap().unwrap().seats[1].http, address(80));
+    }
+
+    #[test]
+    fn a_folder_whose_controllers_were_all_removed_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut file = ClusterFile::create(folder.path(), 3, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        for at in 0..3 {
+            refuse_all_removed(&file, folder.path()).unwrap();
+            file.seats[at].removed = true;
+        }
+        assert!(refuse_all_removed(&file, folder.path()).unwrap_err().to_string().contains("tidegate login"));
     }
 }

@@ -48,8 +48,8 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
             ProcessEnd::Exited if was_removed(&supervisor, &slot).await => {
                 supervisor.change(number, |slot| slot.removed = true)?;
                 note(format_args!(
-                    "c{number} (controller c{}) was removed from the cluster and is not started again",
-                    slot.id
+                    "c{number} (controller c{}) was removed from the cluster and is not started again; its address {} is closed",
+                    slot.id, slot.http
                 ));
                 return Ok(());
             }
