@@ -53,8 +53,7 @@ fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
     let gate = cluster.home().path().join("gate");
     let wait = format!("until [ -e {} ]; do sleep 0.05; done; tidegate metric loss=$1", gate.display());
     cluster.home().write("work/wait.sh", wait)?;
-    let line =
-        "sweep -d -n s --cpus 1 --minimize loss --trials 3 -- sh wait.sh {log:1e-5..1e-1} --layers {2..4}";
+    let line = "sweep --detach -n s --cpus 1 --minimize loss --trials 3 -- sh wait.sh {log:1e-5..1e-1} --layers {2..4}";
     typed(&cluster, line)?.succeeded()?;
     // The trials end only once the terminal has shown one of them running.
     let watch = "import os, pty, sys\n\

@@ -276,6 +276,10 @@ fn the_same_thing_has_the_same_flag_everywhere() {
                 assert!(noun.find_subcommand("list").is_some(), "{place}");
             }
             assert!(option("pool").is_none_or(|it| it.get_short() == Some('p')), "{place}");
+            assert!(
+                verb.get_arguments().all(|it| it.get_short() != Some('d') || it.get_id() != "detach"),
+                "{place}"
+            );
             for (long, value) in [("pool", "NAME"), ("experiment", "NAME"), ("limit", "N")] {
                 assert!(
                     option(long).is_none_or(|it| it.get_value_names().unwrap()[0] == value),

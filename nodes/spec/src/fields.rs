@@ -164,8 +164,12 @@ impl<'a> Field<'a> {
     pub(crate) fn seconds(&self, most: i64) -> Result<i64, SpecError> {
         let with_units = || i64::try_from(self.duration(0).ok()?).ok().filter(|seconds| *seconds <= most);
         self.integer(0, most).ok().or_else(with_units).ok_or_else(|| {
-            let limit = if most < MAX_SECONDS as i64 { format!(", up to {most}") } else { String::new() };
-            self.invalid(format!("a duration such as 90s, 45m or 1h30m; a bare number is seconds{limit}"))
+            let limit = if most < MAX_SECONDS as i64 {
+                format!(" of at most {}h,", most / 3600)
+            } else {
+                String::new()
+            };
+            self.invalid(format!("a duration{limit} such as 90s, 45m or 1h30m; a bare number is seconds"))
         })
     }
 

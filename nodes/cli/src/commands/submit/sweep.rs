@@ -55,7 +55,7 @@ pub(super) struct TrialOptions {
     #[arg(long)]
     rerun: bool,
     /// Print the name of the run, and do not wait for it
-    #[arg(short, long, visible_alias = "no-wait")]
+    #[arg(long, visible_alias = "no-wait")]
     detach: bool,
     /// Wait until the run ends; this is the default
     #[arg(long, conflicts_with_all = ["detach", "dry_run"])]
