@@ -284,6 +284,10 @@ impl SubmitArgs {
 
     fn warn(&self, client: &Client, answer: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
+        // A command that waits prints the reasons as they change.
+        if !self.wait && !self.stream {
+            run_warnings::warn_about_gang(client, &answer.name, job);
+        }
         if job.tidegate.hold == Some(true) && !answer.known {
             let (name, workspace) = (&answer.name, client.workspace_option());
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
@@ -315,7 +319,6 @@ impl SubmitArgs {
         if !self.wait && !self.stream {
             format.print(answer, |_| format!("{}{name}", self.before_name))?;
             self.warn(client, answer, job);
-            run_warnings::warn_about_gang(client, name, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {
