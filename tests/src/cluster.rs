@@ -1,11 +1,13 @@
 //! Starts, stops and kills a real server for a test, and removes everything it leaves.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, OpenOptions},
     io::Read,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     process::{Child, ExitStatus, Stdio},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -260,7 +262,13 @@ impl Drop for TestCluster {
     }
 }
 
-/// A port that no process uses at this moment.
+/// A port that no process uses at this moment, and that no earlier call has returned: its server may not listen yet.
 pub(crate) fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    loop {
+        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
+            return Ok(port);
+        }
+    }
 }
