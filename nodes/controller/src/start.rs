@@ -282,8 +282,14 @@ async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool
     if controller.membership().founders != [controller.membership().id] {
         return Ok(());
     }
+    let ready = async {
+        controller.settled().await.map_err(|stopping| StartError::Failed(stopping.to_string()))?;
+        // Otherwise the first request could be refused as too new. A full disk must not keep the server from starting.
+        controller.wait_for_newest_version().await;
+        Ok(())
+    };
     tokio::select! {
-        ready = controller.settled() => ready.map_err(|stopping| StartError::Failed(stopping.to_string())),
+        ready = ready => ready,
         // Others have joined since it founded the cluster.
         () = tokio::time::sleep(Duration::from_secs(2)), if !alone => Ok(()),
         reason = fatal.happened() => Err(StartError::Failed(reason)),

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::symlink, path::Path};
 
 use anyhow::Result;
-use tidegate_tests::{TestCluster, wait};
+use tidegate_tests::TestCluster;
 
 use crate::basics::{POOL, job};
 
@@ -55,9 +55,6 @@ fn the_code_folder_is_uploaded_without_ignored_files() -> Result<()> {
 fn runs_that_depend_on_a_failure_are_cancelled_after_a_success() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    // This rule needs machine version 2, to which a new server upgrades by itself.
-    let version = || Ok(cluster.json(["status"])?["machine_version"].as_u64());
-    wait::until_value("the second machine version", version, |version| *version >= Some(2))?;
     let gate = cluster.home().path().join("gate");
     let file = cluster.job(&job(&format!("while [ ! -e {} ]; do sleep 0.05; done", gate.display()), ""))?;
     cluster.tidegate(["submit", &file, "--name", "try-0"])?.succeeded()?;

@@ -6,15 +6,18 @@ use crate::handles::Handles;
 use crate::leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 use crate::messages::CoreMessage;
 use crate::transfer_error::TransferError;
+use std::time::Duration;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
 use tidegate_scheduler::version::NEWEST;
-use tidegate_scheduler::{Outcome, Refusal, stored};
+use tidegate_scheduler::{Core, Outcome, Refusal, stored};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{LeaderOrder, PeerReply, PeerRequest};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+
+const VERSION_POLL: Duration = Duration::from_millis(10);
 
 type KeyedCommand = (Option<RequestKey>, ClientCommand);
 type CommandReply = Result<Outcome, Refusal>;
@@ -31,12 +34,42 @@ impl Controller {
     pub(crate) async fn ask_leader_with(
         &self,
         key: Option<RequestKey>,
-        mut command: ClientCommand,
+        command: ClientCommand,
     ) -> CommandReply {
-        if !self.leadership().borrow().leading && Box::pin(self.is_too_new(&command)).await {
-            command = command.as_environment_command().ok_or(Refusal::NotUpgraded)?;
+        match self.ask_leader_once(key, &command).await {
+            Err(Refusal::NotUpgraded) if Box::pin(self.wait_for_newest_version()).await => {}
+            reply => return reply,
         }
-        let keyed: (Option<RequestKey>, &ClientCommand) = (key, &command);
+        self.ask_leader_once(key, &command).await
+    }
+
+    /// A new cluster begins at the first machine version, and raises it once all founders have reported theirs. Waits for that
+    /// unless a controller is known to be older, and returns whether the newest version is in force.
+    pub(crate) async fn wait_for_newest_version(&self) -> bool {
+        let decided = |core: &Core| {
+            let mut others = core.state().controllers().filter(|(id, _)| *id != core.id());
+            let is_mixed = others.any(|(_, it)| !it.card.address.is_empty() && it.card.supports < NEWEST);
+            let is_newest = core.state().version() >= NEWEST;
+            (is_newest || is_mixed).then_some(is_newest)
+        };
+        let wait = async {
+            loop {
+                match self.read(decided).await {
+                    Ok(None) => sleep(VERSION_POLL).await,
+                    known => return known == Ok(Some(true)),
+                }
+            }
+        };
+        timeout(LEADER_TIMEOUT, wait).await.unwrap_or(false)
+    }
+
+    async fn ask_leader_once(&self, key: Option<RequestKey>, mut command: &ClientCommand) -> CommandReply {
+        let older;
+        if !self.leadership().borrow().leading && Box::pin(self.is_too_new(command)).await {
+            older = Box::new(command.as_environment_command().ok_or(Refusal::NotUpgraded)?);
+            command = &older;
+        }
+        let keyed: (Option<RequestKey>, &ClientCommand) = (key, command);
         let request = || PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
         let read = |reply: PeerReply| match reply {
             PeerReply::Replied(BlobData(reply)) => {

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 use tidegate_controller::{ControllerConfig, JoinBundle, RunningController, found, start};
+use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
 use tidegate_scheduler::{Limits, Outcome, Refusal};
 use tidegate_store::RunFilter;
@@ -106,6 +107,28 @@ async fn wait_for_address(running: &RunningController, id: u64) {
     })
     .await
     .expect("the address is known in time");
+}
+
+#[test]
+fn a_new_cluster_waits_for_its_last_founder_with_a_command_of_a_later_version() {
+    let temp = tempfile::tempdir().unwrap();
+    let addresses = free_addresses(3);
+    let bundles = found("test", &addresses.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+    let begin = async |at: usize| {
+        let data = temp.path().join(at.to_string());
+        install_and_start(&data, &bundles[at], addresses[at], Limits::default()).await
+    };
+    actix::System::new().block_on(async {
+        let running = [begin(0).await, begin(1).await];
+        let leader = &running[wait_for_leader(&running).await].controller;
+        let delete = ClientCommand::DeleteRun { workspace: "default".to_owned(), run: "x".to_owned() };
+        assert_eq!(leader.ask(None, delete.clone()).await, Err(Refusal::NotUpgraded));
+        let (reply, last) = tokio::join!(leader.ask_leader(None, delete), begin(2));
+        assert_eq!(reply, Err(Refusal::UnknownRun("x".to_owned())));
+        for one in running.into_iter().chain([last]) {
+            one.stop().await;
+        }
+    });
 }
 
 /// A joining controller dials before the state contains its address. It must not be taken for a removed one when the

@@ -2,7 +2,7 @@
 
 use crate::support::{config, pool, submit};
 use tidegate_controller::{RunningController, StartError, start};
-use tidegate_scheduler::{Limits, Outcome, Refusal};
+use tidegate_scheduler::{Limits, Outcome, Refusal, version};
 use tidegate_store::{Digest, RunFilter};
 
 async fn runs(running: &RunningController) -> Vec<String> {
@@ -21,6 +21,8 @@ fn acknowledged_runs_survive_restarts() {
         actix::System::new().block_on(async {
             let running = start(config(folder.path(), limits)).await.unwrap();
             if start_number == 0 {
+                let version = running.controller.read(|core| core.state().version()).await;
+                assert_eq!(version, Ok(version::NEWEST), "the first request may use any setting");
                 assert_eq!(running.controller.ask(None, pool()).await, Ok(Outcome::Done));
             }
             for n in 0..10 {

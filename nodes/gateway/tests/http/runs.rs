@@ -2,7 +2,6 @@
 
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 fn submit(server: &TestGateway, name: &str, extra: Value) -> crate::harness::HttpReply {
     let mut request = json!({"name": name, "job": job()});
@@ -228,11 +227,6 @@ fn an_ended_run_shows_when_it_will_be_removed() {
     let outputs = outputs_removed_after();
     assert!(usual.is_string() && outputs.as_str() < usual.as_str(), "{outputs} {usual}");
     assert!(outputs.is_string());
-    // A new leader raises the machine version at once.
-    let started = Instant::now();
-    while server.get("/status").json()["machine_version"] != tidegate_scheduler::version::NEWEST {
-        assert!(started.elapsed() < Duration::from_secs(60), "the machine version did not rise in time");
-    }
     let keep = |body: Value| server.post("/runs/one/keep", &body);
     assert_eq!(keep(json!({})).json()["keep_until"], "9999-12-31T23:59:59.999Z");
     assert_eq!(removed_after(), "9999-12-31T23:59:59.999Z");
