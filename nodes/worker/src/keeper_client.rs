@@ -131,7 +131,11 @@ impl KeeperHandle {
         let mut starting: Option<Child> = None;
         loop {
             if let Some(handle) = Self::try_connect(&opened).await? {
-                if let Some(keeper) = starting {
+                if let Some(mut keeper) = starting {
+                    if i64::from(keeper.id()) != i64::from(handle.pid) {
+                        // Another keeper was faster. If ours is slow to see that, it could take over after that one's end.
+                        keeper.kill().map_err(failed("stop the spare keeper"))?;
+                    }
                     reap_in_background(keeper);
                 }
                 return Ok(handle);

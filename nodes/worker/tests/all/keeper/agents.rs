@@ -1,7 +1,7 @@
 //! Agents come and go, while the runs go on.
 
 use tidegate_keeper::protocol::{AttemptStatus, CommandOutcome, KeeperPhase, ToKeeper};
-use tidegate_worker::keeper_client::KeeperHandle;
+use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 use tokio::{io::AsyncReadExt, net::UnixStream, time::timeout};
 
 use crate::keeper::node::{self, Cgroups, KeeperNode, PATIENCE, alive};
@@ -93,6 +93,21 @@ async fn two_agents_at_once_start_one_keeper() {
     let (one, two) = (one.unwrap().pid, two.unwrap().pid);
     node.reconnect().await;
     assert_eq!([one, two], [node.agent.pid; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_keeper_that_starts_too_slowly_is_not_left_behind() {
+    let mut node = KeeperNode::new(Cgroups::With).await;
+    node.stop_keeper();
+    let (folder, file) = (node.folder.path().to_owned(), node.path("slow.pid"));
+    let arguments = vec!["-c".into(), "echo $$ > $0; exec sleep 600".into(), file.clone().into()];
+    let launch = KeeperLaunch { program: "/bin/sh".into(), arguments };
+    let agent = tokio::spawn(async move { KeeperHandle::connect_or_start(&folder, &launch).await });
+    let slow = || std::fs::read_to_string(&file).ok()?.trim().parse::<u32>().ok();
+    node::until("the slow keeper has started", || slow().is_some());
+    node.reconnect().await;
+    assert_eq!(agent.await.unwrap().unwrap().pid, node.agent.pid);
+    node::until("the slow keeper has ended", || !alive(slow().unwrap()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
