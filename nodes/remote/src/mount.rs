@@ -42,6 +42,8 @@ pub struct RcloneMount {
     socket: PathBuf,
     /// The names and bytes of the downloads at the last look.
     downloads: (Vec<(String, u64)>, Instant),
+    /// For how long any transfer had been in progress at the last look.
+    transfer_seconds: f64,
     /// How many looks have found the same downloads. A clock would also count a pause of the machine.
     silent_seconds: u64,
     /// Why a program has first got an I/O error that another attempt might not get.
@@ -84,6 +86,7 @@ impl RcloneMount {
             log,
             socket: places.socket.clone(),
             downloads,
+            transfer_seconds: 0.0,
             silent_seconds: 0,
             io_error: None,
         })
@@ -115,10 +118,17 @@ impl RcloneMount {
         // Without an answer nothing is known against the store, and the end of rclone is noticed elsewhere.
         let stats = self.call("core/stats", &json!({})).unwrap_or_default();
         let transfers = stats["transferring"].as_array().into_iter().flatten();
+        // The list has one entry for each file, and loses it when any download of that file ends. The others still add to the time.
+        let transfer_seconds = stats["transferTime"].as_f64().unwrap_or(self.transfer_seconds);
+        let has_unlisted = transfers.clone().next().is_none() && transfer_seconds > self.transfer_seconds;
+        self.transfer_seconds = transfer_seconds;
         let mut now: Vec<(String, u64)> = transfers
             .filter(|one| one["srcFs"].as_str().is_some_and(|from| from.starts_with(REMOTE)))
             .map(|one| (one["name"].to_string(), one["bytes"].as_u64().unwrap_or(0)))
             .collect();
+        if has_unlisted {
+            now.push((stats["transfers"].to_string(), stats["bytes"].as_u64().unwrap_or(0)));
+        }
         now.sort();
         let is_silent = !now.is_empty() && now == self.downloads.0;
         self.silent_seconds = if is_silent { self.silent_seconds + 1 } else { 0 };

@@ -26,8 +26,7 @@ fn lab(test: &str) -> Result<Option<(DataLab, Seaweed, StoreRelay)>> {
 fn hang_in_the_middle(lab: &DataLab, relay: &StoreRelay, name: &str, more: &str) -> Result<()> {
     let middle = relay.bytes() + LARGE / 2;
     relay.set(RelayMode::HangsAt(middle));
-    // `wc -c` would start a second download at the file's end, whose completion hides the first from rclone's statistics.
-    lab.submit(name, "stat -c %s <in>/large; cat <in>/large > /dev/null", more)?;
+    lab.submit(name, "wc -c < <in>/large; cat <in>/large > /dev/null", more)?;
     wait::until("the store to hang", || Ok((relay.bytes() >= middle).then_some(())))
 }
 
