@@ -34,6 +34,10 @@ use tidegate_wire::bulk::LogStream;
 use tidegate_wire::peer::HttpRequest;
 use tokio::sync::{broadcast, watch};
 
+/// How long a stop waits for closed links. Peers are told at once. After that QUIC keeps a connection for up to nine round
+/// trips, and a paused peer makes a round trip last for seconds.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A running controller. Clones share it.
 #[derive(Clone)]
 pub struct Controller(pub(crate) Arc<ControllerInner>);
@@ -323,7 +327,8 @@ impl Controller {
         }
         let _stopped = self.0.handles.core.request(CoreMessage::DetachNodes).await;
         self.0.handles.peers.close();
-        self.0.endpoint.close("the controller is stopping").await;
+        let closed = self.0.endpoint.close("the controller is stopping");
+        let _in_time = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
         match self.0.handles.history_writer.send(FlushHistory(None)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

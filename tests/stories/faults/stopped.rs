@@ -1,13 +1,15 @@
-//! The leader is paused for half a minute and then continues.
+//! A controller is paused and then continues.
 
 use std::{thread, time::Duration};
 
-use anyhow::Result;
-use tidegate_tests::faults::ExpectedExecutions;
+use anyhow::{Context, Result};
+use tidegate_tests::{faults::ExpectedExecutions, wait};
 
 use crate::faults::{CLIENTS, controllers, demand_all, start};
 
 const STOPPED: Duration = Duration::from_secs(30);
+/// Just below the time limit of a handshake.
+const LATE_ANSWER: Duration = Duration::from_secs(4);
 
 #[test]
 fn a_leader_that_continues_after_a_pause_of_30_s_repeats_no_run() -> Result<()> {
@@ -32,5 +34,29 @@ fn a_leader_that_continues_after_a_pause_of_30_s_repeats_no_run() -> Result<()> 
         model.wait_for_more(20)
     })?;
     demand_all(&replicas, &model, ExpectedExecutions::Once)?;
+    replicas.finish()
+}
+
+#[test]
+fn a_controller_stops_although_a_paused_peer_has_answered_late() -> Result<()> {
+    let Some(mut replicas) = controllers("a_controller_stops_although_a_paused_peer_has_answered_late")?
+    else {
+        return Ok(());
+    };
+    replicas.start_all()?;
+    let leader = replicas.wait_for_all()?.at;
+    let [late, stopping] = [1, 2].map(|after| (leader + after) % replicas.count());
+    let paused = replicas.pause(late)?;
+    let dials_again = || Ok(replicas.log(stopping).contains("to another controller ended").then_some(()));
+    wait::until("a new handshake with the paused controller", dials_again)?;
+    // Only the first packets of the handshake arrive, so the whole pause counts as its round trip.
+    thread::sleep(LATE_ANSWER / 16);
+    let hosts = replicas.hosts().context("the controllers have no hosts")?;
+    hosts.cut_one_way(&[stopping], &[late])?;
+    thread::sleep(LATE_ANSWER);
+    paused.resume()?;
+    hosts.heal()?;
+    replicas.wait_for_all()?;
+    assert!(replicas.stop(stopping)?.success());
     replicas.finish()
 }
