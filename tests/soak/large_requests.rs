@@ -117,13 +117,18 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
 #[test]
 fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
     let (cluster, archive) = (TestCluster::up()?, archive("200")?);
+    let clear_refs = format!("/proc/{}/clear_refs", cluster.server_pid().context("no server")?);
     let mut peaks = Vec::new();
     for _ in 0..12 {
+        // 5 resets the peak, so each folder has its own.
+        fs::write(&clear_refs, "5")?;
         // These keep many threads of the server alive.
         send_all(&cluster, "empty folders", "POST /api/v1/folders", |_| vec![0; 10_240])?;
         ensure!(request(&cluster, "POST /api/v1/folders", &archive)?.status == 201);
         peaks.push(peak_kib(&cluster)?);
     }
-    ensure!(peaks[11] < peaks[0] * 7 / 5, "the peak grows with each folder: {peaks:?} KiB");
+    println!("peaks: {peaks:?} KiB");
+    // The allocator returns pages late, which raises single peaks by up to half. Memory that stays raises all later ones.
+    ensure!(peaks[8..].iter().any(|peak| *peak < peaks[0] * 7 / 5), "the peak grows with each folder");
     Ok(())
 }
