@@ -120,10 +120,10 @@ fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
     let clear_refs = format!("/proc/{}/clear_refs", cluster.server_pid().context("no server")?);
     let mut peaks = Vec::new();
     for _ in 0..12 {
-        // 5 resets the peak, so each folder has its own.
-        fs::write(&clear_refs, "5")?;
         // These keep many threads of the server alive.
         send_all(&cluster, "empty folders", "POST /api/v1/folders", |_| vec![0; 10_240])?;
+        // 5 resets the peak, so each folder has its own.
+        fs::write(&clear_refs, "5")?;
         ensure!(request(&cluster, "POST /api/v1/folders", &archive)?.status == 201);
         peaks.push(peak_kib(&cluster)?);
     }
