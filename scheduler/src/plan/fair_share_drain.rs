@@ -70,6 +70,11 @@ impl FairShareDrain {
         FairShareDrain { now, receivers, failed: BTreeMap::new(), donors: BTreeMap::new(), nodes_left: NODES }
     }
 
+    /// Has the donors listed again, after a pool got a node back.
+    pub(super) fn forget_donors(&mut self) {
+        self.donors.clear();
+    }
+
     /// Drains as many nodes as one batch needs, or none. Returns whether quota will be enough then.
     pub(super) fn drain_for(
         &mut self,

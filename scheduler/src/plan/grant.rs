@@ -11,6 +11,7 @@ use super::node_request::NodeRequest;
 use super::pass::{DrainMode, Plan, Situation};
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::QuotaReclaim;
+use super::taken_nodes::TakenNodes;
 use crate::command::PlanCommand;
 use crate::ids::PoolId;
 use crate::index::Index;
@@ -38,6 +39,7 @@ pub(super) fn grant(
         projected: None,
         reclaim: QuotaReclaim::default(),
         drains: FairShareDrain::of(situation, &requests),
+        taken: TakenNodes::default(),
         reserved_for: BTreeSet::new(),
         refused: BTreeMap::new(),
     };
@@ -75,6 +77,7 @@ struct QuotaGrants<'a> {
     projected: Option<ProjectedQuota>,
     reclaim: QuotaReclaim,
     drains: FairShareDrain,
+    taken: TakenNodes,
     /// Accounts for which quota is reserved.
     reserved_for: BTreeSet<Account>,
     /// The smallest batch that each pool was refused since the last grant, by whether others may lose nodes for it.
@@ -133,9 +136,14 @@ impl QuotaGrants<'_> {
         if !request.may_take {
             return false;
         }
-        self.reclaim.reclaim_for(situation, index, request, projected, plan)
+        let first = plan.commands.len();
+        let is_enough = self.reclaim.reclaim_for(situation, index, request, projected, plan)
             || has_quota(&projected.later)
-            || self.drains.drain_for(situation, index, request, projected, &self.reserved_for, plan)
+            || self.drains.drain_for(situation, index, request, projected, &self.reserved_for, plan);
+        if self.taken.add(situation, request, projected, plan, first) {
+            self.drains.forget_donors();
+        }
+        is_enough
     }
 
     /// Cancels fair-share drains that are not needed any more.

@@ -56,12 +56,13 @@ impl QuotaReclaim {
         // Changes on the nodes of others mark their pools and not this one, so it must be planned again before long.
         plan.waits = true;
         let known = self.candidates.remove(&request.pool).filter(|(of, _)| *of == claim);
-        let mut candidates = match known {
+        let candidates = match known {
             Some((_, candidates)) => candidates,
             None => reclaimable_nodes(situation, index, request, claim, &mut projected.soon, plan),
         };
-        candidates.retain(|candidate| !projected.gone.contains(&candidate.node));
-        let taken = fewest(situation, request, &candidates, &mut projected.soon);
+        // Taken nodes stay in the list: one that is spared later may be taken again.
+        let left = candidates.iter().filter(|candidate| !projected.gone.contains(&candidate.node));
+        let taken = fewest(situation, request, left, &mut projected.soon);
         self.candidates.insert(request.pool, (claim, candidates));
         let Some(taken) = taken else { return false };
         for candidate in taken {
@@ -128,10 +129,10 @@ fn starting(plan: &Plan) -> BTreeSet<NodeId> {
 
 /// Takes the cheapest nodes until quota is enough, then spares each that is not needed. `None` if all of them
 /// are not enough.
-fn fewest(
+fn fewest<'a>(
     situation: &Situation<'_>,
     request: &NodeRequest,
-    candidates: &[ReclaimCandidate],
+    candidates: impl Iterator<Item = &'a ReclaimCandidate>,
     quota: &mut Quota,
 ) -> Option<Vec<ReclaimCandidate>> {
     let now = situation.moment();
@@ -141,7 +142,7 @@ fn fewest(
     };
     let has_quota = |quota: &Quota| quota.room(&request.account, request.batch_vcpu(), now) > 0;
     let mut taken = Vec::new();
-    for candidate in candidates.iter().take(LOOKS) {
+    for candidate in candidates.take(LOOKS) {
         if has_quota(quota) || taken.len() >= NODES {
             break;
         }

@@ -159,6 +159,52 @@ fn a_gang_reclaims_lent_quota_node_by_node() {
     cluster.check();
 }
 
+/// Team a uses `small` nodes of 2 vCPU, c one of 8, and 2 vCPU are free. The nodes of b have 4 vCPU.
+fn cluster_with_unlike_nodes(small: u32) -> ManualCluster {
+    let mut cluster = cluster_with_quota(10 + 2 * u64::from(small), &["a"]);
+    for (team, vcpu) in [("b", 4), ("c", 8)] {
+        cluster.apply_pool(PoolSettings {
+            team: Some(team.into()),
+            ..pool(&format!("pool-{team}"), vcpu, 0, 8)
+        });
+    }
+    cluster.submit(team_run("a", small));
+    cluster.submit(team_run("c", 1));
+    cluster.advance(Millis::seconds(5));
+    cluster
+}
+
+/// The small node is the cheapest for the first element. The large one, for the second, is enough for both.
+#[test]
+fn a_small_node_is_reclaimed_only_if_the_large_one_is_not_enough() {
+    for (elements, left) in [(2, 1), (3, 0)] {
+        let mut cluster = cluster_with_unlike_nodes(1);
+        set_nominal_quota(&mut cluster, "b", 12);
+        cluster.submit(team_run("b", elements));
+        let stopped = cluster.workers.values().filter(|worker| !worker.stopping.is_empty()).count();
+        assert_eq!(stopped, 2 - left, "{}", cluster.layout());
+        cluster.end_stopped();
+        cluster.advance(Millis::seconds(5));
+        assert_eq!(running_counts(&cluster, ["a", "b", "c"]), [left, elements as usize, 0]);
+        cluster.check();
+    }
+}
+
+/// The pool with the most idle nodes gives the first. The large node, for the second element, is enough for both.
+#[test]
+fn a_small_node_is_not_drained_if_the_large_one_is_enough() {
+    let mut cluster = cluster_with_unlike_nodes(2);
+    let small = cluster.running().into_iter().map(|(node, _)| node).take(2).collect::<Vec<_>>();
+    for (node, fence) in cluster.running() {
+        cluster.end(node, fence, End::Succeeded);
+    }
+    cluster.submit(team_run("b", 2));
+    cluster.advance(Millis::seconds(5));
+    assert_eq!(running_counts(&cluster, ["b"]), [2]);
+    assert!(small.iter().all(|node| cluster.core.state().node(*node).is_some()), "{}", cluster.layout());
+    cluster.check();
+}
+
 /// No team has nominal quota. Nodes that the other team gives up are reserved until there are enough for the gang.
 #[test]
 fn a_gang_gets_its_teams_share_as_runs_end() {

@@ -1,0 +1,82 @@
+//! The nodes that one pass takes for each pool. They are chosen batch by batch, and a large node that is taken for a later
+//! batch may be enough for the earlier ones too: the nodes of those then stay.
+
+use super::node_request::NodeRequest;
+use super::pass::{Plan, Situation};
+use super::projected_quota::{ProjectedQuota, count};
+use crate::command::PlanCommand;
+use crate::ids::{NodeId, PoolId};
+use crate::state::quota::Quota;
+use std::collections::BTreeMap;
+
+/// Nodes that are alike for quota: those of one pool, either reclaimed or drained.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    /// First in the order, so that reclaimed nodes are spared first: they lose work.
+    is_drained: bool,
+    pool: PoolId,
+}
+
+/// By the pool that gets the quota; the cheapest node of each source is the first.
+#[derive(Debug, Default)]
+pub(super) struct TakenNodes(BTreeMap<PoolId, BTreeMap<Source, Vec<NodeId>>>);
+
+/// The node that a command takes, and whether it is only drained.
+fn taken_by(command: &PlanCommand) -> Option<(NodeId, bool)> {
+    match command {
+        PlanCommand::ReclaimNode { node, .. } => Some((*node, false)),
+        PlanCommand::GiveWay { node, .. } => Some((*node, true)),
+        _ => None,
+    }
+}
+
+impl TakenNodes {
+    /// Adds the nodes that the commands from `first` on take for a batch, and spares each earlier node without which
+    /// the batch still fits. Returns whether any was spared.
+    pub(super) fn add(
+        &mut self,
+        situation: &Situation<'_>,
+        request: &NodeRequest,
+        projected: &mut ProjectedQuota,
+        plan: &mut Plan,
+        first: usize,
+    ) -> bool {
+        let (state, now) = (situation.state, situation.moment());
+        let new: Vec<(NodeId, bool)> = plan.commands[first..].iter().filter_map(taken_by).collect();
+        if new.is_empty() {
+            return false;
+        }
+        let sources = self.0.entry(request.pool).or_default();
+        let mut spared = Vec::new();
+        for (source, nodes) in sources.iter_mut() {
+            let Some(pool) = state.pool(source.pool) else { continue };
+            while let Some(node) = nodes.last().copied() {
+                // Reclaimed quota comes at once, so a drain cannot replace it.
+                let quota = if source.is_drained { &mut projected.later } else { &mut projected.soon };
+                count(quota, pool, Quota::charge, now);
+                let fits = quota.room(&request.account, request.batch_vcpu(), now) > 0;
+                count(quota, pool, Quota::refund, now);
+                if !fits {
+                    break;
+                }
+                if !source.is_drained {
+                    count(&mut projected.soon, pool, Quota::charge, now);
+                }
+                // A reclaimed node that was in fair-share drain goes on draining.
+                if !projected.draining.contains(&node) {
+                    projected.count_kept(pool);
+                }
+                projected.gone.remove(&node);
+                spared.extend(nodes.pop());
+            }
+        }
+        for (node, is_drained) in new {
+            let Some(pool) = state.node(node).map(|node| node.pool) else { continue };
+            sources.entry(Source { is_drained, pool }).or_default().push(node);
+        }
+        if !spared.is_empty() {
+            plan.commands.retain(|command| taken_by(command).is_none_or(|(node, _)| !spared.contains(&node)));
+        }
+        !spared.is_empty()
+    }
+}
