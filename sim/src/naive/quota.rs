@@ -215,7 +215,7 @@ impl NaiveQuota {
         self.add_vcpu(pool, pool.size.capacity.vcpu);
     }
 
-    fn add_vcpu(&mut self, pool: &PoolSettings, vcpu: u32) {
+    pub(crate) fn add_vcpu(&mut self, pool: &PoolSettings, vcpu: u32) {
         for tree in trees_of(pool) {
             self.account(tree, &names_of(pool)).own += i64::from(vcpu);
         }

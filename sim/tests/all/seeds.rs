@@ -25,6 +25,14 @@ fn a_fast_clock_does_not_end_the_time_for_which_a_new_vm_is_denied() {
 }
 
 #[test]
+fn nodes_of_unlike_sizes_are_taken_only_if_needed_and_by_the_shares() {
+    for seed in [20_263_000_867, 20_263_001_538] {
+        let simulated = simulate(seed, &SimulationOptions::default());
+        assert!(simulated.verdict.is_kept(), "{simulated}");
+    }
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);

@@ -59,22 +59,24 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let going = state.nodes().filter(|(id, _)| !stays(id) && !taken.nodes.contains(id));
     let size = |(_, node): (_, &Node)| Some(i64::from(state.pool(node.pool)?.capacity().vcpu));
     let on_its_way = going.filter_map(size).sum();
-    for node in &taken.nodes {
-        let mut others = taken.nodes.clone();
+    let is_needed = |node: &NodeId, among: &BTreeSet<NodeId>| {
+        let mut others = among.clone();
         others.remove(node);
-        let (with, without) = (without(&others), without(&taken.nodes));
-        let more = if exact {
-            nodes(&with) < nodes(&without)
-        } else {
-            brings_more(pool, on_its_way, &with, &without)
-        };
-        if !more {
+        let (with, without) = (without(&others), without(among));
+        if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, on_its_way, &with, &without) }
+    };
+    // Reclaimed quota comes at once, so a drain does not replace it.
+    let reclaimed = &taken.nodes - &taken.fair_share;
+    for node in &taken.nodes {
+        if !is_needed(node, &taken.nodes) && !is_needed(node, &reclaimed) {
             return Err(format!("{node} is taken for nothing"));
         }
     }
     let counts = |id: NodeId| stays(&id) && !taken.nodes.contains(&id);
-    let (after, mut with) = (NaiveQuota::of(state, counts), NaiveQuota::of(state, counts));
+    let mut with = NaiveQuota::of(state, counts);
     with.add(pool);
+    // The quota of leaving nodes, and the free rest with it, may be held for the giver: it then counts for its share.
+    let held = if on_its_way > 0 { without(&BTreeSet::new()).available(pool).max(on_its_way) } else { 0 };
     // An idle node of a pool without waiting runs counts for no share.
     let is_idle = |id: &NodeId| {
         let node = state.node(*id);
@@ -94,6 +96,8 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
             has(from) as i64 * i64::from(giver.size.capacity.vcpu) >= (has(to) as i64 + 1) * vcpu
         } else {
             let teams = giver.workspace == pool.workspace;
+            let mut after = NaiveQuota::of(state, counts);
+            after.add_vcpu(giver, u32::try_from(held).unwrap_or(u32::MAX));
             after.share(giver, teams) >= with.share(pool, teams)
         };
         if !fair {
@@ -149,12 +153,16 @@ mod tests {
     use tidegate_scheduler::command::{ClientCommand, QuotaKey, ReleaseReason};
     use tidegate_scheduler::state::quota::Allowance;
 
+    fn team_pool(team: &str, vcpu: u32) -> Command {
+        let mut settings = PoolSettings { team: Some(team.into()), ..settings(team, 4) };
+        settings.size.capacity.vcpu = vcpu;
+        request(ClientCommand::ApplyPool(Box::new(settings)))
+    }
+
     #[test]
     fn a_node_in_a_fair_share_drain_may_be_reclaimed() {
         let mut state = State::new();
-        let of = |team: &str| PoolSettings { team: Some(team.into()), ..settings(team, 4) };
-        let pool = |team: &str| request(ClientCommand::ApplyPool(Box::new(of(team))));
-        apply(&mut state, vec![pool("a"), pool("b")]);
+        apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4)]);
         let node = node(&mut state, PoolId(1));
         apply(&mut state, vec![request(limit(Some(4)))]);
         apply(&mut state, vec![Command::Plan(PlanCommand::GiveWay { node, pool: PoolId(2) })]);
@@ -196,13 +204,48 @@ mod tests {
         assert!(judged.is_err_and(|why| why.contains("for nothing")), "there is enough for both");
     }
 
+    /// Team a has two nodes, and b none. The quota of a third node, which leaves, may be held for a.
+    #[test]
+    fn quota_of_leaving_nodes_may_count_for_the_share_of_the_giver() {
+        let mut state = State::new();
+        apply(
+            &mut state,
+            vec![team_pool("a", 4), team_pool("b", 8), team_pool("c", 4), request(run("waits", 1))],
+        );
+        let [_, drained, leaves] = [PoolId(1), PoolId(1), PoolId(3)].map(|pool| node(&mut state, pool));
+        apply(&mut state, vec![request(limit(Some(16)))]);
+        let taken = TakenNodes { nodes: [drained].into(), fair_share: [drained].into() };
+        let judged = |state: &State| judge(state, PoolId(2), &taken, &OtherNodes::default());
+        assert!(judged(&state).is_err_and(|why| why.contains("less than")), "4 vCPU against 8");
+        let release = PlanCommand::ReleaseNode { node: leaves, reason: ReleaseReason::Idle };
+        apply(&mut state, vec![Command::Plan(release)]);
+        assert_eq!(judged(&state), Ok(()));
+    }
+
+    #[test]
+    fn a_drained_node_does_not_replace_a_reclaimed_one() {
+        let mut state = State::new();
+        apply(&mut state, vec![team_pool("a", 2), team_pool("b", 4), team_pool("c", 8)]);
+        let [small, large] = [PoolId(1), PoolId(3)].map(|pool| node(&mut state, pool));
+        let (key, allowance) = (key(Some("default"), Some("b")), Some(Allowance::limited(8)));
+        apply(
+            &mut state,
+            vec![request(limit(Some(12))), request(ClientCommand::SetQuota { key, allowance })],
+        );
+        let judged = |fair_share: &[NodeId]| {
+            let taken =
+                TakenNodes { nodes: [small, large].into(), fair_share: fair_share.iter().copied().collect() };
+            judge(&state, PoolId(2), &taken, &OtherNodes::default())
+        };
+        assert_eq!(judged(&[large]), Ok(()));
+        assert!(judged(&[]).is_err_and(|why| why.contains("for nothing")), "the large node is enough");
+    }
+
     #[test]
     fn a_node_taken_for_nothing_or_against_the_shares_is_found() {
         let mut state = State::new();
-        let of = |team: &str| PoolSettings { team: Some(team.into()), ..settings(team, 4) };
-        let pool = |team: &str| request(ClientCommand::ApplyPool(Box::new(of(team))));
         // Without a waiting run, the idle nodes would count for no share.
-        apply(&mut state, vec![pool("a"), pool("b"), request(run("waits", 1))]);
+        apply(&mut state, vec![team_pool("a", 4), team_pool("b", 4), request(run("waits", 1))]);
         let [one, other, third] = [PoolId(1), PoolId(1), PoolId(2)].map(|pool| node(&mut state, pool));
         let limited = |state: &mut State, vcpu| drop(apply(state, vec![request(limit(vcpu))]));
         let judged = |state: &State, to: u32, nodes: &[NodeId]| {
