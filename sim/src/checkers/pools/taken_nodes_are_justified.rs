@@ -73,8 +73,6 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         }
     }
     let counts = |id: NodeId| stays(&id) && !taken.nodes.contains(&id);
-    let mut with = NaiveQuota::of(state, counts);
-    with.add(pool);
     // The quota of leaving nodes, and the free rest with it, may be held for the giver: it then counts for its share.
     let held = if on_its_way > 0 { without(&BTreeSet::new()).available(pool).max(on_its_way) } else { 0 };
     // An idle node of a pool without waiting runs counts for no share.
@@ -83,6 +81,9 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         let waits = |pool| state.runs().iter().any(|(_, run)| run.pool == pool && runs::startable(run) > 0);
         node.is_some_and(|node| node.is_idle() && !waits(node.pool))
     };
+    let is_spare = |id| is_idle(&id) && state.node(id).is_some_and(|node| node.pool != to);
+    let mut with = NaiveQuota::of(state, |id| counts(id) && !is_spare(id));
+    with.add(pool);
     for node in &taken.fair_share {
         let from =
             state.node(*node).map(|node| node.pool).filter(|from| *from != to).ok_or("it is its own")?;
