@@ -57,7 +57,9 @@ impl SimulatedWorld {
         let quorum = self.healed_quorum.clone();
         self.log_line(|| format!("the faults of controllers {quorum:?} end; the others stay as they are"));
         self.freeze_others();
-        self.end_surrounding_faults(&quorum);
+        self.heal_network();
+        self.cloud.end_faults();
+        self.schedule_cloud();
         for id in quorum {
             let Some(controller) = self.controllers.get_mut(&id) else { continue };
             controller.countdown = None;
@@ -161,15 +163,14 @@ impl SimulatedWorld {
         }
     }
 
-    fn end_surrounding_faults(&mut self, quorum: &BTreeSet<u64>) {
-        let controllers = quorum.iter().map(|id| SimulatedHost::Controller(*id));
+    /// Opens all paths between the healed quorum, the VMs and the clients.
+    pub(super) fn heal_network(&mut self) {
+        let controllers = self.healed_quorum.iter().map(|id| SimulatedHost::Controller(*id));
         let vms = self.vms.keys().map(|id| SimulatedHost::Vm(*id));
         let clients = (0..self.swarm.mix.clients).map(SimulatedHost::Client);
         let among: HostSet = controllers.chain(vms).chain(clients).collect();
         self.network.end_faults();
         self.network.heal(&among);
-        self.cloud.end_faults();
-        self.schedule_cloud();
     }
 
     /// Brings all VMs back, and makes their attempts end soon.

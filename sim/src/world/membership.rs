@@ -70,6 +70,8 @@ impl SimulatedWorld {
         self.add_controller(id);
         if self.healed {
             self.healed_quorum.insert(id);
+            // Some blocks name all controllers, also those that start later.
+            self.heal_network();
         }
         self.start(id);
     }
