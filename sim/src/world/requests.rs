@@ -184,6 +184,11 @@ impl SimulatedWorld {
                 self.coverage.mark(Mark::FullDisk);
                 self.note_fault(FaultKind::FullDisk);
             }
+            // This refusal is in no log, and holds only now: another copy of the request may arrive after the upgrade.
+            let request = &self.requests[call.request];
+            if answer == Err(Refusal::NotUpgraded) && !request.answered && request.attempt == call.attempt {
+                self.check_answer(&call.what, &answer);
+            }
             self.reply(id, call, answer);
         }
     }
@@ -246,18 +251,20 @@ impl SimulatedWorld {
         let (what, replaces) = (request.what.clone(), request.replaces);
         self.log.mix(&[number as u64, u64::from(attempt), u64::from(answer.is_ok())]);
         self.log_line(|| format!("client gets from controller {by} for request {number}: {answer:?}"));
-        if let CallKind::Command { key, command } = what {
-            acknowledged_is_visible::check_answer(
-                key,
-                &command,
-                &answer,
-                &self.reference,
-                &mut self.problems,
-            );
+        if answer != Err(Refusal::NotUpgraded) {
+            self.check_answer(&what, &answer);
+        }
+        if let CallKind::Command { command, .. } = what {
             self.note_answer(&command, &answer);
             if is_new && let Ok(Outcome::Controller { id }) = answer {
                 self.start_new_controller(id.0, replaces);
             }
+        }
+    }
+
+    fn check_answer(&mut self, what: &CallKind, answer: &CommandAnswer) {
+        if let CallKind::Command { key, command } = what {
+            acknowledged_is_visible::check_answer(*key, command, answer, &self.reference, &mut self.problems);
         }
     }
 

@@ -12,7 +12,7 @@ fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
 
 #[test]
 fn a_gang_counts_on_no_released_node_and_a_client_on_no_late_refusal() {
-    for seed in [20_261_600_006, 20_261_601_533] {
+    for seed in [20_261_600_006, 20_261_601_533, 20_265_000_306] {
         let simulated = simulate(seed, &SimulationOptions::default());
         assert!(simulated.verdict.is_kept(), "{simulated}");
     }
