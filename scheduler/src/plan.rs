@@ -34,7 +34,6 @@ mod run_moves;
 mod running_limit;
 mod scale;
 mod serverless_pools;
-mod taken_nodes;
 mod team_share;
 mod topology;
 mod unplaced;

@@ -5,19 +5,21 @@
 //! reclaimed, then nodes of accounts with larger shares are drained. The next request follows only if none of
 //! this is enough.
 
+mod taken_nodes;
+
 use super::fair_share_drain::{self, FairShareDrain, QuotaGroup};
 use super::fair_share_order::FairShareOrder;
 use super::node_request::NodeRequest;
 use super::pass::{DrainMode, Plan, Situation};
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::QuotaReclaim;
-use super::taken_nodes::TakenNodes;
 use crate::command::PlanCommand;
 use crate::ids::PoolId;
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::state::quota::{Account, Now, Quota};
 use std::collections::{BTreeMap, BTreeSet};
+use taken_nodes::NodesTakenInPass;
 
 /// Requests the nodes that quota allows, and makes more quota available for the others.
 pub(super) fn grant(
@@ -39,7 +41,7 @@ pub(super) fn grant(
         projected: None,
         reclaim: QuotaReclaim::default(),
         drains: FairShareDrain::of(situation, &requests),
-        taken: TakenNodes::default(),
+        taken: NodesTakenInPass::default(),
         reserved_for: BTreeSet::new(),
         refused: BTreeMap::new(),
     };
@@ -77,7 +79,7 @@ struct QuotaGrants<'a> {
     projected: Option<ProjectedQuota>,
     reclaim: QuotaReclaim,
     drains: FairShareDrain,
-    taken: TakenNodes,
+    taken: NodesTakenInPass,
     /// Accounts for which quota is reserved.
     reserved_for: BTreeSet<Account>,
     /// The smallest batch that each pool was refused since the last grant, by whether others may lose nodes for it.

@@ -1,17 +1,17 @@
 //! The nodes that one pass takes for each pool. They are chosen batch by batch, and a large node that is taken for a later
 //! batch may be enough for the earlier ones too: the nodes of those then stay.
 
-use super::node_request::NodeRequest;
-use super::pass::{Plan, Situation};
-use super::projected_quota::{ProjectedQuota, count};
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId};
+use crate::plan::node_request::NodeRequest;
+use crate::plan::pass::{Plan, Situation};
+use crate::plan::projected_quota::{ProjectedQuota, count};
 use crate::state::quota::Quota;
 use std::collections::BTreeMap;
 
 /// Nodes that are alike for quota: those of one pool, either reclaimed or drained.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Source {
+struct TakenNodeKind {
     /// First in the order, so that reclaimed nodes are spared first: they lose work.
     is_drained: bool,
     pool: PoolId,
@@ -19,7 +19,7 @@ struct Source {
 
 /// By the pool that gets the quota; the cheapest node of each source is the first.
 #[derive(Debug, Default)]
-pub(super) struct TakenNodes(BTreeMap<PoolId, BTreeMap<Source, Vec<NodeId>>>);
+pub(super) struct NodesTakenInPass(BTreeMap<PoolId, BTreeMap<TakenNodeKind, Vec<NodeId>>>);
 
 /// The node that a command takes, and whether it is only drained.
 fn taken_by(command: &PlanCommand) -> Option<(NodeId, bool)> {
@@ -30,7 +30,7 @@ fn taken_by(command: &PlanCommand) -> Option<(NodeId, bool)> {
     }
 }
 
-impl TakenNodes {
+impl NodesTakenInPass {
     /// Adds the nodes that the commands from `first` on take for a batch, and spares each earlier node without which
     /// the batch still fits. Returns whether any was spared.
     pub(super) fn add(
@@ -72,7 +72,7 @@ impl TakenNodes {
         }
         for (node, is_drained) in new {
             let Some(pool) = state.node(node).map(|node| node.pool) else { continue };
-            sources.entry(Source { is_drained, pool }).or_default().push(node);
+            sources.entry(TakenNodeKind { is_drained, pool }).or_default().push(node);
         }
         if !spared.is_empty() {
             plan.commands.retain(|command| taken_by(command).is_none_or(|(node, _)| !spared.contains(&node)));
