@@ -70,7 +70,7 @@ impl FairShareDrain {
         FairShareDrain { now, receivers, failed: BTreeMap::new(), donors: BTreeMap::new(), nodes_left: NODES }
     }
 
-    /// Has the donors listed again, after a pool got a node back.
+    /// A pool got a node back, so the next search lists the donors again.
     pub(super) fn forget_donors(&mut self) {
         self.donors.clear();
     }

@@ -17,7 +17,7 @@ struct TakenNodeKind {
     pool: PoolId,
 }
 
-/// By the pool that gets the quota; the cheapest node of each source is the first.
+/// By the pool that gets the quota; the cheapest node of each kind is the first.
 #[derive(Debug, Default)]
 pub(super) struct NodesTakenInPass(BTreeMap<PoolId, BTreeMap<TakenNodeKind, Vec<NodeId>>>);
 
@@ -46,20 +46,20 @@ impl NodesTakenInPass {
         if new.is_empty() {
             return false;
         }
-        let sources = self.0.entry(request.pool).or_default();
+        let kinds = self.0.entry(request.pool).or_default();
         let mut spared = Vec::new();
-        for (source, nodes) in sources.iter_mut() {
-            let Some(pool) = state.pool(source.pool) else { continue };
+        for (kind, nodes) in kinds.iter_mut() {
+            let Some(pool) = state.pool(kind.pool) else { continue };
             while let Some(node) = nodes.last().copied() {
                 // Reclaimed quota comes at once, so a drain cannot replace it.
-                let quota = if source.is_drained { &mut projected.later } else { &mut projected.soon };
+                let quota = if kind.is_drained { &mut projected.later } else { &mut projected.soon };
                 count(quota, pool, Quota::charge, now);
                 let fits = quota.room(&request.account, request.batch_vcpu(), now) > 0;
                 count(quota, pool, Quota::refund, now);
                 if !fits {
                     break;
                 }
-                if !source.is_drained {
+                if !kind.is_drained {
                     count(&mut projected.soon, pool, Quota::charge, now);
                 }
                 // A reclaimed node that was in fair-share drain goes on draining.
@@ -72,7 +72,7 @@ impl NodesTakenInPass {
         }
         for (node, is_drained) in new {
             let Some(pool) = state.node(node).map(|node| node.pool) else { continue };
-            sources.entry(TakenNodeKind { is_drained, pool }).or_default().push(node);
+            kinds.entry(TakenNodeKind { is_drained, pool }).or_default().push(node);
         }
         if !spared.is_empty() {
             plan.commands.retain(|command| taken_by(command).is_none_or(|(node, _)| !spared.contains(&node)));
