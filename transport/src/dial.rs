@@ -20,14 +20,14 @@ pub struct DialPolicy {
     pub min_pause: Duration,
     /// The longest pause; pauses double up to it.
     pub max_pause: Duration,
-    /// The time limit of one attempt; the address is looked up again for the next.
+    /// How long an attempt waits for the peer's first answer; the address is looked up again for the next.
     pub attempt: Duration,
     /// Seed of the random pauses, which keep many dialers from connecting at once. Give each node its own.
     pub seed: u64,
 }
 
 impl DialPolicy {
-    /// Pauses of 20 ms to 1 s, and at most 2 s for each attempt.
+    /// Pauses of 20 ms to 1 s, and 2 s for a first answer.
     pub fn new(seed: u64) -> Self {
         Self {
             min_pause: Duration::from_millis(20),
@@ -154,10 +154,6 @@ where
 
     async fn attempt(&mut self) -> Result<Link, DialError> {
         let address = (self.address)().await.map_err(DialError::Address)?;
-        let connect = self.endpoint.connect(address, self.expected);
-        match tokio::time::timeout(self.attempt, connect).await {
-            Ok(connected) => Ok(connected?),
-            Err(_) => Err(ConnectError::NoAnswer { address, after: self.attempt }.into()),
-        }
+        Ok(self.endpoint.connect_unless_silent(address, self.expected, self.attempt).await?)
     }
 }

@@ -3,6 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{Arc, PoisonError, RwLock},
+    time::Duration,
 };
 
 use tokio::{
@@ -125,17 +126,32 @@ impl Endpoint {
     ///
     /// Nothing answers, one side refuses the other, or there is no common version.
     pub async fn connect(&self, address: SocketAddr, expected: PeerRole) -> Result<Link, ConnectError> {
+        self.connect_unless_silent(address, expected, self.0.shared.config.handshake_timeout).await
+    }
+
+    /// As [`Endpoint::connect`], but gives up after `silence` without a first answer. A peer that has answered gets the
+    /// whole handshake timeout: it may be busy with many dialers, and each new attempt would add to its work.
+    pub(crate) async fn connect_unless_silent(
+        &self,
+        address: SocketAddr,
+        expected: PeerRole,
+        silence: Duration,
+    ) -> Result<Link, ConnectError> {
         let client = self.0.tls.read().unwrap_or_else(PoisonError::into_inner).client(expected);
         let (quic, shared) = (self.0.quic.clone(), self.0.shared.clone());
         let dialing = self.0.runtime.spawn(async move {
             let deadline = shared.config.handshake_timeout;
             let client = quic::client(client, &shared.transport)
                 .map_err(|error| ConnectError::Address { address, reason: error.to_string() })?;
-            let connecting =
+            let mut connecting =
                 quic.connect_with(client, address, SERVER_NAME).map_err(|error| match error {
                     quinn::ConnectError::EndpointStopping => ConnectError::EndpointClosed,
                     error => ConnectError::Address { address, reason: error.to_string() },
                 })?;
+            tokio::time::timeout(silence, connecting.handshake_data())
+                .await
+                .map_err(|_| ConnectError::NoAnswer { address, after: silence })?
+                .map_err(|error| refused(address, error.into(), silence))?;
             let connection = match tokio::time::timeout(deadline, connecting).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) => return Err(refused(address, error.into(), deadline)),
@@ -147,7 +163,7 @@ impl Endpoint {
                 .trust
                 .identify(&connection)
                 .map_err(|source| ConnectError::Certificate { address, source })?;
-            let side = ConnectionSide::DialOutcome;
+            let side = ConnectionSide::Dialed;
             let link = Link::establish(connection, side, peer, &shared.hello, &shared.config).await;
             let link = link.map_err(|error| match error {
                 HelloError::Closed(reason) => refused(address, reason, deadline),
@@ -208,7 +224,7 @@ impl HandshakeSettings {
     }
 }
 
-fn refused(address: SocketAddr, reason: CloseReason, after: std::time::Duration) -> ConnectError {
+fn refused(address: SocketAddr, reason: CloseReason, after: Duration) -> ConnectError {
     match reason {
         CloseReason::TimedOut => ConnectError::NoAnswer { address, after },
         reason => ConnectError::Refused { address, reason },

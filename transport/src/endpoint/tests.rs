@@ -1,9 +1,14 @@
-//! Peers with a valid certificate that break the protocol: raw QUIC against an endpoint.
+//! Peers with a valid certificate that are slow or break the protocol: raw QUIC against an endpoint.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::net::Ipv4Addr;
 
 use super::*;
-use crate::{config::MAX_HELLO_BYTES, error::FrameError, tls::ClusterCa};
+use crate::{
+    config::MAX_HELLO_BYTES,
+    dial::{DialOutcome, DialPolicy, Dialer},
+    error::FrameError,
+    tls::ClusterCa,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -134,4 +139,29 @@ async fn with_all_handshakes_in_use_a_new_peer_is_refused_at_once() {
         Endpoint::bind(loopback(), &newcomer, raw.ca.cert(), config_with_long_handshake()).unwrap();
     let error = newcomer.connect(raw.server.local_addr().unwrap(), PeerRole::Controller).await.unwrap_err();
     assert!(matches!(error, ConnectError::Refused { reason: CloseReason::Peer { .. }, .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_dialer_waits_for_a_busy_peer_that_has_answered() {
+    let config = Config { idle_timeout: HOUR, ..config_with_long_handshake() };
+    let raw = RawClient::new(config.clone());
+    let EndpointState { shared, tls, .. } = &*raw.server.0;
+    let server = shared.server(&tls.read().unwrap()).unwrap().unwrap();
+    let busy = quinn::Endpoint::server(server, loopback()).unwrap();
+    let address = busy.local_addr().unwrap();
+    let identity = raw.ca.issue(PeerRole::Worker, "w", HOUR).unwrap();
+    let worker = Endpoint::bind(loopback(), &identity, raw.ca.cert(), config).unwrap();
+    let attempt = Duration::from_secs(20);
+    let policy = DialPolicy { attempt, ..DialPolicy::new(1) };
+    let mut dialer = Dialer::new(worker, PeerRole::Controller, policy, async || Ok(address));
+
+    let (outcome, _accepted) = tokio::join!(dialer.next(), async {
+        let connection = busy.accept().await.unwrap().await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(attempt).await;
+        tokio::time::resume();
+        let peer = shared.trust.identify(&connection).unwrap();
+        Link::establish(connection, ConnectionSide::Accepted, peer, &shared.hello, &shared.config).await
+    });
+    assert!(matches!(outcome, DialOutcome::Up(_)), "{outcome:?}");
 }

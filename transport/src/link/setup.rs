@@ -17,7 +17,7 @@ use crate::{
 /// Which side opened the connection. The dialing side opens the stream for the version handshake.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionSide {
-    DialOutcome,
+    Dialed,
     Accepted,
 }
 
@@ -97,7 +97,7 @@ async fn agree(
     config: &Config,
 ) -> Result<(Hello, u32), HelloError> {
     let stream = match side {
-        ConnectionSide::DialOutcome => connection.open_bi().await,
+        ConnectionSide::Dialed => connection.open_bi().await,
         ConnectionSide::Accepted => connection.accept_bi().await,
     };
     let (mut send, mut recv) = stream.map_err(HelloError::lost)?;
