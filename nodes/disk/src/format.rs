@@ -31,7 +31,7 @@ const fn of_machine_version(machine_version: u32) -> u32 {
 pub struct Format {
     folder: PathBuf,
     number: u32,
-    /// This process has made the folder, so no older release has used it.
+    /// The folder had no log when it was opened, so no older release has used it.
     is_new: bool,
 }
 
@@ -39,7 +39,7 @@ impl Format {
     /// Reads the format. A new folder gets the oldest one, because other controllers may run an older release.
     pub(super) fn open(folder: &Path) -> Result<Format, FolderError> {
         let file = folder.join(FILE);
-        let is_new = !file.exists();
+        let is_new = fs::read_dir(folder.join("log")).map_or(true, |mut log| log.next().is_none());
         let number = match fs::read_to_string(&file) {
             Ok(text) => {
                 let found = text.trim().strip_prefix("tidegate ").and_then(|number| number.parse().ok());
@@ -111,5 +111,15 @@ mod tests {
         let mut again = Format::open(folder.path()).unwrap();
         again.raise_to(version::FIRST).unwrap();
         assert_eq!(text(folder.path()), "tidegate 7\n");
+    }
+
+    #[test]
+    fn a_folder_is_new_until_it_has_a_log() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_new = || crate::DataFolder::open(folder.path()).unwrap().format().is_new;
+        assert!(is_new());
+        assert!(is_new(), "a joining controller opens its folder before its first start");
+        fs::write(folder.path().join("log/segment"), "").unwrap();
+        assert!(!is_new());
     }
 }
