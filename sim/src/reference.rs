@@ -234,8 +234,8 @@ fn is_same(
     }
     let last = known.iter().rev().find_map(|(_, earlier)| submitted(earlier));
     match (last, later) {
-        (Some(last), Ok(Outcome::Submitted { run, known: true })) => *run == last,
-        // The same entry may have deleted the run before it was submitted again.
+        (Some(last), Ok(Outcome::Submitted { run, known: true })) if *run == last => true,
+        // Another key may have used the name since. The same entry may have deleted the run before it was submitted again.
         (Some(last), _) => around.iter().any(|state| state.run(last).is_none()),
         (None, _) => true,
     }

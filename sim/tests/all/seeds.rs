@@ -39,6 +39,12 @@ fn clients_reach_controllers_that_join_after_the_faults_have_ended() {
 }
 
 #[test]
+fn a_repeated_submission_may_find_a_later_run_of_its_name() {
+    let simulated = simulate(20_266_000_643, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
