@@ -111,6 +111,11 @@ impl QuotaGrants<'_> {
             self.reserved_for.insert(request.account.clone());
         } else {
             self.refused.insert(asker, request.batch);
+            // A gang that has lost its quota in this pass no longer holds back the runs behind it.
+            let quota = self.situation.state.quota();
+            if request.batch > 1 && quota.room(&request.account, request.vcpu, self.now) >= request.batch {
+                plan.holds.insert(request.pool);
+            }
             return false;
         }
         // Nodes that were taken for this batch may leave more quota than it needs.

@@ -57,8 +57,8 @@ pub struct Plan {
     pub waits: bool,
     /// Pools in which the step budget ran out.
     pub unfinished: BTreeSet<PoolId>,
-    /// Pools for which quota on its way is reserved, or that have nodes above a quota. Every pass must include them, since
-    /// only the plan knows of that.
+    /// Pools for which quota on its way is reserved, that have nodes above a quota, or whose gang has just lost its quota
+    /// to another pool. The next pass must include them, since only the plan knows of that.
     pub holds: BTreeSet<PoolId>,
     /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
     pub over_quota: BTreeSet<NodeId>,

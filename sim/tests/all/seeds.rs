@@ -45,6 +45,12 @@ fn a_repeated_submission_may_find_a_later_run_of_its_name() {
 }
 
 #[test]
+fn a_pool_is_planned_again_when_its_gang_loses_quota_to_another_pool() {
+    let simulated = simulate(20_266_001_840, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
