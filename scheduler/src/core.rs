@@ -82,7 +82,7 @@ pub struct Core {
     /// Absent if this controller leads, and until it has asked the leader.
     followed: Option<FollowedLeader>,
     replan_at: Option<Millis>,
-    /// Pools for which the last plan holds quota that is not free yet.
+    /// Pools that the next pass must include, as the last plan says.
     holds: BTreeSet<PoolId>,
     drain: DrainMode,
     pressure: Option<String>,
