@@ -228,6 +228,11 @@ impl Disk {
         self.slowdown = times.max(1);
     }
 
+    /// Ends the faults that damage no data. A sync that is to fail may be long in coming on an idle controller.
+    pub fn heal(&mut self) {
+        (self.slowdown, self.failing) = (1, false);
+    }
+
     /// Flips a bit in the acknowledged log.
     pub fn flip_bit(&mut self) {
         self.damage = Some(DiskDamage::Log);

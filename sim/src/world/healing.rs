@@ -63,7 +63,7 @@ impl SimulatedWorld {
         for id in quorum {
             let Some(controller) = self.controllers.get_mut(&id) else { continue };
             controller.countdown = None;
-            controller.disk.slow(1);
+            controller.disk.heal();
             controller.clock.set_rate(now, TRUE_RATE);
             let (status, life) = (controller.status.clone(), controller.life);
             match status {

@@ -51,6 +51,12 @@ fn a_pool_is_planned_again_when_its_gang_loses_quota_to_another_pool() {
 }
 
 #[test]
+fn no_sync_fails_after_the_faults_have_ended() {
+    let simulated = simulate(20_267_001_871, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
