@@ -280,7 +280,10 @@ impl<'a> DrainSearch<'a> {
         let (request, account) = (self.request, pool.account());
         let (needed, vcpu) = (request.batch_vcpu(), u64::from(pool.capacity().vcpu));
         if account.owner() == request.account.owner() {
-            return donor.has.saturating_sub(vcpu) >= request.has + needed;
+            // Nodes whose drain takes too long may stay, so they count for the receiver as they do for a donor.
+            let slow = self.projected.slow.get(&request.pool).into_iter().flatten();
+            let stay = slow.filter(|node| !self.projected.gone.contains(node)).count() as u64;
+            return donor.has.saturating_sub(vcpu) >= request.has + stay * request.vcpu + needed;
         }
         // Shares are compared between siblings: workspaces, or teams of one workspace.
         let part = |standing: Standing| {

@@ -57,6 +57,12 @@ fn no_sync_fails_after_the_faults_have_ended() {
 }
 
 #[test]
+fn a_node_whose_drain_takes_too_long_counts_for_its_pool() {
+    let simulated = simulate(20_267_001_659, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+}
+
+#[test]
 fn trees_of_runs_keep_their_promises() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
