@@ -28,11 +28,19 @@ struct ReclaimCandidate {
     pool: PoolId,
 }
 
+/// From which borrowers an account may reclaim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ReclaimScope {
+    other_workspaces: bool,
+    /// The workspace's quota is theirs as well, so only a team's own quota gives a claim against them.
+    siblings: bool,
+}
+
 /// The nodes that could be reclaimed, as far as this pass has listed them.
 #[derive(Debug, Default)]
 pub(super) struct QuotaReclaim {
     /// By requesting pool: the claim, and the nodes, the cheapest first.
-    candidates: BTreeMap<PoolId, (Claim, Vec<ReclaimCandidate>)>,
+    candidates: BTreeMap<PoolId, (ReclaimScope, Vec<ReclaimCandidate>)>,
 }
 
 impl QuotaReclaim {
@@ -50,9 +58,9 @@ impl QuotaReclaim {
             return false;
         }
         // Only a request within the account's own quota may reclaim.
-        let Some(claim) = projected.soon.standing(&request.account, request.batch_vcpu(), now).claim() else {
-            return false;
-        };
+        let standing = projected.soon.standing(&request.account, request.batch_vcpu(), now);
+        let Some(claim) = standing.claim() else { return false };
+        let claim = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !standing.own.0 };
         // Changes on the nodes of others mark their pools and not this one, so it must be planned again before long.
         plan.waits = true;
         let known = self.candidates.remove(&request.pool).filter(|(of, _)| *of == claim);
@@ -83,7 +91,7 @@ fn reclaimable_nodes(
     situation: &Situation<'_>,
     index: &Index,
     request: &NodeRequest,
-    claim: Claim,
+    claim: ReclaimScope,
     quota: &mut Quota,
     plan: &mut Plan,
 ) -> Vec<ReclaimCandidate> {
@@ -180,9 +188,9 @@ pub(super) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: No
 }
 
 /// Whether a pool belongs to another owner and counts in a quota tree in which the account has a claim.
-fn competes(pool: &Pool, account: &Account, claim: Claim) -> bool {
+fn competes(pool: &Pool, account: &Account, claim: ReclaimScope) -> bool {
     let other = &pool.settings;
-    let near = claim == Claim::Region || other.workspace == account.workspace;
+    let near = if other.workspace == account.workspace { claim.siblings } else { claim.other_workspaces };
     near && other.region == account.region
         && other.tier == account.tier
         && pool.account().owner() != account.owner()

@@ -207,6 +207,35 @@ fn a_workspace_reclaims_lent_quota() {
     cluster.check();
 }
 
+/// The workspace owns the quota, and its teams own none: neither has a better claim to it than the other.
+#[test]
+fn a_team_reclaims_the_quota_of_its_workspace_from_other_workspaces_alone() {
+    let mut cluster = ManualCluster::new();
+    for team in ["a", "b"] {
+        cluster.apply_pool(PoolSettings { team: Some(team.into()), ..pool(team, 4, 0, 4) });
+    }
+    cluster.apply_pool(PoolSettings { workspace: "other".into(), ..pool("theirs", 4, 0, 4) });
+    cluster.execute(limit(Some(16))).expect("the quota is accepted");
+    let allowance = Some(Allowance { nominal: 16, ..Allowance::default() });
+    let key = quota(Some("default"));
+    cluster.execute(ClientCommand::SetQuota { key, allowance }).expect("the quota is accepted");
+    let on = |name: &str, count| Submit { pool: Some(name.into()), ..run(name, count, Need::WholeNode) };
+    cluster.submit(Submit { workspace: "other".into(), ..on("theirs", 3) });
+    cluster.advance(MINUTE);
+    // This run would lose the least work.
+    cluster.submit(on("a", 1));
+    cluster.advance(MINUTE);
+    cluster.submit(on("b", 1));
+    for _ in 0..6 {
+        cluster.end_stopped();
+        cluster.advance(Millis::seconds(10));
+    }
+    assert_eq!((placed(&cluster, "default", "a"), placed(&cluster, "default", "b")), (1, 1));
+    assert_eq!(placed(&cluster, "other", "theirs"), 2);
+    assert_eq!(cluster.executions.len(), 5, "the run of team a starts once");
+    cluster.check();
+}
+
 /// Two teams of one workspace share its quota. A team reclaims its nominal quota from the other one.
 #[test]
 fn a_team_reclaims_its_nominal_quota() {

@@ -26,7 +26,7 @@ fn a_fast_clock_does_not_end_the_time_for_which_a_new_vm_is_denied() {
 
 #[test]
 fn nodes_of_unlike_sizes_are_taken_only_if_needed_and_by_the_shares() {
-    for seed in [20_263_000_867, 20_263_001_538, 20_264_000_571] {
+    for seed in [20_263_000_867, 20_263_001_538, 20_264_000_571, 20_267_002_955] {
         let simulated = simulate(seed, &SimulationOptions::default());
         assert!(simulated.verdict.is_kept(), "{simulated}");
     }

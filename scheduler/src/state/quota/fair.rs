@@ -73,7 +73,7 @@ impl Standing {
 /// The accounts from which quota may be reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// All borrowers in the region.
+    /// Borrowers in other workspaces too.
     Region,
     /// Only teams of the same workspace.
     Workspace,
