@@ -17,6 +17,8 @@ use tidegate_tests::{
     tidegate_binary, wait,
 };
 
+/// The machine version of the last commit in `RELEASES`.
+const RELEASED_VERSION: u64 = 3;
 /// The clients' timeout, after which they ask another controller.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Submissions that take longer than this are counted.
@@ -77,21 +79,21 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     wait::until_value(
         "the released machine version",
         || machine_version(&replicas),
-        |now| *now == newest - 1,
+        |now| *now == RELEASED_VERSION,
     )?;
 
     model.submit_during(3, || {
         model.wait_for_more(BETWEEN)?;
         let away = exchange(&mut replicas, 0, new.clone())?;
         println!("upgraded controller 0 in {away:.3?}");
-        a_follower_refuses_what_an_old_leader_would_misread(&replicas)?;
+        a_new_follower_forwards_to_an_old_leader(&replicas)?;
         model.wait_for_more(BETWEEN)?;
         let away = exchange(&mut replicas, 0, old.clone())?;
         println!("downgraded controller 0 in {away:.3?}");
         for at in 0..replicas.count() {
             model.wait_for_more(BETWEEN)?;
             ensure!(
-                machine_version(&replicas)? < newest,
+                machine_version(&replicas)? == RELEASED_VERSION,
                 "the machine version must not rise before all controllers support it"
             );
             let away = exchange(&mut replicas, at, new.clone())?;
@@ -130,10 +132,10 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     replicas.finish()
 }
 
-fn a_follower_refuses_what_an_old_leader_would_misread(replicas: &Replicas) -> Result<()> {
+fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
     let job = json!({"type": "pipeline", "jobs": {"step": {"command": "true", "compute": "busy"}}});
     let answer = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
-    ensure!(answer.status == 409 && answer.body.contains("not-upgraded"), "{answer:?}");
+    ensure!(answer.status == 201, "{answer:?}");
     let file = replicas.home().write("environment.yml", "{name: known, image: python}")?;
     replicas.tidegate(0, &["environment", "apply", &file.display().to_string()])?.succeeded()?;
     Ok(())

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 5 | 1 | the data of release 0037fe1 |
 //! | 6 | 2 | the data of release 83587b1 |
-//! | 7 | 3 | all that is newer |
+//! | 7 | 3 | the data of release 7a92da3 |
 //!
 //! The number rises with the machine version, before anything is written that an older release cannot read. Until then an
 //! older release can open the folder again.
