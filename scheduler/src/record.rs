@@ -7,6 +7,7 @@ use crate::effect::Effect;
 use crate::input::Input;
 use crate::limits::Limits;
 use crate::loaded::Loaded;
+use crate::stored::{self, Unreadable};
 use crate::time::Moment;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -27,6 +28,18 @@ pub enum Recorded {
         /// The value of `State::hash`.
         hash: u64,
     },
+}
+
+impl Recorded {
+    /// The bytes of the line, without its [`header`].
+    pub fn encode(&self) -> Vec<u8> {
+        stored::write(self)
+    }
+
+    /// Reads the bytes of [`Recorded::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<Recorded, Unreadable> {
+        stored::read(bytes)
+    }
 }
 
 /// The start of a line in a file: its length, then the length with all bits inverted, each as 4 bytes in
@@ -69,7 +82,7 @@ impl Default for Did {
 impl Did {
     /// Adds one effect to the hash.
     pub fn add(&mut self, effect: &Effect) {
-        let bytes = rmp_serde::to_vec(effect).expect("every type of Effect can be encoded");
+        let bytes = stored::write(effect);
         self.effects += 1;
         self.hash = bytes
             .iter()

@@ -12,16 +12,17 @@
 //! Names of fields would cost much: a queued run takes 123 bytes of a snapshot, but 335 with names, and nearly twice the
 //! time to read.
 
+mod cursor;
 mod environments;
+pub mod forwarded;
 mod layouts;
 mod read;
 
-pub use read::Unreadable;
+pub use cursor::Unreadable;
 
 use read::ValueReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::io::{self, Write};
 
 /// Encodes a value for storage.
 pub fn write<T: Serialize>(value: &T) -> Vec<u8> {
@@ -32,33 +33,15 @@ pub fn write<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Appends an encoded value to `bytes`.
 pub fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
-    encode(value, bytes);
-}
-
-/// How many bytes a value takes in storage.
-pub(crate) fn size<T: Serialize>(value: &T) -> usize {
-    let mut count = ByteCount(0);
-    encode(value, &mut count);
-    count.0
-}
-
-fn encode<T: Serialize>(value: &T, to: &mut impl Write) {
     // Writing to memory fails only for values that MessagePack cannot hold. Stored types have none.
-    rmp_serde::encode::write(to, value).expect("a stored type can be written");
+    rmp_serde::encode::write(bytes, value).expect("a stored type can be written");
 }
 
-/// Counts the bytes that are written to it, and keeps none.
-struct ByteCount(usize);
-
-impl Write for ByteCount {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// How many bytes a value takes in storage. A writer that only counts would double the code of every encoder.
+pub(crate) fn size<T: Serialize>(value: &T, scratch: &mut Vec<u8>) -> usize {
+    scratch.clear();
+    append(value, scratch);
+    scratch.len()
 }
 
 /// Reads a value that any release has stored.
@@ -66,7 +49,16 @@ impl Write for ByteCount {
 /// # Errors
 /// The bytes are damaged, or hold a variant that this release does not know.
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-    T::deserialize(&mut ValueReader::new(bytes))
+    T::deserialize(&mut ValueReader::<false>::new(bytes))
+}
+
+/// Like [`read`], but a struct may also be stored with the names of its fields, as in run history. This takes several times
+/// the code for each type.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
+    T::deserialize(&mut ValueReader::<true>::new(bytes))
 }
 
 /// Reads one value, and returns the bytes after it.
@@ -74,7 +66,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
 /// # Errors
 /// As for [`read`].
 pub fn read_first<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), Unreadable> {
-    let mut reader = ValueReader::new(bytes);
+    let mut reader = ValueReader::<false>::new(bytes);
     let value = T::deserialize(&mut reader)?;
     Ok((value, reader.rest()))
 }

@@ -52,7 +52,7 @@ pub fn replay_record(mut from: impl Read) -> Result<Parity, RecordError> {
         if bytes.len() < length as usize {
             return Ok(Parity { replayed: replay.so_far(), cut_short: true });
         }
-        let recorded: Recorded = rmp_serde::from_slice(&bytes)
+        let recorded = Recorded::decode(&bytes)
             .map_err(|error| RecordError::Format { line, reason: error.to_string() })?;
         replay.step(recorded)?;
     }
@@ -78,7 +78,7 @@ mod tests {
 
     /// A record of one line: the position of a core that has had no input.
     fn line() -> Vec<u8> {
-        let bytes = rmp_serde::to_vec(&Recorded::Did(record::Did::default())).unwrap();
+        let bytes = Recorded::Did(record::Did::default()).encode();
         [&record::header(bytes.len() as u32)[..], &bytes].concat()
     }
 

@@ -63,7 +63,7 @@ impl Recorder {
     }
 
     fn write(&mut self, line: &Recorded) -> io::Result<()> {
-        let bytes = rmp_serde::to_vec(line).map_err(io::Error::other)?;
+        let bytes = line.encode();
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         self.out.write_all(&record::header(length))?;
         self.out.write_all(&bytes)

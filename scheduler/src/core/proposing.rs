@@ -106,11 +106,12 @@ impl Core {
         let mut commands = Vec::new();
         let mut clients = Vec::new();
         let mut bytes = 0;
+        let mut scratch = Vec::new();
         while commands.len() < self.limits.commands_per_entry && bytes < self.limits.bytes_per_entry {
             let Some((command, token)) = self.waiting.pop_front() else {
                 break;
             };
-            bytes += stored::size(&command);
+            bytes += stored::size(&command, &mut scratch);
             clients.extend(token.map(|token| (commands.len(), token)));
             commands.push(command);
         }

@@ -1,4 +1,4 @@
-use super::{read, size, write};
+use super::{read, read_named, size, write};
 use crate::access::{AccessRole, Roles, UserChange};
 use crate::authority::NewAuthority;
 use crate::command::{ClientCommand, Command, Entry, Observation, RunLimits};
@@ -75,6 +75,20 @@ fn unknown_variants_are_refused_by_name() {
     );
 }
 
+#[test]
+fn a_value_of_another_form_is_refused_with_its_position() {
+    let refused = read::<Old>(&write(&("a", 7))).unwrap_err().to_string();
+    assert_eq!(refused, "invalid type: integer `7`, expected a sequence, at byte 3");
+}
+
+#[test]
+fn nesting_is_limited_but_the_number_of_siblings_is_not() {
+    let refused = read::<serde::de::IgnoredAny>(&[0x91; 100_000]).unwrap_err().to_string();
+    assert!(refused.contains("nested too deeply"), "{refused}");
+    let siblings: Vec<_> = (0..1000).map(|count| BTreeMap::from([(count, OldWay::With { count })])).collect();
+    assert_eq!(read(&write(&siblings)), Ok(siblings));
+}
+
 fn entry() -> Entry {
     let limits = RunLimits { max_running: Some(70_000), max_open: None };
     let set = ClientCommand::SetWorkspace { workspace: "lab".into(), limits };
@@ -86,7 +100,9 @@ fn entry() -> Entry {
 #[test]
 fn the_size_of_a_value_is_that_of_its_bytes() {
     let state = State::founded(&[1, 2, 300]);
-    assert_eq!((size(&entry()), size(&state)), (write(&entry()).len(), write(&state).len()));
+    let mut scratch = Vec::new();
+    assert_eq!(size(&entry(), &mut scratch), write(&entry()).len());
+    assert_eq!(size(&state, &mut scratch), write(&state).len());
 }
 
 #[test]
@@ -94,7 +110,7 @@ fn data_from_rmp_serde_reads_the_same() {
     let entry = entry();
     assert_eq!(read::<Entry>(&rmp_serde::to_vec(&entry).unwrap()).unwrap(), entry);
     assert_eq!(
-        read::<Entry>(&rmp_serde::to_vec_named(&entry).unwrap()).unwrap(),
+        read_named::<Entry>(&rmp_serde::to_vec_named(&entry).unwrap()).unwrap(),
         entry,
         "with names of fields, as in history"
     );

@@ -9,8 +9,9 @@ use crate::transfer_error::TransferError;
 use std::time::Duration;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
+use tidegate_scheduler::stored::forwarded;
 use tidegate_scheduler::version::NEWEST;
-use tidegate_scheduler::{Core, Outcome, Refusal, stored};
+use tidegate_scheduler::{Core, Outcome, Refusal};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{LeaderOrder, PeerReply, PeerRequest};
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 
 const VERSION_POLL: Duration = Duration::from_millis(10);
 
-type KeyedCommand = (Option<RequestKey>, ClientCommand);
 type CommandReply = Result<Outcome, Refusal>;
 
 impl Controller {
@@ -69,13 +69,10 @@ impl Controller {
             older = Box::new(command.as_environment_command().ok_or(Refusal::NotUpgraded)?);
             command = &older;
         }
-        let keyed: (Option<RequestKey>, &ClientCommand) = (key, command);
-        let request = || PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
+        let request = || PeerRequest::Command { command: BlobData(forwarded::encode_command(key, command)) };
         let read = |reply: PeerReply| match reply {
-            PeerReply::Replied(BlobData(reply)) => {
-                let reply: Result<CommandReply, _> = stored::read(&reply);
-                reply.unwrap_or_else(|error| Err(Refusal::Unavailable(error.to_string())))
-            }
+            PeerReply::Replied(BlobData(reply)) => forwarded::decode_reply(&reply)
+                .unwrap_or_else(|error| Err(Refusal::Unavailable(error.to_string()))),
             _ => Err(Refusal::Uncertain),
         };
         let outcome = self.on_leader(request, async || self.ask(key, command.clone()).await, read).await?;
@@ -155,10 +152,10 @@ impl Controller {
 
 /// Executes a command for another controller. It is not sent on: if this controller does not lead, the reply says so.
 pub(super) async fn execute(command: &BlobData, core: &CoreHandle) -> Result<PeerReply, TransferError> {
-    let (key, command): KeyedCommand = stored::read(&command.0)?;
+    let (key, command) = forwarded::decode_command(&command.0)?;
     let reply = core.request(|reply| CoreMessage::Command { key, command, reply }).await;
     let reply: CommandReply = reply.unwrap_or(Err(Refusal::NotLeader));
-    Ok(PeerReply::Replied(BlobData(stored::write(&reply))))
+    Ok(PeerReply::Replied(BlobData(forwarded::encode_reply(&reply))))
 }
 
 /// Carries out an order if this controller leads. Returns whether that was possible.

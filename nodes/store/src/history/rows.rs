@@ -183,6 +183,6 @@ fn unpack_maybe<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> rusqlite::
 }
 
 fn read_packed<T: DeserializeOwned>(bytes: &[u8], column: usize) -> rusqlite::Result<T> {
-    stored::read(bytes)
+    stored::read_named(bytes)
         .map_err(|e| rusqlite::Error::FromSqlConversionFailure(column, Type::Blob, Box::new(e)))
 }
