@@ -25,6 +25,8 @@ pub(super) struct BlobFiles {
     /// Digests whose file is being created or removed. Only one thread at a time may do this for a digest.
     claimed: Mutex<HashSet<Digest>>,
     released: Condvar,
+    /// The first bytes of digests whose subfolder is known to be durable.
+    subfolders: Mutex<HashSet<u8>>,
     pub(super) blobs: AtomicU64,
     pub(super) bytes: AtomicU64,
 }
@@ -43,6 +45,7 @@ impl BlobFiles {
             next_name: AtomicU64::new(0),
             claimed: Mutex::default(),
             released: Condvar::new(),
+            subfolders: Mutex::default(),
             blobs: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
         };
@@ -51,9 +54,7 @@ impl BlobFiles {
         for entry in read_folder(&files.incoming)? {
             fs::remove_file(&entry).map_err(|e| StoreError::io("remove the unfinished", &entry, e))?;
         }
-        for fan_out in 0..=u8::MAX {
-            let folder = files.folder.join(format!("{fan_out:02x}"));
-            make_folder(&folder)?;
+        for folder in read_folder(&files.folder)? {
             // A process may have been killed after renaming a file and before syncing the folder.
             files.sync_folder(&folder)?;
         }
@@ -179,8 +180,10 @@ impl BlobFiles {
     pub(super) fn page(&self, after: Option<Digest>, limit: usize) -> Result<Vec<BlobInfo>, StoreError> {
         let mut found = Vec::new();
         let first = after.map_or(0, |digest| digest.as_bytes()[0]);
-        for fan_out in first..=u8::MAX {
-            let folder = self.folder.join(format!("{fan_out:02x}"));
+        let existing: HashSet<PathBuf> = read_folder(&self.folder)?.into_iter().collect();
+        for folder in
+            (first..=u8::MAX).map(|byte| self.subfolder(byte)).filter(|folder| existing.contains(folder))
+        {
             let names = read_folder(&folder)?;
             let mut digests: Vec<Digest> = names.iter().filter_map(|path| digest_of(&folder, path)).collect();
             digests.retain(|digest| Some(*digest) > after);
@@ -196,6 +199,23 @@ impl BlobFiles {
             }
         }
         Ok(found)
+    }
+
+    fn subfolder(&self, first_byte: u8) -> PathBuf {
+        self.folder.join(format!("{first_byte:02x}"))
+    }
+
+    /// A subfolder is created for its first blob: creating and syncing all 256 would delay each new controller and node.
+    fn make_subfolder(&self, digest: &Digest) -> Result<PathBuf, StoreError> {
+        let first_byte = digest.as_bytes()[0];
+        let subfolder = self.subfolder(first_byte);
+        let mut durable = tidegate_os::locked(&self.subfolders);
+        if !durable.contains(&first_byte) {
+            make_folder(&subfolder)?;
+            self.sync_folder(&self.folder)?;
+            durable.insert(first_byte);
+        }
+        Ok(subfolder)
     }
 
     fn metadata(&self, path: &Path) -> Result<Option<fs::Metadata>, StoreError> {
@@ -269,12 +289,13 @@ impl IncomingBlob<'_> {
         if files.durable {
             self.file.sync_all().map_err(|e| StoreError::io("sync", &self.path, e))?;
         }
+        let subfolder = files.make_subfolder(&actual)?;
         let _claim = files.claim(actual);
         let place = files.place(&actual);
         // Another thread may have stored the same blob during the sync. The rename replaces any file, even a damaged one.
         let before = files.metadata(&place)?.map(|metadata| metadata.len());
         fs::rename(&self.path, &place).map_err(|e| StoreError::io("rename to", &place, e))?;
-        files.sync_folder(place.parent().unwrap_or(&files.folder))?;
+        files.sync_folder(&subfolder)?;
         if before.is_none() {
             files.blobs.fetch_add(1, Relaxed);
         }
