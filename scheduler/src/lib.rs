@@ -57,7 +57,7 @@
 //! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`gpus`], [`allowance`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
-//! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
+//! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
 //!
 //! Every later version reads the log and the snapshots of earlier ones; [`stored`] says how their types may change.
 
@@ -97,6 +97,7 @@ pub mod refusal;
 pub mod rental;
 pub mod resources;
 pub mod serving;
+pub mod sorting;
 pub mod state;
 pub mod stored;
 pub mod time;

@@ -3,6 +3,7 @@
 //! The decision follows from the rules, the present instances and the recent load. A new leader lacks only the last of these, and
 //! takes the instances that it finds for it.
 
+use crate::sorting::CompactSort;
 use crate::time::Millis;
 use std::collections::VecDeque;
 
@@ -106,7 +107,7 @@ impl DeploymentFacts {
         let mut live: Vec<(usize, &InstanceFacts)> =
             self.instances.iter().enumerate().filter(|(_, it)| it.phase != InstancePhase::Stopping).collect();
         // The load has no part in this order: a repeated decision must name the same instances.
-        live.sort_by_key(|(at, it)| (std::cmp::Reverse(it.phase), *at));
+        live.compact_sort_by_key(|(at, it)| (std::cmp::Reverse(it.phase), *at));
         let (mut current, mut outdated): (Vec<_>, Vec<_>) =
             live.into_iter().partition(|(_, it)| it.build == build && !it.must_move);
         let mut stop = current.split_off(current.len().min(wanted as usize));

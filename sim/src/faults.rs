@@ -6,6 +6,7 @@ mod kinds;
 pub use kinds::{FaultKind, FaultTiming, UnknownFault};
 
 use std::collections::BTreeMap;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
@@ -38,7 +39,7 @@ pub fn schedule(seed: u64, gaps: &BTreeMap<FaultKind, Micros>, span: Micros) -> 
             faults.push(ScheduledFault { number: 0, at, kind: *kind, span: lasts, dice: random.bits() });
         }
     }
-    faults.sort_by_key(|fault| (fault.at, fault.kind));
+    faults.compact_sort_by_key(|fault| (fault.at, fault.kind));
     for (number, fault) in faults.iter_mut().enumerate() {
         fault.number = number as u32;
     }

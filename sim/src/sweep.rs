@@ -6,6 +6,7 @@ use crate::options::SimulationOptions;
 use crate::simulation::{SimulationResult, simulate};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
 /// Hands out seeds to any number of threads.
@@ -59,7 +60,7 @@ impl SweepTally {
         self.coverage.add(&simulated.coverage);
         if !simulated.verdict.is_kept() {
             self.failed.push(simulated);
-            self.failed.sort_by_key(|simulated| simulated.seed);
+            self.failed.compact_sort_by_key(|simulated| simulated.seed);
         }
     }
 

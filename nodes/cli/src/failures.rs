@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{ElementView, RunDetails, RunState};
 use tidegate_client::Client;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
 
 /// Causes are read for this many failed elements at most.
@@ -58,7 +59,7 @@ fn grouped(failed: Vec<ElementView>) -> Vec<SameFailures> {
     }
     let mut groups: Vec<SameFailures> =
         groups.into_iter().map(|(result, elements)| SameFailures { result, elements }).collect();
-    groups.sort_by_key(|group| std::cmp::Reverse(group.elements.len()));
+    groups.compact_sort_by_key(|group| std::cmp::Reverse(group.elements.len()));
     groups
 }
 

@@ -19,6 +19,7 @@ use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     env_vars,
 };
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_transport::tls::Fingerprint;
 
 const FILE_MAX_BYTES: u64 = 64 << 10;
@@ -192,7 +193,7 @@ impl Contexts {
         };
         let mut found: Vec<(SystemTime, Context)> =
             entries.filter_map(|entry| entry.ok().and_then(read)).collect();
-        found.sort_by_key(|(written, _)| Reverse(*written));
+        found.compact_sort_by_key(|(written, _)| Reverse(*written));
         Ok(found.into_iter().map(|(_, context)| context).collect())
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::ListedVm;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// The accounts of the controller's file, by name.
 pub type CloudAccounts = BTreeMap<String, Arc<CloudAccount>>;
@@ -92,7 +93,7 @@ impl CloudAccount {
 
     fn fetch_offers(&self) -> CloudResult<Vec<SizeOffer>> {
         let mut sizes = self.cloud.sizes()?;
-        sizes.sort_by(|one, other| one.size.name.cmp(&other.size.name));
+        sizes.compact_sort_by(|one, other| one.size.name.cmp(&other.size.name));
         if self.settings.prices.is_none() {
             self.cloud.price(&mut sizes).map_err(|mut failure| {
                 failure.message =

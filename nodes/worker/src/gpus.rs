@@ -19,6 +19,7 @@ use rustix::{
 };
 use tidegate_os::env_vars;
 use tidegate_scheduler::gpus::Devices;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::Accelerator;
 
 use crate::{
@@ -224,7 +225,9 @@ fn claim_in(register: &Path, folder: &Path, wanted: usize, present: usize) -> io
         let mut numbers: Vec<usize> = own.map(|(number, _)| number).collect();
         if numbers.len() != wanted {
             numbers = (0..present).collect();
-            numbers.sort_by_key(|number| entries.iter().filter(|(claimed, _)| claimed == number).count());
+            numbers.compact_sort_by_key(|number| {
+                entries.iter().filter(|(claimed, _)| claimed == number).count()
+            });
             numbers.truncate(wanted);
             numbers.sort_unstable();
         }

@@ -9,6 +9,7 @@ use super::wording::list_runs;
 use super::workspace_view::run_name;
 use crate::duration::span_in_words;
 use crate::ids::RunId;
+use crate::sorting::CompactSort;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -178,7 +179,7 @@ impl RangeSearch<'_> {
         let pool_of = |run| self.present.state().run(run).map(|run| run.pool);
         let own = pool_of(self.run);
         causes.retain(|(run, _)| *run != self.run);
-        causes.sort_by_key(|(run, _)| (pool_of(*run) != own, *run));
+        causes.compact_sort_by_key(|(run, _)| (pool_of(*run) != own, *run));
         causes.dedup_by_key(|(run, _)| *run);
         let tried = causes.iter().copied().take(CAUSES.min(self.thought.futures as usize));
         let enough = |cause: &(RunId, UnknownDuration)| {

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
+use tidegate_scheduler::sorting::CompactSort;
 
 use thiserror::Error;
 
@@ -161,7 +162,7 @@ pub fn simulate_cases(
         work();
     });
     let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
-    results.sort_by_key(|(number, _)| *number);
+    results.compact_sort_by_key(|(number, _)| *number);
     let results = results.into_iter().map(|(number, simulated)| Ok((number, simulated?)));
     Ok(gather(cases.len(), &seeds, results.collect::<Result<_, StudyError>>()?))
 }

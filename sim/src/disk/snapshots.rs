@@ -2,6 +2,7 @@
 //! the real file.
 
 use tidegate_scheduler::consensus::SnapshotPoint;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Random;
 
 /// The newest snapshot, and the one before it in case the newest is damaged.
@@ -62,7 +63,7 @@ impl StoredSnapshots {
     pub(super) fn save(&mut self, saved: StoredSnapshot) {
         self.0.retain(|known| known.point.index != saved.point.index);
         self.0.push(saved);
-        self.0.sort_by_key(|saved| saved.point.index);
+        self.0.compact_sort_by_key(|saved| saved.point.index);
         let surplus = self.0.len().saturating_sub(KEPT);
         self.0.drain(..surplus);
     }

@@ -11,6 +11,7 @@ use tidegate_scheduler::command::{
 use tidegate_scheduler::ids::{ContentId, ControllerId, RequestKey};
 use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_sim_base::Micros;
@@ -32,7 +33,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     let mut planned = draw.planned;
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
     planned.extend(machines::draw(seed, mix, span));
-    planned.sort_by_key(|planned| planned.at);
+    planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;
     }

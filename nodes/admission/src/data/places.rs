@@ -8,6 +8,7 @@ use serde_json::Value;
 use tidegate_api::DataDefinition;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::assets::{Asset, Assets};
 use tidegate_spec::{
     AllowedPlaces, DataAddress, DatastoreSpec, OWN_DATASTORE, RemotePath, RemoteStore, nearest,
@@ -151,7 +152,7 @@ impl DataPlaces {
             is_bucket && std::path::Path::new(path).starts_with(&spec.prefix)
         };
         let mut found: Vec<_> = self.datastores().filter(|(_, spec)| has_it(spec)).collect();
-        found.sort_by_key(|(_, spec)| spec.prefix.len());
+        found.compact_sort_by_key(|(_, spec)| spec.prefix.len());
         let Some((name, best)) = found.pop() else { return Ok(None) };
         match found.iter().find(|(_, other)| other.prefix == best.prefix && other.store != best.store) {
             Some((other, _)) => Err(wrong(format!(

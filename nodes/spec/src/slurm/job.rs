@@ -1,6 +1,7 @@
 //! Translates the options of a batch script into the keys of a job.
 
 use serde_json::{Value, json};
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::options::{SlurmOption, SlurmOptionError};
 use super::script::{BatchScript, OptionPlace, current_folder};
@@ -87,7 +88,7 @@ impl<'a> ScriptJob<'a> {
         job.choose_folder(code, nodes)?;
         job.keys["tidegate"]["slurm"] = json!(job.settings);
         job.keys["command"] = json!(source.text);
-        job.script.notes.sort_by_key(|note| note.place().line.unwrap_or(usize::MAX));
+        job.script.notes.compact_sort_by_key(|note| note.place().line.unwrap_or(usize::MAX));
         Ok(Converted { keys: job.keys, notes: job.script.notes })
     }
 

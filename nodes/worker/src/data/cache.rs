@@ -15,6 +15,7 @@ use std::{
 use rustix::mount::{MountFlags, mount};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_remote::{ListedFile, Moved, Remote, RemoteListing};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::RemoteStore;
 use tidegate_store::Digest;
 
@@ -173,7 +174,7 @@ fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFail
         }
     }
     let mut made = made_folders(cache)?;
-    made.sort_by_key(|folder| folder.used);
+    made.compact_sort_by_key(|folder| folder.used);
     for folder in made.iter().filter(|folder| ours.contains(&folder.path)) {
         let (free, spare) = disk_space(cache)?;
         if free < bytes.saturating_add(spare) {

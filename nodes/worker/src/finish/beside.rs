@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_store::{CodeFiles, is_recreated};
 
 use crate::folder::KEPT_FOLDERS;
@@ -108,7 +109,7 @@ fn names(files: &[WrittenFile]) -> String {
         *top = (top.0.saturating_add(*bytes), top.1 + 1, path);
     }
     let mut tops: Vec<_> = tops.into_iter().collect();
-    tops.sort_by_key(|(_, (bytes, ..))| Reverse(*bytes));
+    tops.compact_sort_by_key(|(_, (bytes, ..))| Reverse(*bytes));
     let named = tops.iter().take(NAMED).map(|(top, (bytes, count, path))| match count {
         1 => format!("`{}` ({})", short(path), size(*bytes)),
         _ => format!("`{}` ({count} files, {})", short(top), size(*bytes)),

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::outcome::ClusterOutcome;
 use super::simulation::{SimulationError, SimulationProgress, Watch, simulate};
@@ -47,12 +48,12 @@ pub fn simulate_seeds<T: Send>(
         work();
     });
     let mut simulated = simulated.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    simulated.sort_by_key(|(number, _)| *number);
+    simulated.compact_sort_by_key(|(number, _)| *number);
     let simulated = simulated.into_iter().map(|(_, result)| result).collect::<Result<Vec<_>, _>>()?;
     let (ended, mut begun): (Vec<_>, Vec<_>) =
         simulated.into_iter().partition(|(is_complete, ..)| *is_complete);
     if ended.is_empty() {
-        begun.sort_by_key(|(_, ended, _)| *ended);
+        begun.compact_sort_by_key(|(_, ended, _)| *ended);
         return Ok(begun.pop().map(|(.., summary)| summary).into_iter().collect());
     }
     Ok(ended.into_iter().map(|(.., summary)| summary).collect())

@@ -10,6 +10,7 @@ use super::words::quota_in_words;
 use crate::cluster::Limit;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// What stands for all families together, as in `tidegate quota set`.
 const ALL: &str = "all";
@@ -112,7 +113,7 @@ impl<'a> ChangedQuota<'a> {
         };
         let mut quotas: Vec<_> =
             changed.quotas.iter().enumerate().filter(is_narrower).map(|(_, other)| other).collect();
-        quotas.sort_by_key(|quota| quota.limit());
+        quotas.compact_sort_by_key(|quota| quota.limit());
         quotas
     }
 

@@ -9,6 +9,7 @@ use tidegate_scheduler::command::{QueueOrder, QuotaKey};
 use tidegate_scheduler::forecast::{quota_command, quoted};
 use tidegate_scheduler::policy::PoolPolicy;
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 use super::sizing::vcpu;
@@ -131,7 +132,7 @@ impl ScenarioChange<'_> {
             quotas.extend(self.unknown_quotas());
         }
         // A region has at least what its teams own: it is raised before them, and lowered after them.
-        quotas.sort_by_key(|quota| {
+        quotas.compact_sort_by_key(|quota| {
             let is_raised = self.is_new || self.old_quota(quota).is_some_and(|old| old.vcpu < quota.vcpu);
             (!is_raised, quota.team.is_some() == is_raised)
         });

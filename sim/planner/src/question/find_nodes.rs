@@ -12,6 +12,7 @@ use super::survey::Survey;
 use super::target::Target;
 use crate::scenario::Scenario;
 use crate::summary::{Unit, words};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
 /// Jobs may wait this much longer than with any number of nodes, and still start as soon.
@@ -190,7 +191,7 @@ impl NodeSearch<'_, '_> {
     /// Sorts these ways by their cost, and finds the first one that keeps the limits on costs.
     fn cheapest(&mut self, ways: &mut [(Found, &[Target])], costs: &[Target]) -> Result<Option<usize>, Halt> {
         let cost = |found: &Found| self.simulations.weekly_cost(&found.scenario);
-        ways.sort_by(|one, other| cost(&one.0).total_cmp(&cost(&other.0)));
+        ways.compact_sort_by(|one, other| cost(&one.0).total_cmp(&cost(&other.0)));
         for (at, (found, _)) in ways.iter().enumerate() {
             if self.pays(&found.scenario, costs)? {
                 return Ok(Some(at));

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::demand::{Spans, part};
 use super::low_priority;
@@ -77,7 +78,7 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
         let near = sets[1..].iter().filter(|(cost, _)| *cost <= sets[0].0 * DEARER);
         swaps.extend(near.map(|(cost, set)| (cost - sets[0].0, at, set)));
     }
-    swaps.sort_by(|one, other| one.0.total_cmp(&other.0));
+    swaps.compact_sort_by(|one, other| one.0.total_cmp(&other.0));
     for (_, at, set) in swaps.into_iter().take(MOST_LAYOUTS) {
         let mut sets = chosen[0].clone();
         sets[at] = set;
@@ -179,7 +180,7 @@ impl<'a> JobKind<'a> {
             next = places.flat_map(|place| (0..sizes.len()).map(move |size| with(place, size))).collect();
         }
         let mut ranked: Vec<(f64, SizeSet<'a>)> = tried.into_values().flatten().collect();
-        ranked.sort_by(|one, other| one.0.total_cmp(&other.0));
+        ranked.compact_sort_by(|one, other| one.0.total_cmp(&other.0));
         ranked.dedup_by(|one, other| one.1 == other.1);
         ranked
     }
@@ -189,7 +190,7 @@ impl<'a> JobKind<'a> {
         let mut all: Vec<(u64, &OfferedSize)> =
             self.offered.iter().filter_map(|offer| Some((price(offer, pool)?, *offer))).collect();
         // Among equals: the size of today, then one that can be low-priority, then the latest series.
-        all.sort_by_key(|(price, OfferedSize { size, .. })| {
+        all.compact_sort_by_key(|(price, OfferedSize { size, .. })| {
             let order = (size.name != pool.size, size.low_priority.is_none(), Reverse(size.name.clone()));
             (*price, Reverse(size.capacity), order)
         });

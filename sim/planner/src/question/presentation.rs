@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::answer::{Answer, Choice, CurvePoint};
 use super::commands::ScenarioChange;
@@ -285,7 +286,7 @@ fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec
             choices.push(near);
         }
     }
-    choices.sort_by_key(|choice| {
+    choices.compact_sort_by_key(|choice| {
         let nodes: u32 = choice.scenario.pools.iter().map(|pool| pool.max_nodes).sum();
         (Reverse(headline::wait(choice).1.p50.round() as u64), nodes)
     });

@@ -20,6 +20,7 @@ use crate::scenario::Scenario;
 use crate::study::Jobs;
 use crate::workload::Workload;
 use crate::workload::generate::GeneratorError;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
 /// What is bought for if the question names no target.
@@ -146,7 +147,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
         }
     }
     let order = |one: &Contender<'_>| (one.cost().is_none() || !one.is_complete, one.cost().unwrap_or(0.0));
-    contenders.sort_by(|one, other| {
+    contenders.compact_sort_by(|one, other| {
         order(one).0.cmp(&order(other).0).then(order(one).1.total_cmp(&order(other).1))
     });
     let Contender { layout, simulations, survey, findings, .. } = &mut contenders[0];

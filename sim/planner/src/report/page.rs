@@ -1,6 +1,7 @@
 //! A report as one HTML file that needs no network.
 
 use std::fmt::Write;
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::words::{self, band, difference, number, span};
 use super::{PlanPart, PlanReport};
@@ -205,7 +206,7 @@ fn teams(report: &PlanReport) -> String {
     let Some(first) = report.plans.first() else { return String::new() };
     let mut teams: Vec<(f64, &Group)> = first.groups.iter().filter_map(team_size).collect();
     // The largest first; teams of equal size by name.
-    teams.sort_by(|one, other| other.0.total_cmp(&one.0));
+    teams.compact_sort_by(|one, other| other.0.total_cmp(&one.0));
     let more = teams.len().saturating_sub(MOST_TEAMS);
     teams.truncate(MOST_TEAMS);
     if teams.is_empty() {

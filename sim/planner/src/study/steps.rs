@@ -2,6 +2,7 @@
 
 use super::Case;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
+use tidegate_scheduler::sorting::CompactSort;
 
 /// Each pool costs two more simulations a seed, so only the largest ones are changed.
 const MOST_POOLS: usize = 3;
@@ -15,7 +16,7 @@ pub fn steps(base: &Case) -> Vec<Case> {
         let pool = &scenario.pools[*at];
         size(pool).map_or(0, |size| u64::from(size.capacity.vcpu) * u64::from(pool.max_nodes))
     };
-    pools.sort_by_key(|at| std::cmp::Reverse(vcpu(at)));
+    pools.compact_sort_by_key(|at| std::cmp::Reverse(vcpu(at)));
     pools.truncate(MOST_POOLS);
     let changed = |at: usize, more: bool| {
         let name = in_words(&scenario.pools[at], size(&scenario.pools[at])?, more);

@@ -11,6 +11,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::asset::AssetKind;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{FileKind, file_kind, read_keys};
 
 pub(super) struct PathToApply {
@@ -79,7 +80,7 @@ fn scheduled_job(file: &Path) -> Option<PathBuf> {
 fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.with_context(|| format!("cannot read the folder {}", folder.display()))?;
-    entries.sort_by_key(std::fs::DirEntry::file_name);
+    entries.compact_sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
         let ending = path.extension().unwrap_or_default();

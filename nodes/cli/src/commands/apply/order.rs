@@ -3,11 +3,12 @@
 use super::item::{ApplyItem, Content};
 use crate::error::CliError;
 use tidegate_scheduler::asset::AssetKind;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// Quotas, datastores, pools, then other assets in the order of their kinds, then jobs in the order of their `after`.
 pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
-    items.sort_by_key(|item| match &item.content {
+    items.compact_sort_by_key(|item| match &item.content {
         // A region has at least what its workspaces and teams own, so it comes before them.
         Content::Quota(_, quota) => {
             (-3 + i32::from(quota.workspace.is_some()) + i32::from(quota.team.is_some()), None, false, None)

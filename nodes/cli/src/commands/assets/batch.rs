@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, MODEL_PROPERTY};
 use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SpecError, SpecProblem, read_keys};
 
 const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
@@ -146,7 +147,7 @@ impl BatchEndpointSubcommand {
             Self::Delete { names } => format.delete_each(&names, Some(client), |name| {
                 let default = default_of(&client.asset(ENDPOINT, name, LATEST)?);
                 let mut own = deployments_of(name, &client.assets(DEPLOYMENT)?.items);
-                own.sort_by_key(|deployment| *deployment == default);
+                own.compact_sort_by_key(|deployment| *deployment == default);
                 own.iter().try_for_each(|own| delete(DEPLOYMENT, &format!("{name}.{own}"), client))?;
                 delete(ENDPOINT, name, client)
             }),

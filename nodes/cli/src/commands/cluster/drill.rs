@@ -15,6 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tidegate_api::{Eviction, NodeState, NodeView, PoolView};
 use tidegate_client::{Client, ClientError, NodeSelection};
+use tidegate_scheduler::sorting::CompactSort;
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The page size for node lists; no pool has more nodes.
@@ -149,7 +150,7 @@ impl DrillEvictArgs {
             .filter_map(|node| Some((lifetimes.lifetime(&node.name)?, node)));
         let mut due: Vec<(Duration, NodeView)> =
             with_lifetimes.filter(|(lifetime, _)| *lifetime < self.lasts).collect();
-        due.sort_by_key(|(lifetime, _)| *lifetime);
+        due.compact_sort_by_key(|(lifetime, _)| *lifetime);
         due.truncate(self.at_most.map_or(usize::MAX, |most| most as usize));
         let evicted = |(lifetime, node): (Duration, NodeView)| EvictedNode {
             node: node.name,

@@ -9,6 +9,7 @@ use tidegate_planner::study::Case;
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_provider::{Catalogue, UnknownVmSize};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
 /// All known sizes, and the prices that replace those of the catalogue.
@@ -110,7 +111,7 @@ impl Sizes {
             |size: &PricedSize| if tier == Tier::LowPriority { size.low_priority } else { size.dedicated };
         let mut sizes: Vec<&PricedSize> =
             offers.iter().filter(|offer| offer.can_be_chosen).map(|offer| &offer.size).collect();
-        sizes.sort_by_key(|size| {
+        sizes.compact_sort_by_key(|size| {
             (size.capacity.gpu_milli > 0, price(size).unwrap_or(u64::MAX), size.capacity)
         });
         sizes.into_iter().find(holds_all).cloned()

@@ -10,6 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
 use tidegate_client::Client;
+use tidegate_scheduler::sorting::CompactSort;
 
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// `run show` has this many metrics, and this many parameters.
@@ -153,7 +154,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
 fn charts(client: &Client, run: &TrackedRun, most: usize) -> Result<String, CliError> {
     // Curves come before single values and before MLflow's figures of the machine.
     let mut metrics: Vec<_> = run.metrics.iter().collect();
-    metrics.sort_by_key(|(key, all)| (key.starts_with("system/"), all.count == 1));
+    metrics.compact_sort_by_key(|(key, all)| (key.starts_with("system/"), all.count == 1));
     let mut rows = Vec::new();
     for (key, &MetricSummary { last, min, max, step, count }) in metrics.into_iter().take(most) {
         let values: Vec<f64> = match count {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 use tidegate_api::{MetricSummary, MetricValue, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, TrackedSelection};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::{RUN_STATES, job_of_run_id};
 
@@ -95,7 +96,7 @@ pub(crate) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, Cl
             if !runs.iter().any(is_own) {
                 runs.extend(client.tracked_runs_named(&[name])?);
             }
-            runs.sort_by_key(|run| (run.element, !is_own(run), run.started.clone(), run.id.clone()));
+            runs.compact_sort_by_key(|run| (run.element, !is_own(run), run.started.clone(), run.id.clone()));
             return Ok(runs);
         }
     }

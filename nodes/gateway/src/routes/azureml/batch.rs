@@ -12,6 +12,7 @@ use actix_web::http::Method;
 use serde_json::{Map, Value, json};
 use tidegate_api::{DEPLOYMENT_HEADER, RunState};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{BatchDeploymentFile, PipelineDocument, RestKind};
 
 const ENDPOINTS: &str = "batch-endpoints";
@@ -74,7 +75,7 @@ async fn default(call: &ArmCall) -> ApiResult<String> {
 async fn deployments(call: &ArmCall) -> ApiResult<Vec<String>> {
     let (default, mut all) = (default(call).await?, names(call, DEPLOYMENTS).await?);
     all.retain(|name| name.split('.').next() == Some(call.part("name")));
-    all.sort_by_key(|name| *name == default);
+    all.compact_sort_by_key(|name| *name == default);
     Ok(all)
 }
 

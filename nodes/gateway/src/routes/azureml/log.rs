@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::future::poll_fn;
 use std::pin::Pin;
 use tidegate_api::{ChildView, RunState, RunSummary, Timestamp};
+use tidegate_scheduler::sorting::CompactSort;
 
 pub(super) const FILE: &str = "user_logs/std_log.txt";
 /// The most bytes of one stream.
@@ -70,7 +71,7 @@ fn merge(streams: [&[u8]; 2], order: &str) -> Vec<u8> {
 async fn ended_children(call: &ArmCall, run: &RunSummary) -> ApiResult<Vec<ChildView>> {
     let mut all: Vec<ChildView> = call.all(&format!("/runs/{}/tree?", escape(&run.name))).await?;
     all.retain(|child| child.state.is_some_and(RunState::is_over));
-    all.sort_by_key(|child| child.ended_at.as_ref().and_then(Timestamp::micros));
+    all.compact_sort_by_key(|child| child.ended_at.as_ref().and_then(Timestamp::micros));
     Ok(all)
 }
 

@@ -11,6 +11,7 @@ use tidegate_controller::wall;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::costs::{CostLedger, CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
@@ -53,7 +54,7 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
     if by == CostGroup::Day {
         rows.drain(..omitted);
     } else {
-        rows.sort_by_key(|(_, parts)| Reverse(parts.work + parts.lost + parts.boot + parts.idle));
+        rows.compact_sort_by_key(|(_, parts)| Reverse(parts.work + parts.lost + parts.boot + parts.idle));
         rows.truncate(limit);
     }
     let items = rows

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{NodeMapGroup, Page, PoolHolders, QuotaHolder};
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::{Core, State};
 
 const NAMED_RUNS: usize = 5;
@@ -99,7 +100,7 @@ fn pools(core: &Core, only: Option<&str>) -> BTreeMap<PoolId, PoolHolders> {
 /// `runs` has the vCPU and the thousandths of GPUs of each run.
 fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder> {
     let mut runs: Vec<_> = runs.into_iter().filter_map(|(id, has)| Some((id, state.run(id)?, has))).collect();
-    runs.sort_by_key(|(_, _, has)| Reverse(*has));
+    runs.compact_sort_by_key(|(_, _, has)| Reverse(*has));
     let mut users: BTreeMap<(&str, &str), QuotaHolder> = BTreeMap::new();
     for (id, run, (vcpu, gpu_milli)) in runs {
         let (user, team) = (state.owner(id), run.team());
@@ -116,6 +117,6 @@ fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder>
         }
     }
     let mut users: Vec<QuotaHolder> = users.into_values().collect();
-    users.sort_by_key(|holder| Reverse(holder.vcpu));
+    users.compact_sort_by_key(|holder| Reverse(holder.vcpu));
     users
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RunState};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::elements::{ElementState, Elements};
 use tidegate_store::AttemptRow;
 
@@ -80,11 +81,11 @@ fn groups(run: &LiveRun, failed: Vec<AttemptRow>) -> Result<Vec<FailureGroup>, A
     for ((result, exit_code), (elements, nodes)) in found {
         let on_node = |(node, count): (NodeId, u32)| FailuresOnNode { node: node.to_string(), count };
         let mut nodes: Vec<FailuresOnNode> = nodes.into_iter().map(on_node).collect();
-        nodes.sort_by_key(|node| Reverse(node.count));
+        nodes.compact_sort_by_key(|node| Reverse(node.count));
         nodes.truncate(MAX_NODES);
         groups.push(FailureGroup { result, exit_code, count: elements.len() as u32, nodes, elements });
     }
-    groups.sort_by_key(|group| Reverse(group.count));
+    groups.compact_sort_by_key(|group| Reverse(group.count));
     groups.truncate(MAX_GROUPS);
     Ok(groups)
 }

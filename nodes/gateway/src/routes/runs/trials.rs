@@ -11,6 +11,7 @@ use actix_web::{HttpResponse, get, web};
 use tidegate_api::{SweepView, Timestamp, TrialOrder, TrialState, TrialView, TrialsQuery};
 use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::message::End;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{SweepSettings, hide_passwords};
 
 const MAX_TRIALS: usize = 1000;
@@ -49,7 +50,9 @@ pub(crate) async fn list(
         TrialOrder::Best => {
             let value = |at: u32| values[at as usize].0;
             let class = |at: u32| (value(at).is_none(), now.trial_state(at) == Some(TrialState::Failed));
-            all.sort_by(|a, b| class(*a).cmp(&class(*b)).then(sweep.rules.goal.order(value(*a), value(*b))));
+            all.compact_sort_by(|a, b| {
+                class(*a).cmp(&class(*b)).then(sweep.rules.goal.order(value(*a), value(*b)))
+            });
         }
         TrialOrder::Number => {}
         TrialOrder::Newest => all.reverse(),

@@ -1,6 +1,7 @@
 //! The elements of an array: ranges of indices, or a list of values.
 
 use serde::Serialize;
+use tidegate_scheduler::sorting::CompactSort;
 
 use crate::error::SpecError;
 use crate::fields::Field;
@@ -31,7 +32,7 @@ impl ArrayElements {
         // An index must name one element.
         if let Self::Indices(text) = &array {
             let mut ranges: Vec<IndexRange> = text.split(',').filter_map(range).collect();
-            ranges.sort_by_key(|range| range.first);
+            ranges.compact_sort_by_key(|range| range.first);
             if ranges.windows(2).any(|pair| pair[0].last() >= pair[1].first) {
                 return Err(field.invalid("indices and ranges that do not overlap"));
             }

@@ -3,6 +3,7 @@
 use super::TraceError;
 use super::dates::date;
 use super::values::clock;
+use tidegate_scheduler::sorting::CompactSort;
 
 /// What the values of a column look like.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,11 +59,13 @@ fn names(rows: &[Vec<&str>], width: usize) -> Option<Vec<String>> {
             .map(|shape| all(Some(shape)));
     // Jobs run for less than their limit, and get at least what they ask for.
     let seconds = |at: usize| rows.iter().map(move |row| clock(row[at]).unwrap_or(1e12));
-    clocks.sort_by_key(|at| seconds(*at).sum::<f64>() as u64);
+    clocks.compact_sort_by_key(|at| seconds(*at).sum::<f64>() as u64);
     let cpus = |text: &str| text.split("cpu=").nth(1)?.split(',').next()?.parse::<u32>().ok();
     let complete: Vec<&Vec<&str>> =
         rows.iter().filter(|row| lists.iter().all(|at| !row[*at].is_empty())).collect();
-    lists.sort_by_key(|at| complete.iter().filter_map(|row| cpus(row[*at])).map(u64::from).sum::<u64>());
+    lists.compact_sort_by_key(|at| {
+        complete.iter().filter_map(|row| cpus(row[*at])).map(u64::from).sum::<u64>()
+    });
     let ends = match (&dates[..], clocks.first()) {
         ([.., start, end], Some(elapsed)) => rows.iter().any(|row| {
             let [start, end] =

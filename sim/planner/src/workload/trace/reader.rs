@@ -1,6 +1,7 @@
 //! The one reader of rows with named values. A format only splits its text into such rows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::super::reading::UsedColumn;
 use super::super::{RowRule, Workload};
@@ -297,7 +298,7 @@ impl<'a> JobReader<'a> {
         let used =
             self.columns.iter().filter_map(|column| Some((column.meaning?, column.units.clone()?, column)));
         let mut used: Vec<_> = used.collect();
-        used.sort_by_key(|((field, rank, _), ..)| (*field, *rank));
+        used.compact_sort_by_key(|((field, rank, _), ..)| (*field, *rank));
         used.into_iter()
             .map(|((field, ..), units, column)| UsedColumn {
                 column: column.name.clone(),

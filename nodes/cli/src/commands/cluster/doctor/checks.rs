@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     ControllerRole, DiskView, NodeState, NodeVitalsView, PoolView, QuotaView, VitalsView, WebhookStatus,
 };
+use tidegate_scheduler::sorting::CompactSort;
 
 const CHECKS: [&str; 12] = [
     "majority",
@@ -85,7 +86,7 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
             ControllerAnswer::Older(id) => older.push(*id),
         }
     }
-    answers.sort_by_key(|it| it.controller);
+    answers.compact_sort_by_key(|it| it.controller);
     let Some(cluster) =
         answers.iter().copied().max_by_key(|it| (it.leader == Some(it.controller), it.applied))
     else {
@@ -111,7 +112,7 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     it.nodes();
     it.capacity();
     it.configuration();
-    it.findings.sort_by_key(|finding| finding.result);
+    it.findings.compact_sort_by_key(|finding| finding.result);
     let rest = CHECKS.into_iter().filter(|check| it.findings.iter().all(|finding| finding.check != *check));
     let (passed, unknown) = rest.partition(|_| has_leader);
     DoctorReport { items: it.findings, passed, unknown }

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, TAG, labels_below};
 use tidegate_scheduler::asset::{AssetKind, Labels};
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{ModelChoice, hide_passwords};
@@ -191,7 +192,7 @@ pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
         let models = assets.of_kind(&workspace, AssetKind::MODEL);
         let mut all: Vec<_> =
             models.flat_map(|(name, model)| model.versions().iter().map(move |it| (name, it))).collect();
-        all.sort_by_key(|&(name, version)| (name, Reverse(model::number(version))));
+        all.compact_sort_by_key(|&(name, version)| (name, Reverse(model::number(version))));
         let (versions, next) = page.cut(found(all.into_iter(), search, of_version));
         let versions =
             versions.into_iter().map(|(name, it)| version(name, it)).collect::<ApiResult<Vec<_>>>();

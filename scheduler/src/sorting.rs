@@ -1,0 +1,61 @@
+//! A stable sort for lists that are short or rarely sorted.
+//!
+//! The standard library's sort is compiled again for each closure, at over 5 KB of machine code each. This one sorts indices
+//! through one function. It is slower, so planning passes and long lists keep the standard sort.
+
+use std::cmp::Ordering;
+
+/// Sorts into the same order as the slice methods without the prefix.
+pub trait CompactSort<T> {
+    fn compact_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
+
+    fn compact_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        self.compact_sort_by(|one, other| key(one).cmp(&key(other)));
+    }
+}
+
+impl<T> CompactSort<T> for [T] {
+    fn compact_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        let swaps = sorting_swaps(self.len(), &mut |one, other| compare(&self[one], &self[other]));
+        for (one, other) in swaps {
+            self.swap(one, other);
+        }
+    }
+}
+
+/// The swaps that sort a list, whose items `compare` knows by their indices.
+fn sorting_swaps(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
+    let mut sources: Vec<usize> = (0..length).collect();
+    sources.sort_by(|one, other| compare(*one, *other));
+    let mut swaps = Vec::new();
+    // Follow each cycle of the permutation. A place that has got its item becomes its own source.
+    for start in 0..length {
+        let mut place = start;
+        loop {
+            let source = std::mem::replace(&mut sources[place], place);
+            if source == start {
+                break;
+            }
+            swaps.push((place, source));
+            place = source;
+        }
+    }
+    swaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CompactSort;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn the_order_is_that_of_the_standard_stable_sort(keys in prop::collection::vec(0..8u8, 0..100)) {
+            let mut items: Vec<(usize, u8)> = keys.into_iter().enumerate().collect();
+            let mut expected = items.clone();
+            expected.sort_by_key(|(_, key)| *key);
+            items.compact_sort_by_key(|(_, key)| *key);
+            prop_assert_eq!(items, expected);
+        }
+    }
+}
