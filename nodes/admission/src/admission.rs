@@ -4,6 +4,7 @@ use crate::data::rules::DataRules;
 use crate::error::AdmissionError;
 use std::sync::Arc;
 use tidegate_controller::Controller;
+use tidegate_os::erased::erase;
 use tidegate_spec::OutsideAccess;
 use tokio::sync::Semaphore;
 
@@ -42,5 +43,5 @@ impl Admission {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, AdmissionError> + Send + 'static,
 ) -> Result<T, AdmissionError> {
-    tokio::task::spawn_blocking(work).await.map_err(AdmissionError::internal)?
+    tokio::task::spawn_blocking(erase(work)).await.map_err(AdmissionError::internal)?.restore()
 }

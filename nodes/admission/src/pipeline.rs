@@ -141,7 +141,7 @@ impl Submissions<'_> {
                 experiment: Some(parent.experiment.clone()),
                 workspace: Some(parent.workspace.clone()),
             };
-            let admitted = self.admit_command(request, String::new, true).await;
+            let admitted = self.admit_command(request, &String::new, true).await;
             let AdmittedJob { job, warnings: more, .. } =
                 admitted.map_err(|it| in_step(&compiled, position, it))?;
             let Submit { body, pool, need, count, scheduling, .. } = &job.submit;

@@ -30,6 +30,9 @@ const LOCK_KEY: &str = "job.environment.project.lock";
 /// The same holds for the long lists of packages below this key.
 const FILES_KEY: &str = "job.environment.files.";
 
+/// Names a run that has no name. With a generic closure, all steps would be compiled again for each caller.
+type DefaultName<'a> = dyn Fn() -> String + Sync + 'a;
+
 /// What the jobs are admitted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubmitPurpose {
@@ -74,8 +77,16 @@ impl<'a> Submissions<'a> {
     /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
     pub async fn admit(
         &self,
+        request: SubmitRequest,
+        default_name: impl Fn() -> String + Sync,
+    ) -> Result<AdmittedJob, AdmissionError> {
+        self.admit_job(request, &default_name).await
+    }
+
+    async fn admit_job(
+        &self,
         mut request: SubmitRequest,
-        default_name: impl Fn() -> String,
+        default_name: &DefaultName<'_>,
     ) -> Result<AdmittedJob, AdmissionError> {
         self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
         // Generated clients send an empty map for one that was not set, also if it belongs to the other kind of job.
@@ -103,7 +114,7 @@ impl<'a> Submissions<'a> {
     pub(crate) async fn admit_command(
         &self,
         mut request: SubmitRequest,
-        default_name: impl Fn() -> String,
+        default_name: &DefaultName<'_>,
         is_step: bool,
     ) -> Result<AdmittedJob, AdmissionError> {
         let (admission, controller) = (self.admission, &self.admission.controller);
@@ -113,7 +124,7 @@ impl<'a> Submissions<'a> {
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
         if model_inputs::may_have_models(&request.job) {
-            Box::pin(model_inputs::pin(admission, &mut request, &default_name)).await?;
+            Box::pin(model_inputs::pin(admission, &mut request, default_name)).await?;
         }
         if programs::are_wanted(&request.job) {
             Box::pin(programs::fill(admission, self.user, &mut request.job)).await?;
@@ -121,11 +132,11 @@ impl<'a> Submissions<'a> {
         let mut warnings = Vec::new();
         if job_paths::may_have_data(&request.job) {
             warnings =
-                Box::pin(job_paths::pin(admission, &mut request, &default_name, (uploader, is_step))).await?;
+                Box::pin(job_paths::pin(admission, &mut request, default_name, (uploader, is_step))).await?;
         }
         let password = password_warning(&request.job);
         let image =
-            complete_environment(admission, &mut request, &self.images, self.purpose, &default_name).await?;
+            complete_environment(admission, &mut request, &self.images, self.purpose, default_name).await?;
         warnings.extend(image.into_iter().chain(password));
         warnings.extend(gpu_warning(&request.job));
         let rented = if controller.accounts().is_empty() {

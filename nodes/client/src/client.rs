@@ -306,13 +306,18 @@ impl Client {
     }
 
     fn json<T: DeserializeOwned>(&self, answer: Response<Body>) -> Result<T, ureq::Error> {
+        Ok(serde_json::from_slice(&self.escaped_body(answer)?)?)
+    }
+
+    /// Returns bytes and not a `Value`, from which each type of answer would need a second reader.
+    fn escaped_body(&self, answer: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
         let bytes = answer.into_body().into_with_config().limit(ANSWER_MAX_BYTES).read_to_vec()?;
         // JSON has no line break in a text without a backslash.
         let Some(escape) = self.escape.filter(|_| bytes.contains(&b'\\')) else {
-            return Ok(serde_json::from_slice(&bytes)?);
+            return Ok(bytes);
         };
         let mut value = serde_json::from_slice(&bytes)?;
         escape(&mut value);
-        Ok(serde_json::from_value(value)?)
+        Ok(serde_json::to_vec(&value)?)
     }
 }

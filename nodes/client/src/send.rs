@@ -22,6 +22,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_MAX_BYTES: u64 = 1 << 20;
 
+/// Reads an answer. It keeps the result to itself, so that retries are compiled once and not for each type of answer.
+type TakeAnswer<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
+
 /// The HTTP library with our settings and TLS.
 pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
     let config = Agent::config_builder()
@@ -78,6 +81,19 @@ impl RequestSender {
         request: &ApiRequest<'_>,
         take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
     ) -> Result<T, ClientError> {
+        let mut taken = None;
+        self.send_with_retries(request, &mut |answer| {
+            taken = Some(take(answer)?);
+            Ok(())
+        })?;
+        Ok(taken.expect("a request succeeds only when its answer has been read"))
+    }
+
+    fn send_with_retries(
+        &self,
+        request: &ApiRequest<'_>,
+        take: &mut TakeAnswer<'_>,
+    ) -> Result<(), ClientError> {
         let mut retry =
             RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
         let mut refusals = 0;
@@ -86,10 +102,10 @@ impl RequestSender {
         let mut busy = None;
         loop {
             let (at, server) = self.servers.current();
-            let failure = match self.send_once(request, server, &mut retry, &take) {
-                Ok(taken) => {
+            let failure = match self.send_once(request, server, &mut retry, take) {
+                Ok(()) => {
                     self.servers.record_contact();
-                    return Ok(taken);
+                    return Ok(());
                 }
                 Err(failure) => failure,
             };
@@ -139,13 +155,13 @@ impl RequestSender {
         }
     }
 
-    fn send_once<T>(
+    fn send_once(
         &self,
         request: &ApiRequest<'_>,
         server: &str,
         retry: &mut RetryState,
-        take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
-    ) -> Result<T, ServerFailure> {
+        take: &mut TakeAnswer<'_>,
+    ) -> Result<(), ServerFailure> {
         let mut head = request.head(server, self.token.as_deref());
         if self.servers.wants_others() {
             head = head.header(CONTROLLERS_HEADER, "?");

@@ -3,6 +3,7 @@
 use crate::messages::CoreMessage;
 use actix::Recipient;
 use thiserror::Error;
+use tidegate_os::erased::ErasedResult;
 use tidegate_scheduler::{Core, Input};
 use tokio::sync::oneshot;
 
@@ -45,6 +46,14 @@ impl CoreHandle {
         T: Send + 'static,
         F: FnOnce(&Core) -> T + Send + 'static,
     {
+        let read = Box::new(move |core: &Core| ErasedResult::new(read(core)));
+        Ok(self.read_erased(read).await?.restore())
+    }
+
+    async fn read_erased(
+        &self,
+        read: Box<dyn FnOnce(&Core) -> ErasedResult + Send>,
+    ) -> Result<ErasedResult, Stopping> {
         self.request(|reply| {
             // The caller may have stopped waiting.
             CoreMessage::Read(Box::new(move |core: &Core| drop(reply.send(read(core)))))

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_cloud::{CloudAccount, owner_tag};
+use tidegate_os::erased::{ErasedResult, erase};
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand};
 use tidegate_scheduler::ids::PoolId;
@@ -23,6 +24,10 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// Does blocking work on a thread for which nothing waits when the controller stops: a call to a cloud can take minutes.
 pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    erased_on_thread(erase(work)).await.restore()
+}
+
+async fn erased_on_thread(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> ErasedResult {
     let (done, result) = oneshot::channel();
     // The receiver is gone if the controller has stopped.
     std::thread::spawn(move || drop(done.send(work())));

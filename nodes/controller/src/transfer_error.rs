@@ -4,6 +4,7 @@ use crate::core_handle::Stopping;
 use crate::disk::SnapshotError;
 use std::fmt::Debug;
 use thiserror::Error;
+use tidegate_os::erased::erase;
 use tidegate_scheduler::stored::Unreadable;
 use tidegate_store::{Digest, HistoryError, StoreError, TreeError};
 use tidegate_transport::error::BulkError;
@@ -105,5 +106,5 @@ impl TransferError {
 pub(crate) async fn blocking<T: Send + 'static, E: Into<TransferError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, TransferError> {
-    actix_rt::task::spawn_blocking(work).await?.map_err(Into::into)
+    actix_rt::task::spawn_blocking(erase(work)).await?.restore::<Result<T, E>>().map_err(Into::into)
 }

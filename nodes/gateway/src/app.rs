@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::{Admission, AdmissionConfig};
 use tidegate_controller::{Controller, NotCaughtUp};
+use tidegate_os::erased::erase;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
@@ -145,8 +146,8 @@ where
     E: Send + 'static,
     ApiError: From<E>,
 {
-    match web::block(work).await {
-        Ok(done) => done.map_err(ApiError::from),
+    match web::block(erase(work)).await {
+        Ok(done) => done.restore::<Result<T, E>>().map_err(ApiError::from),
         Err(error) => Err(problem::internal(error)),
     }
 }

@@ -5,6 +5,7 @@ pub mod clock;
 pub mod closed_folders;
 pub mod command;
 pub mod env_vars;
+pub mod erased;
 pub mod program;
 pub mod restarts;
 pub mod search_path;

@@ -9,18 +9,20 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use tidegate_os::locked;
-use tokio::sync::oneshot;
+use tidegate_os::{erased::erase, locked};
+use tokio::{sync::oneshot, task::JoinError};
 use tracing::Span;
 
 type FileJob = Box<dyn FnOnce() + Send>;
 
-/// As [`tokio::task::spawn_blocking`], but the work stays in the caller's span.
+/// As [`tokio::task::spawn_blocking`], but the work stays in the caller's span. It starts at once, and goes on if the
+/// future is dropped.
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> tokio::task::JoinHandle<T> {
+) -> impl Future<Output = Result<T, JoinError>> {
     let span = Span::current();
-    tokio::task::spawn_blocking(move || span.in_scope(work))
+    let task = tokio::task::spawn_blocking(erase(move || span.in_scope(work)));
+    async move { Ok(task.await?.restore()) }
 }
 
 /// Does work that may hang in a thread of its own. The end of this process does not wait for it.

@@ -11,6 +11,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tidegate_os::erased::erase;
 use tidegate_scheduler::controllers::Roster;
 use tidegate_store::{BlobReader, BlobStore, Digest, StoreError};
 use tidegate_transport::link::Link;
@@ -379,5 +380,5 @@ async fn push_one(
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BlobError> {
-    Ok(actix_rt::task::spawn_blocking(work).await??)
+    Ok(actix_rt::task::spawn_blocking(erase(work)).await?.restore::<Result<T, StoreError>>()?)
 }

@@ -161,7 +161,7 @@ async fn put_small(link: Link, blobs: Vec<BlobData>) -> Result<(), RequestFailur
 async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) -> Result<(), RequestFailure> {
     let mut stream = link.open_bulk(&BulkRequest::PutBlob { digest, len }).await?;
     let (give, mut pieces) = mpsc::channel(PIECES);
-    spawn_blocking(move || read_pieces(&source, len, &give));
+    drop(spawn_blocking(move || read_pieces(&source, len, &give)));
     let mut left = len;
     while left > 0 {
         let piece: Vec<u8> = match pieces.recv().await {
