@@ -32,9 +32,9 @@ use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
     tracked, tree, wait,
 };
-use std::sync::LazyLock;
 use table::Route;
 use tidegate_scheduler::access::AccessRole::{Contributor, Operator, Owner, Reader};
+use tidegate_scheduler::sorting::CompactSort;
 use utoipa::openapi::path::{ParameterBuilder, ParameterIn, PathItem};
 use utoipa::openapi::schema::{ObjectBuilder, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
@@ -47,64 +47,66 @@ const UNAVAILABLE: &str =
 const NEVER_REFUSED: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Every route, by the role that it needs. A handler is reached through this table alone.
-static ROUTES: LazyLock<Vec<Route>> = table::routes! {
-    // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
-    Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
-    User => [health::openapi, users::whoami, users::make_token],
-    Open => [portal::sessions::redeem],
-    User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket],
-    InWorkspace(Reader) => [
-        runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
-    ],
-    InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
-    InWorkspaces(Reader) => [
-        runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
-        past::series::of_pools, pools::overview::map, pools::overview::holders,
-    ],
-    Anywhere(Reader) => [
-        status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
-        blobs::get, blobs::head, nodes::show, providers::sizes,
-    ],
-    Anywhere(Contributor) => [
-        submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put,
-        folders::upload,
-    ],
-    Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
-    Anywhere(Owner) => [users::create, users::set_role, users::delete],
-    InWorkspace(Reader) => [
-        show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
-        outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
-        schedules::statuses, schedules::status,
-        endpoints::status::list, endpoints::status::show,
-        tree::tree, runs::trials::list,
-        runs::artifacts::list,
-        assets::data::lineage, assets::data::files::list, assets::data::files::content,
-    ],
-    InWorkspace(Contributor) => [
-        change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
-        tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
-        schedules::run_now,
-        assets::batch::invoke,
-        assets::data::files::copy, assets::data::files::remove,
-        endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
-        endpoints::remove_deployment,
-    ],
-    InWorkspace(Operator) => [
-        pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
-    ],
-    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
-    InWorkspaces(Operator) => [audit::list, tokens::list],
-    InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics, configuration::show],
-    InCluster(Operator) => [
-        quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
-    ],
-    InCluster(Owner) => [
-        users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
-        ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over, configuration::put,
-    ];
-    ..assets::routes().chain(mlflow::routes()).chain(azureml::routes()).chain(batch_ai::routes())
-};
+fn by_role() -> Vec<Route> {
+    table::routes! {
+        // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
+        Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
+        User => [health::openapi, users::whoami, users::make_token],
+        Open => [portal::sessions::redeem],
+        User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::ticket],
+        InWorkspace(Reader) => [
+            runs::element_summary::summary, past::timeline::timeline, past::series::of_run, portal::plan::ask,
+        ],
+        InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
+        InWorkspaces(Reader) => [
+            runs::many::counts, past::changes::follow, past::events::list, past::interruptions::report,
+            past::series::of_pools, pools::overview::map, pools::overview::holders,
+        ],
+        Anywhere(Reader) => [
+            status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
+            blobs::get, blobs::head, nodes::show, providers::sizes,
+        ],
+        Anywhere(Contributor) => [
+            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put,
+            folders::upload,
+        ],
+        Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
+        Anywhere(Owner) => [users::create, users::set_role, users::delete],
+        InWorkspace(Reader) => [
+            show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
+            outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
+            schedules::statuses, schedules::status,
+            endpoints::status::list, endpoints::status::show,
+            tree::tree, runs::trials::list,
+            runs::artifacts::list,
+            assets::data::lineage, assets::data::files::list, assets::data::files::content,
+        ],
+        InWorkspace(Contributor) => [
+            change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
+            control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
+            tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
+            schedules::run_now,
+            assets::batch::invoke,
+            assets::data::files::copy, assets::data::files::remove,
+            endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
+            endpoints::remove_deployment,
+        ],
+        InWorkspace(Operator) => [
+            pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
+        ],
+        InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
+        InWorkspaces(Operator) => [audit::list, tokens::list],
+        InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics, configuration::show],
+        InCluster(Operator) => [
+            quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
+        ],
+        InCluster(Owner) => [
+            users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
+            ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over, configuration::put,
+        ];
+        ..assets::routes().chain(mlflow::routes()).chain(azureml::routes()).chain(batch_ai::routes())
+    }
+}
 
 /// The response to a request for this path: an error gets the form that the path's clients read.
 pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
@@ -117,10 +119,17 @@ pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
     }
 }
 
+/// Every route as `METHOD PATH: ROLE`, sorted by path. Unlike the OpenAPI document, it includes MLflow's and Azure's routes.
+pub fn list_routes() -> Vec<String> {
+    let mut routes: Vec<&Route> = table::all().iter().collect();
+    routes.compact_sort_by_key(|route| (&route.template, route.method.as_str()));
+    routes.iter().map(|route| format!("{} {}: {}", route.method, route.template, route.need)).collect()
+}
+
 /// The OpenAPI document for all routes.
 pub(crate) fn describe() -> OpenApi {
     let mut api = OpenApi::default();
-    ROUTES.iter().for_each(|route| route.describe(&mut api));
+    table::all().iter().for_each(|route| route.describe(&mut api));
     api.info = InfoBuilder::new()
         .title("Tidegate")
         .version(env!("CARGO_PKG_VERSION"))
@@ -178,73 +187,5 @@ fn describe_problem(item: &mut PathItem, status: &str, description: &str) {
         let response =
             ResponseBuilder::new().description(description).content("application/problem+json", problem);
         operation.responses.responses.entry(status.to_owned()).or_insert_with(|| response.build().into());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_operation_is_fully_described() {
-        let api = describe();
-        for (path, item) in &api.paths.paths {
-            let operations = [&item.get, &item.head, &item.put, &item.post, &item.delete];
-            let operations: Vec<_> = operations.into_iter().flatten().collect();
-            assert!(!operations.is_empty(), "{path}");
-            for operation in operations {
-                assert!(operation.summary.is_some(), "{path} has no summary");
-                let responses = &operation.responses.responses;
-                let is_success = |code: &String| code.starts_with('2') || code == "101";
-                assert!(responses.keys().any(is_success), "{path} describes no success");
-                let names: Vec<&str> =
-                    path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).collect();
-                let parameters = operation.parameters.as_deref().unwrap_or_default();
-                for name in names {
-                    assert!(parameters.iter().any(|p| p.name == name), "{path} does not describe {name}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn operation_ids_are_unique_and_references_have_schemas() {
-        let api = describe();
-        let document = serde_json::to_value(&api).unwrap();
-        let schemas = document["components"]["schemas"].as_object().unwrap();
-        let text = document.to_string();
-        let referenced =
-            text.split("#/components/schemas/").skip(1).filter_map(|rest| rest.split('"').next());
-        let missing: Vec<&str> = referenced.filter(|name| !schemas.contains_key(*name)).collect();
-        assert!(missing.is_empty(), "no schema for {missing:?}");
-        let mut ids: Vec<&str> =
-            text.split("\"operationId\":\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
-        let count = ids.len();
-        ids.sort_unstable();
-        ids.dedup();
-        assert_eq!(ids.len(), count, "{ids:?}");
-    }
-
-    #[test]
-    fn bodies_of_bytes_are_described_as_binary_data() {
-        let document = serde_json::to_value(describe()).unwrap();
-        let blob = &document["paths"]["/api/v1/blobs/{digest}"];
-        let folder = &document["paths"]["/api/v1/folders"]["post"];
-        for place in [&blob["put"]["requestBody"], &blob["get"]["responses"]["200"], &folder["requestBody"]] {
-            assert_eq!(
-                place["content"]["application/octet-stream"]["schema"]["$ref"],
-                "#/components/schemas/Bytes"
-            );
-        }
-        let bytes = &document["components"]["schemas"]["Bytes"];
-        assert_eq!((&bytes["type"], &bytes["format"]), (&"string".into(), &"binary".into()));
-    }
-
-    #[test]
-    fn all_routes_are_listed() {
-        let line = |route: &Route| format!("{} {}: {}", route.method, route.template, route.need);
-        let mut routes: Vec<&Route> = ROUTES.iter().collect();
-        routes.sort_by_key(|route| (&route.template, route.method.as_str()));
-        insta::assert_snapshot!(routes.into_iter().map(line).collect::<Vec<_>>().join("\n"));
     }
 }

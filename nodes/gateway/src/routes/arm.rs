@@ -22,10 +22,8 @@ where
     Args: FromRequest + 'static,
     F::Output: Responder + 'static,
 {
-    let pattern = template.replace("{path}", "{path:.*}");
-    Route::foreign(Dialect::Azure, (method, template.to_owned()), need, false, move |config| {
-        config.route(&pattern, web::to(handler.clone()));
-    })
+    let handler = Box::new(move || web::to(handler.clone()));
+    Route::foreign(Dialect::Azure, (method, template.to_owned()), need, false, handler)
 }
 
 /// The path from the subscription's id on. Azure ML's other services put their name and version before ARM's path.

@@ -1,10 +1,13 @@
 //! The router: chooses the route of a request, which holds the role that it needs together with its handler.
 
-use super::ROUTES;
+mod path_pattern;
+
 use crate::guard::RouteNeed;
 use crate::problem::{ApiError, bad_request};
 use actix_web::http::Method;
 use actix_web::web;
+use path_pattern::PathPattern;
+use std::sync::OnceLock;
 use tidegate_spec::nearest;
 use utoipa::openapi::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterIn, PathItem};
@@ -16,12 +19,10 @@ const ALWAYS_ACCEPTED: &str = "workspace";
 
 /// Makes the table from lines of the form `NEED => [HANDLER, ...]`, and the routes that follow `..`.
 macro_rules! routes {
-    ($($need:expr => [$($handler:expr),* $(,)?]),*; ..$more:expr) => {
-        LazyLock::new(|| {
-            let listed = [$($(Route::new($need, |config| _ = config.service($handler)),)*)*];
-            listed.into_iter().chain($more).collect()
-        })
-    };
+    ($($need:expr => [$($handler:expr),* $(,)?]),*; ..$more:expr) => {{
+        let listed = [$($(Route::new($need, Box::new(|config| _ = config.service($handler))),)*)*];
+        listed.into_iter().chain($more).collect()
+    }};
 }
 pub(super) use routes;
 
@@ -38,6 +39,7 @@ pub(crate) struct Route {
     pub(crate) method: Method,
     /// The path, with names in braces.
     pub(crate) template: String,
+    pattern: PathPattern,
     pub(crate) need: RouteNeed,
     pub(crate) takes_json: bool,
     pub(crate) dialect: Dialect,
@@ -50,11 +52,9 @@ pub(crate) struct Route {
 type Register = dyn Fn(&mut ServiceConfig<'_>) + Send + Sync;
 
 impl Route {
-    pub(super) fn new(
-        need: RouteNeed,
-        register: impl Fn(&mut ServiceConfig<'_>) + Send + Sync + 'static,
-    ) -> Route {
-        let (template, mut item) = document(&register).paths.paths.pop_first().expect("a handler has a path");
+    pub(super) fn new(need: RouteNeed, register: Box<Register>) -> Route {
+        let (template, mut item) =
+            document(&*register).paths.paths.pop_first().expect("a handler has a path");
         let (method, operation) = operation(&mut item);
         let parameters = operation.parameters.iter().flatten();
         let in_query = parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Query);
@@ -63,12 +63,13 @@ impl Route {
             operation.request_body.iter().any(|body| body.content.contains_key("application/json"));
         Route {
             method,
+            pattern: PathPattern::new(&template),
             template,
             need,
             takes_json,
             dialect: Dialect::Own,
             query_parameters,
-            register: Box::new(register),
+            register,
         }
     }
 
@@ -78,16 +79,19 @@ impl Route {
         (method, template): (Method, String),
         need: RouteNeed,
         takes_json: bool,
-        register: impl Fn(&mut ServiceConfig<'_>) + Send + Sync + 'static,
+        handler: Box<dyn Fn() -> actix_web::Route + Send + Sync>,
     ) -> Route {
+        let for_actix = template.replace("{path}", "{path:.*}");
+        let register: Box<Register> = Box::new(move |config| _ = config.route(&for_actix, handler()));
         Route {
             method,
+            pattern: PathPattern::new(&template),
             template,
             need,
             takes_json,
             dialect,
             query_parameters: None,
-            register: Box::new(register),
+            register,
         }
     }
 
@@ -127,17 +131,28 @@ impl Route {
     }
 }
 
+/// Every route. Unit tests cannot reach them, since their program would compile the handlers a second time.
+pub(crate) fn all() -> &'static [Route] {
+    if cfg!(test) {
+        unreachable!("a test that needs the routes belongs in tests/http");
+    }
+    static ROUTES: OnceLock<Vec<Route>> = OnceLock::new();
+    ROUTES.get_or_init(super::by_role)
+}
+
 /// The route that answers a request. Every path that supports GET supports HEAD too.
 pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
+    let segments: Vec<&str> = path.split('/').collect();
     let with = |method: &Method| {
-        ROUTES.iter().find(|route| route.method == *method && matches(&route.template, path))
+        all().iter().find(|route| route.method == *method && route.pattern.matches(&segments))
     };
     with(method).or_else(|| (*method == Method::HEAD).then(|| with(&Method::GET)).flatten())
 }
 
 /// Whether a path is answered without a token.
 pub(crate) fn is_open(path: &str) -> bool {
-    ROUTES.iter().any(|route| route.need == RouteNeed::Open && matches(&route.template, path))
+    let segments: Vec<&str> = path.split('/').collect();
+    all().iter().any(|route| route.need == RouteNeed::Open && route.pattern.matches(&segments))
 }
 
 /// The OpenAPI document of one handler.
@@ -158,55 +173,4 @@ fn operation(item: &mut PathItem) -> (Method, &mut Operation) {
     all.into_iter()
         .find_map(|(method, found)| Some((method, found.as_mut()?)))
         .expect("a handler has a method")
-}
-
-/// Whether a path matches a template. `{path}` at the end matches any number of segments.
-fn matches(template: &str, path: &str) -> bool {
-    let (mut wanted, mut given) = (template.split('/').peekable(), path.split('/').peekable());
-    loop {
-        match (wanted.next(), given.next()) {
-            (None, None) => return true,
-            (Some("{path}"), Some(_)) if wanted.peek().is_none() => return true,
-            (Some(want), Some(give)) if want == give || (want.starts_with('{') && !give.is_empty()) => {}
-            _ => return false,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn templates_match_paths() {
-        for (template, path, same) in [
-            ("/api/v1/runs", "/api/v1/runs", true),
-            ("/api/v1/runs/{name}", "/api/v1/runs/x", true),
-            ("/api/v1/runs/{name}", "/api/v1/runs/", false),
-            ("/api/v1/runs/{name}", "/api/v1/runs/x/logs", false),
-            ("/api/v1/runs/{name}/outputs/{path}", "/api/v1/runs/x/outputs/a/b/c", true),
-            ("/api/v1/runs/{name}/outputs", "/api/v1/runs/x/outputs/a", false),
-        ] {
-            assert_eq!(matches(template, path), same, "{template} {path}");
-        }
-    }
-
-    #[test]
-    fn unknown_query_parameters_are_refused_with_the_nearest_known_one() {
-        let check = |path: &str, query: &str| {
-            find(&Method::GET, path).unwrap().check_query(path, query).map_err(|problem| problem.0.detail)
-        };
-        assert_eq!(check("/api/v1/runs", ""), Ok(()));
-        assert_eq!(check("/api/v1/runs", "experiment=a%26b&limit=3&workspace=w"), Ok(()));
-        assert_eq!(check("/api/v1/status", "workspace=w"), Ok(()));
-        for (path, query, hint) in [
-            ("/api/v1/runs", "limit=3&experment=x", "`experment`; did you mean `experiment`?"),
-            ("/api/v1/runs/r/logs", "folow", "did you mean `follow`?"),
-            ("/api/v1/sizes", "colour=red", "it has family"),
-            ("/api/v1/status", "all=true", "it has none"),
-        ] {
-            let detail = check(path, query).unwrap_err();
-            assert!(detail.ends_with(hint), "{detail}");
-        }
-    }
 }

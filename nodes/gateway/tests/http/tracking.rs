@@ -81,10 +81,9 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
     let guest = create(&server, "guest", "owner", &["lab"]);
     let [reader, contributor, operator] =
         ["reader", "contributor", "operator"].map(|role| create(&server, role, role, &["default"]));
-    let routes =
-        include_str!("../../src/snapshots/tidegate_gateway__routes__tests__all_routes_are_listed.snap");
+    let routes = tidegate_gateway::list_routes();
     let routes = routes
-        .lines()
+        .iter()
         .filter(|line| ["/api/2.0/", "/get-artifact", "/graphql"].iter().any(|part| line.contains(part)));
     assert!(routes.clone().count() > 60);
     for (route, need) in routes.map(|line| line.split_once(": ").unwrap()) {

@@ -33,7 +33,10 @@ pub(crate) fn routes() -> impl Iterator<Item = Route> {
             (Verb::Delete, change),
         ]
         .map(move |(verb, role)| {
-            Route::new(InWorkspace(role), move |config| _ = config.service(KindRoute { kind, verb }))
+            Route::new(
+                InWorkspace(role),
+                Box::new(move |config| _ = config.service(KindRoute { kind, verb })),
+            )
         })
     })
 }
