@@ -25,7 +25,7 @@ fn pytest(test: &str, home: &TestHome, server: Option<String>, selection: &str) 
 }
 
 /// Its nodes install the packages from the index that this machine is set up for.
-fn on_a_cluster(test: &str) -> Result<()> {
+pub(crate) fn on_a_cluster(test: &str) -> Result<()> {
     let Some(uv) = python_tool(test, "uv")? else { return Ok(()) };
     let passed: Vec<String> = env::vars()
         .map(|(name, _)| name)
@@ -57,9 +57,4 @@ fn public_automl_files_run_unchanged() -> Result<()> {
 #[test]
 fn the_manuals_automl_runs() -> Result<()> {
     on_a_cluster("the_manuals_automl_runs")
-}
-
-#[test]
-fn automl_is_as_good_as_flaml_alone() -> Result<()> {
-    on_a_cluster("automl_is_as_good_as_flaml_alone")
 }

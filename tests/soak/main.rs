@@ -8,6 +8,7 @@ mod automl;
 mod azure_jobs;
 mod datastores;
 mod fault;
+mod flaml;
 mod language_model;
 mod large_data;
 mod large_requests;

@@ -28,7 +28,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
         (sbatch.ancestors().nth(2).context("a folder")?.to_owned(), "slurm"),
         (tests.join("../examples/slurm"), "theirs"),
         (tests.join("../examples/slurm"), "ours"),
-        (tests.join("stories/distributed/slurm/examples.sh"), "examples.sh"),
+        (tests.join("stories/clients/distributed/slurm/examples.sh"), "examples.sh"),
         (tests.join("soak/slurm/node.sh"), "node.sh"),
     ] {
         ensure!(Command::new("cp").arg("-a").arg(from).arg(machines.shared().join(to)).status()?.success());
@@ -52,7 +52,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
         let said = machine.output(&format!(
             "{set_up}; . /shared/examples.sh {SCRIPTS}; find -name '*.log' -exec tail {{}} + >&2"
         ))?;
-        if said.stdout != fs::read(tests.join("stories/distributed/slurm/printed.txt"))? {
+        if said.stdout != fs::read(tests.join("stories/clients/distributed/slurm/printed.txt"))? {
             wrong += &format!(
                 "{system} has printed:\n{}",
                 String::from_utf8_lossy(&[said.stdout, said.stderr].concat())

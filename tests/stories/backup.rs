@@ -1,8 +1,8 @@
 //! Backups of three controllers under load, and clusters that are made again from one, or from a surviving folder.
 
 mod metrics;
+mod soak;
 mod stream;
-mod workers;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,6 @@
 //! Data assets, the workspace's own datastore, and what admission makes of addresses.
 
-mod buckets;
+mod clients;
 mod published;
 
 use std::fs;

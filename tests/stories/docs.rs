@@ -5,6 +5,7 @@
 //! lines of blocks of `output`, in their order. Blocks of a page about several machines say where they run: see
 //! [`on_machines`].
 
+mod clients;
 mod on_machines;
 
 use std::{
@@ -14,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_tests::{StandInCloud, TestCluster, TestHome, tidegate_binary};
+use tidegate_tests::{TestCluster, tidegate_binary};
 
 /// Ends a page at its first command that fails, and reads its files. `+ PAGE:LINE: COMMAND` comes before each output.
 const PRELUDE: &str = r#"
@@ -65,34 +66,19 @@ fn script(page: &str) -> String {
     script.join("\n") + "\n"
 }
 
-fn run(page: &str) -> Result<()> {
+fn read(page: &str) -> Result<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests are in the repository")?;
-    let text = fs::read_to_string(root.join(page)).with_context(|| format!("cannot read {page}"))?;
+    fs::read_to_string(root.join(page)).with_context(|| format!("cannot read {page}"))
+}
+
+fn run(page: &str) -> Result<()> {
+    let text = read(page)?;
     if text.contains("\n<!-- on ") {
         let Some(said) = on_machines::run(page, &text)? else { return Ok(()) };
         return check_output(&text, &said)
             .with_context(|| format!("{page} shows what its commands do not print"));
     }
-    if let Some(kind) = ["ec2", "azure"].into_iter().find(|kind| page == format!("docs/{kind}.md")) {
-        return on_stand_in(kind, page, &text);
-    }
     follow(&TestCluster::up()?, page, &text)
-}
-
-/// Follows the page of a cloud. The server has the page's first file, with the keys and addresses of a stand-in.
-fn on_stand_in(kind: &'static str, page: &str, text: &str) -> Result<()> {
-    let Some(cloud) = StandInCloud::start(page, kind)? else { return Ok(()) };
-    let home = TestHome::new()?;
-    fs::copy(cloud.keys(), home.path().join("keys.json"))?;
-    let account = text
-        .split("```toml\n")
-        .nth(1)
-        .and_then(|rest| rest.split("```").next())
-        .context("the page has no account")?;
-    let file = home.write("server.toml", account.to_owned() + &cloud.addresses())?;
-    let cluster = TestCluster::options().argument("--config").argument(file).up()?;
-    follow(&cluster, page, text)?;
-    cloud.wait_until_clean().map(drop)
 }
 
 /// Types the commands of a page in the folder `reader`.
@@ -160,7 +146,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tried() -> Result<()> {
-            let pages = [$($page),*];
+            let pages = [$($page,)* clients::AZURE, clients::EC2];
             for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"))? {
                 let page = format!("docs/{}", entry?.file_name().display());
                 let is_page = page.ends_with(".md");
@@ -173,13 +159,11 @@ macro_rules! pages {
 
 pages! {
     automl: "docs/automl.md",
-    azure: "docs/azure.md",
     azure_sdk: "docs/azure-sdk.md",
     backup: "docs/backup.md",
     batch: "docs/batch.md",
     from_batch_ai: "docs/from-batch-ai.md",
     clouds: "docs/clouds.md",
-    ec2: "docs/ec2.md",
     kubernetes: "docs/kubernetes.md",
     accelerators: "docs/accelerators.md",
     machines: "docs/machines.md",

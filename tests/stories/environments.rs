@@ -2,13 +2,10 @@
 
 mod accelerators;
 mod admission;
-mod containers;
+mod clients;
 mod gpus;
 mod messages;
-mod packages;
 mod registered;
-mod registries;
-mod same_training;
 
 use anyhow::Result;
 use tidegate_tests::{CommandResult, TestCluster};

@@ -2,12 +2,10 @@
 //! the time, and the responses that they got are compared with what was executed.
 
 mod clocks;
-mod cut;
 mod full_disk;
 mod lost_worker;
 mod partitions;
-mod slow_network;
-mod stopped;
+mod soak;
 
 use std::{collections::BTreeSet, fs, time::Duration};
 

@@ -2,9 +2,9 @@
 //! commands are not affected.
 
 mod agent;
-mod clients;
 mod controller;
 mod keeper;
 mod load;
 mod reboot;
+mod submitters;
 mod verdict;

@@ -7,9 +7,9 @@ mod controllers;
 mod frozen;
 mod gang;
 mod halves;
-mod installed;
 mod leaving;
 mod many_agents;
+mod soak;
 
 use anyhow::Result;
 use serde_json::{Value, json};

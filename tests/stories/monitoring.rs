@@ -1,7 +1,7 @@
 //! An operator sees trouble: `tidegate doctor`, the metrics and the logs.
 
+mod clients;
 mod portal;
-mod prometheus;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

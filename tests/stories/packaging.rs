@@ -1,11 +1,8 @@
 //! `make install` and the Debian package put the program and its files in place.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+mod soak;
+
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{TestHome, tidegate_binary};
@@ -77,32 +74,5 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
 
     make("uninstall")?;
     assert_eq!(files_below(&folder)?, BTreeSet::new());
-    Ok(())
-}
-
-#[test]
-fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() -> Result<()> {
-    if Command::new("dpkg-shlibdeps").arg("--version").output().is_err() {
-        tidegate_skip::skipped("the_debian_package", "dpkg-shlibdeps is missing");
-        return Ok(());
-    }
-    let home = TestHome::new()?;
-    let (packages, unpacked) = (home.path().join("packages"), home.path().join("unpacked"));
-    // Compression would take most of the time.
-    let mut pack = home.command(&repository()?.join("packaging/deb.sh"));
-    output(pack.env("DPKG_DEB_COMPRESSOR_TYPE", "none").arg(tidegate_binary()?).arg(&packages))?;
-    let made: Vec<PathBuf> =
-        fs::read_dir(&packages)?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
-    let [package] = made.as_slice() else { panic!("not one package: {made:?}") };
-
-    output(Command::new("dpkg-deb").arg("-x").args([package, &unpacked]))?;
-    let version = output(home.command(&unpacked.join("usr/bin/tidegate")).arg("--version"))?;
-    let version = version.split_whitespace().nth(1).context("no version")?;
-    let field = |name: &str| output(Command::new("dpkg-deb").arg("-f").arg(package).arg(name));
-    assert!(field("Version")?.starts_with(version));
-    assert!(field("Depends")?.contains("libc6 (>= 2."));
-    let unit = fs::read_to_string(unpacked.join("usr/lib/systemd/system/tidegate.service"))?;
-    assert!(unit.contains("\nExecStart=/usr/bin/tidegate up "), "{unit}");
-    assert!(files_below(&unpacked.join("usr/share"))?.contains("man/man1/tidegate-run-logs.1.gz"));
     Ok(())
 }

@@ -1,13 +1,10 @@
 //! Clusters with several controllers: managing them, and the effects of losing one.
 
-mod failover;
 mod kept;
 mod lost_data;
-mod lost_log;
 mod members;
-mod parity;
 mod replaced;
-mod rolling;
+mod soak;
 
 use std::time::Duration;
 

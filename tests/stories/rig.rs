@@ -1,7 +1,7 @@
 //! Tests of the fault injection itself, with other programs: if a cut had no effect or a verdict found no bug, all
 //! other tests would pass without testing anything.
 
-mod clients;
+mod client_model;
 mod clock;
 mod disk;
 mod fake_servers;

@@ -1,6 +1,6 @@
 //! Tests the support library with a real server.
 
-mod clients;
+mod client_model;
 
 use anyhow::Result;
 use tidegate_tests::{TestCluster, wait};

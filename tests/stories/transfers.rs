@@ -1,9 +1,7 @@
 //! Nodes fetch, mount and send the data of runs: with folders, SeaweedFS, an SFTP server and a web server.
 
-mod buckets;
-mod faults;
+mod clients;
 mod folders;
-mod servers;
 
 use std::fs;
 

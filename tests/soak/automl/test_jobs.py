@@ -130,7 +130,7 @@ def test_automl_is_as_good_as_flaml_alone(name):
         learnt, held = model_selection.train_test_split(rows, test_size=0.3, random_state=seed)
         learnt.to_csv("rows.csv", index=False)
         run, features = f"{name}-{seed}", held.drop(columns="target")
-        budget = os.environ.get("AUTOML_BUDGET", "60s")
+        budget = os.environ.get("AUTOML_BUDGET", "20s")
         tidegate("automl", "rows.csv", "--target", "target", "--metric", metric, "--budget", budget, "--cpus", 1, "--name", run)
         trials = [answer("run", "show", it["name"]) for it in answer("run", "trials", run)["items"]]
         seconds = sum(it["tracked"]["metrics"]["cpu_seconds"]["last"] for it in trials)

@@ -1,5 +1,7 @@
 //! Runs all example job files. Each must end and print as its comment says.
 
+mod soak;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -208,29 +210,5 @@ fn every_example_job_is_tested() -> Result<()> {
     expected.extend(["mpi.yml".to_owned(), "ray.yml".to_owned()]);
     expected.sort();
     assert_eq!(found, expected);
-    Ok(())
-}
-
-#[test]
-fn every_example_pool_can_execute_runs() -> Result<()> {
-    let cluster = TestCluster::up()?;
-    for entry in fs::read_dir(folder().join("pools"))? {
-        let file = entry?.path();
-        let pool = cluster.json(["pool", "apply", &file.display().to_string()])?;
-        if fs::read_to_string(&file)?.contains("provider: static") {
-            // Its nodes are machines, and none has joined.
-            continue;
-        }
-        let name = pool["name"].as_str().context("the pool has no name")?;
-        let job = format!("command: echo on {name}\nenvironment: azureml:any\ncompute: azureml:{name}\n");
-        let ended = cluster.tidegate(["submit", &cluster.job(&job)?, "--stream"])?.succeeded()?;
-        // A run that lost its node prints the line again.
-        let line = format!("on {name}");
-        assert!(
-            !ended.stdout.is_empty() && ended.stdout.lines().all(|printed| printed == line),
-            "{}",
-            ended.stdout
-        );
-    }
     Ok(())
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, tool_in, wait};
 
 use super::{GatedRun, scalar, values};
-use crate::mlflow::CLIENTS;
+use crate::clients::mlflow::CLIENTS;
 
 /// Writes a job with a script of this folder into `home`, and returns its path. The script waits for files there.
 fn job(home: &Path, python: &Path, script: &str, more: Value) -> Result<String> {

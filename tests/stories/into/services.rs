@@ -1,5 +1,7 @@
 //! `tidegate run open`: the services of a run at a port of the client's machine.
 
+mod clients;
+
 use std::{
     io::{BufRead, BufReader},
     net::{Ipv4Addr, TcpListener},
@@ -7,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use tidegate_tests::{TestCaller, TestCluster, tool_in, wait};
+use tidegate_tests::{TestCaller, TestCluster, wait};
 
 /// The command, which ends with the run, and what it has printed: the local address and the path of the first page.
 fn open(cluster: &TestCluster, service: &str) -> Result<(Child, TestCaller, String)> {
@@ -58,30 +60,5 @@ fn a_port_of_a_run_is_open_to_its_owner_until_the_run_ends() -> Result<()> {
     cluster.tidegate(["cancel", "web"])?.succeeded()?;
     let said = String::from_utf8(child.wait_with_output()?.stderr)?;
     assert!(said.contains("ended"), "{said}");
-    Ok(())
-}
-
-#[test]
-fn real_jupyter_and_tensorboard_start_in_the_run_and_jupyter_asks_for_its_token() -> Result<()> {
-    let Some(program) = tool_in("mlflow3", "real_jupyter_and_tensorboard", "jupyter-lab")? else {
-        return Ok(());
-    };
-    let programs = program.parent().context("a program is in a folder")?.display();
-    let cluster = TestCluster::up()?;
-    let job = format!(
-        "command: touch mine.txt; sleep 1000\nenvironment_variables: {{PATH: '{programs}:/usr/bin:/bin'}}\n\
-         services: {{board: {{type: tensor_board, log_dir: outputs/events}}}}\n"
-    );
-    start(&cluster, &job)?;
-    let (mut jupyter, local, path) = open(&cluster, "jupyter")?;
-    let token = path.strip_prefix("/lab").context("it is not the page of JupyterLab")?;
-    assert_eq!(local.send("GET /api/contents", b"")?.status, 403);
-    ensure!(local.send(&format!("GET /api/contents{token}"), b"")?.body.contains("mine.txt"));
-
-    let (mut board, local, _) = open(&cluster, "tensorboard")?;
-    ensure!(local.send("GET /data/logdir", b"")?.body.contains("outputs/events"));
-    cluster.tidegate(["cancel", "web"])?.succeeded()?;
-    jupyter.wait()?;
-    board.wait()?;
     Ok(())
 }

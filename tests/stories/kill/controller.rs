@@ -15,8 +15,9 @@ use rand::{Rng, rngs::StdRng};
 use tidegate_tests::{ExecutionTally, TestCluster, chance, wait};
 
 use crate::kill::{
-    clients::{CompletedRuns, submit, submit_with_cli, wait_with_cli},
-    load, verdict,
+    load,
+    submitters::{CompletedRuns, submit, submit_with_cli, wait_with_cli},
+    verdict,
 };
 
 const KILLS: usize = 20;

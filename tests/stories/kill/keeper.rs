@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use tidegate_tests::{ExecutionTally, TestCluster, wait};
 
 use crate::kill::{
-    clients::submit,
     load,
+    submitters::submit,
     verdict::{completed, wait_for_all},
 };
 

@@ -4,8 +4,8 @@ use anyhow::Result;
 use tidegate_tests::{ExecutionTally, TestCluster, faults::OtherBoot, wait};
 
 use crate::kill::{
-    clients::submit,
     load,
+    submitters::submit,
     verdict::{completed, wait_for_all},
 };
 

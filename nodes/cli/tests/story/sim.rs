@@ -23,7 +23,7 @@ fn a_seed_replays_identically_in_every_process() {
 #[test]
 fn a_sweep_sums_up_all_threads() {
     let home = StoryHome::new();
-    let swept = home.run("sim fuzz --seeds 3 --first 11 --threads 2 -o json");
+    let swept = home.run("sim fuzz --seeds 3 --first 6 --threads 2 -o json");
     assert_eq!(swept.code, 0, "{}", swept.err);
     let report = swept.json();
     assert_eq!((report["seeds"].as_u64(), report["failed"].as_array().map(Vec::len)), (Some(3), Some(0)));

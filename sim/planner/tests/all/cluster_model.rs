@@ -2,9 +2,7 @@
 
 mod behaviour;
 mod bills;
-mod closed_forms;
 mod determinism;
-mod kth;
 mod verdicts;
 
 use std::ops::ControlFlow;

@@ -3,5 +3,5 @@
 mod backfill;
 mod identities;
 mod published;
-mod queues;
+mod soak;
 mod support;

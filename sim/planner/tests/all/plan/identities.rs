@@ -1,5 +1,7 @@
 //! What holds for every schedule, whatever the policy.
 
+mod soak;
+
 use super::support::job;
 use std::collections::BTreeMap;
 use tidegate_planner::outcome::{AmountOverTime, JobOutcome};
@@ -86,19 +88,5 @@ fn waits_and_use_add_up_at_any_time_of_the_simulation() {
             }
             assert!((0.3..=1.0).contains(&replay.utilisation()), "{policy}: {}", replay.utilisation());
         }
-    }
-}
-
-#[test]
-fn the_work_is_the_same_by_every_policy() {
-    let jobs = busy_day();
-    let work: u128 = jobs.iter().map(|job| u128::from(job.runs.0) * u128::from(job.processors())).sum();
-    for policy in Policy::ALL {
-        let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: None };
-        let replay = replay(&jobs, policy, &options);
-        assert_eq!(replay.usage.total(replay.span.end), work, "{policy}");
-        let figures = replay.figures(&jobs).expect("there are jobs");
-        assert_eq!((figures.jobs, figures.still_waiting, figures.still_running), (3000, 0, 0), "{policy}");
-        assert!(!figures.wait.mean.at_least, "{policy}");
     }
 }

@@ -1,11 +1,12 @@
 //! What to buy: the search finds what trying everything finds, within its budget of simulations.
 
-use std::collections::BTreeSet;
+mod soak;
+
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use tidegate_planner::cluster::{ClusterOutcome, simulate};
-use tidegate_planner::question::{Answer, Inquiry, OfferedSize, SearchProgress, answer};
+use tidegate_planner::question::{Answer, Inquiry, OfferedSize, answer};
 use tidegate_planner::scenario::{
     Commitment, CommitmentKind, Evictions, PlannedPool, PricedSize, Scenario, Seeds, Spread,
 };
@@ -203,34 +204,6 @@ fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
     let least = (8..=40).map(with).min().expect("costs");
     let found = cost(&run(&workload, &answer.best.expect("a plan").scenario, 1));
     assert!(found <= least + least / 50 && with(8) > least + least / 10, "{found}, {least}, {}", with(8));
-}
-
-#[test]
-fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
-    let workload = workload(5, (10_000, 60), |job| needs([4, 4, 2][job % 3], 0));
-    let mut offers = offers();
-    offers[1].reserved = Some(110_000);
-    let mut today = Scenario { shake: Millis(MINUTE), ..largest() };
-    today.pools[0].boot = Spread([1, 2, 4].map(|minutes| Millis(minutes * MINUTE)).to_vec());
-    // The watch is told a whole number before each simulation, so it counts them by itself.
-    let begun = Mutex::new(BTreeSet::new());
-    let watch = |progress: SearchProgress| {
-        begun.lock().expect("no panic").insert(progress.done as u32);
-        ControlFlow::Continue(())
-    };
-    let jobs = trace(&workload);
-    let inquiry =
-        Inquiry { offers: &offers, is_new: true, threads: 1, watch: &watch, ..inquiry(&today, &jobs) };
-    let answer = answer(&"what should we buy".parse().expect("a question"), &inquiry).expect("an answer");
-    println!("{}{answer}", answer.headline());
-    let json = serde_json::to_value(&answer).expect("an answer can be written");
-    assert_eq!(json["simulations"], begun.lock().expect("no panic").len());
-    assert!(answer.simulations <= 30 && answer.ended_early > 0 && answer.curve.len() >= 4);
-    let best = answer.best.expect("a plan");
-    assert!(
-        keeps(&answer.targets, &workload, &run(&workload, &best.scenario, 1001)),
-        "another seed keeps it"
-    );
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! What an answer promises holds with other seeds, and not with one node or one step of quota less.
 
+mod soak;
+
 use std::ops::ControlFlow;
 
 use tidegate_planner::cluster::simulate_seeds;
-use tidegate_planner::question::{Choice, FORMS, Inquiry, SearchProgress, Target, answer};
+use tidegate_planner::question::{Choice, Inquiry, SearchProgress, Target, answer};
 use tidegate_planner::scenario::{Scenario, Seeds};
 use tidegate_sim_base::Micros;
 
@@ -20,21 +22,6 @@ fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
     let judge = |outcome| keeps(targets, &workload, &outcome);
     let kept = simulate_seeds(&workload, &applied, 2, &|_| ControlFlow::Continue(()), judge);
     kept.expect("the scenario is valid").into_iter().filter(|kept| *kept).count()
-}
-
-#[test]
-fn each_form_is_answered_with_commands_that_keep_their_promise() {
-    let (workload, scenario) = (jobs(), cluster());
-    for form in FORMS {
-        let answer = ask(form.example, &scenario, &workload).expect("the question can be asked");
-        let best = answer.best.unwrap_or_else(|| panic!("{}: {:?}", form.example, answer.why_none));
-        let less = answer.one_less.expect("there is a smaller scenario");
-        assert!(!answer.targets.is_empty());
-        let (with, without) =
-            (kept(&best, &answer.targets, &scenario), kept(&less, &answer.targets, &scenario));
-        println!("{}: kept with {with} of 20 other seeds, with one less {without}\n", form.example);
-        assert!(with >= 16 && without < 16, "{}: {with} and {without} of 20", form.example);
-    }
 }
 
 #[test]

@@ -1,0 +1,6 @@
+//! Long comparisons of the planner with theory and with real traces. They run with `make soak`.
+
+mod closed_forms;
+mod forecast;
+mod kth;
+mod policies;

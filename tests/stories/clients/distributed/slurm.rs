@@ -1,0 +1,112 @@
+//! Slurm's scripts. `make soak` checks that a real Slurm prints `slurm/printed.txt` too.
+
+use anyhow::{Context, Result, ensure};
+use tidegate_tests::{CommandResult, TestCluster, has_programs, tidegate_binary};
+
+const SET_UP: &str = r#"
+mkdir bin; ln -s "$(command -v tidegate)" bin/sbatch; PATH=$PWD/bin:$PATH
+echo '{type: amlcompute, name: lab, size: Standard_NC12s_v3, max_instances: 2}' > pool.yml
+tidegate pool apply pool.yml >&2
+cp -r "$TESTS/../examples/slurm" project; cd project
+scripts=$TESTS/stories/clients/distributed/slurm
+"#;
+
+fn on_cluster(lines: &str) -> Result<CommandResult> {
+    let (cluster, program) = (TestCluster::up()?, tidegate_binary()?);
+    let path = format!("{}:{}", program.parent().context("a folder")?.display(), std::env::var("PATH")?);
+    let mut bash = cluster.home().command("bash".as_ref());
+    bash.current_dir(cluster.home().path()).env("PATH", path).env("TESTS", env!("CARGO_MANIFEST_DIR"));
+    CommandResult::run(bash.args(["-ec", &format!("{SET_UP}{lines}")]))
+}
+
+#[test]
+fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
+    if !has_programs("scripts_of_guides_print_what_they_print_under_slurm", &["mpicc"], "and libopenmpi-dev")?
+    {
+        return Ok(());
+    }
+    let said = on_cluster(
+        "fetch() { tidegate run download $1 >&2; }
+         . $scripts/examples.sh serial threads gpu array chain tasks steps mpirun mpi",
+    )?
+    .succeeded()?;
+    ensure!(include_str!("slurm/printed.txt").split("== torchrun").next() == Some(&said.stdout), "{said}");
+    Ok(())
+}
+
+#[test]
+fn srun_carries_streams_and_signals_and_shares_out_cpus() -> Result<()> {
+    let said = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
+        .ended_with(1)?;
+    ensure!(said.stderr.contains("+ exit 9") && said.stderr.contains("the script failed first"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn tasks_of_a_cancelled_run_can_save_their_work() -> Result<()> {
+    let said = on_cluster(
+        r#"mkfifo ../begun; exec 3<>../begun
+        echo "trap 'sleep 1.5 && echo saved; exit' TERM; echo > $PWD/../begun; sleep 1000 & wait" > task.sh
+        run=$(sbatch --parsable -p lab -N2 -o out --wrap 'srun sh task.sh')
+        read -u 3; read -u 3; tidegate cancel $run >&2; tidegate run wait $run >&2 || tidegate logs $run"#,
+    )?;
+    ensure!(said.stdout.matches("saved\n").count() == 2, "{said}");
+    Ok(())
+}
+
+#[test]
+fn ranks_below_timeout_get_one_sigterm_and_keep_their_tee() -> Result<()> {
+    let said = on_cluster(
+        r#"mkfifo ../begun; exec 3<>../begun
+        echo "import signal as s; t = [s.SIGTERM]; s.pthread_sigmask(s.SIG_BLOCK, t)
+print(file=open('$PWD/../begun', 'w'), flush=True); s.sigwaitinfo(t); print('second:', s.sigtimedwait(t, 0.2))" > rank.py
+        echo "{name: ranks, code: ., compute: lab, resources: {instance_count: 2}, distribution: {type: pytorch},
+          command: exec timeout 1h sh -c 'python3 rank.py | tee log'}" > job.yml
+        tidegate submit job.yml >&2
+        read -u 3; read -u 3; tidegate cancel ranks >&2; tidegate run wait ranks >&2 || tidegate logs ranks --all"#,
+    )?;
+    ensure!(said.stdout.matches("second: None\n").count() == 2, "{said}");
+    Ok(())
+}
+
+/// A program below a shell, which dies of SIGTERM at once. It prints while it saves, for longer than a launcher waits for the
+/// last output of a process that has ended.
+const SAVES_SLOWLY: &str = r#"mkfifo ../begun; exec 3<>../begun; begun=$PWD/../begun
+    echo "trap 'sleep 3 && echo saving && sleep 0.5 && echo saved; exit' TERM; echo > $begun; sleep 1000 & wait" > save.sh
+    echo 'sh save.sh; echo not reached' > shell.sh
+    ranks() { echo "{name: ranks, code: ., compute: lab, command: '$1',
+      distribution: {type: pytorch, process_count_per_instance: 2}}" > job.yml; tidegate submit job.yml >&2; }
+"#;
+
+#[test]
+fn programs_below_the_shells_of_ranks_and_tasks_have_the_grace_period() -> Result<()> {
+    let said = on_cluster(&format!(
+        r#"{SAVES_SLOWLY} ranks 'sh shell.sh'
+        tasks=$(sbatch --parsable -p lab -n2 -o out --wrap 'srun sh shell.sh')
+        for _ in 1 2 3 4; do read -u 3; done; tidegate cancel ranks $tasks >&2
+        for run in ranks $tasks; do tidegate run wait $run >&2 || tidegate logs $run; done"#
+    ))?;
+    ensure!(said.stdout.matches("saved\n").count() == 4, "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_program_below_a_shell_has_the_grace_period_when_another_rank_fails() -> Result<()> {
+    let said = on_cluster(&format!(
+        r#"{SAVES_SLOWLY} ranks "if [ \$RANK = 0 ]; then read _ < $begun; exit 7; fi; sh shell.sh"
+        tidegate run wait ranks >&2 || tidegate logs ranks"#
+    ))?;
+    ensure!(said.stdout.contains("[rank 1] saved\n"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_gang_that_is_larger_than_its_pool_gets_a_warning() -> Result<()> {
+    let said =
+        on_cluster("tidegate submit -n fits -p lab -N2 -- true; tidegate submit -n wide -p lab -N3 -- true")?;
+    ensure!(
+        said.stderr.contains("run wide cannot start") && !said.stderr.contains("run fits cannot"),
+        "{said}"
+    );
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! Transfers to and from real storage servers. They run with `make test-clients`.
+
+mod buckets;
+mod faults;
+mod servers;

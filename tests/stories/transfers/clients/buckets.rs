@@ -1,0 +1,126 @@
+//! All modes on SeaweedFS, also in a container and as another Unix user.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use anyhow::{Result, ensure};
+use tidegate_tests::{
+    Podman, TestCluster, UnixUser,
+    stores::{Seaweed, StoreRelay},
+};
+
+use crate::transfers::{DataLab, gate, input, output};
+
+const LARGE: u64 = 1 << 20;
+/// What programs do with their outputs.
+const WRITE: &str = "cd <out>; echo a > log; echo b >> log; echo model > draft; mv draft model; chmod 600 model; touch nothing
+python3 -c \"
+import mmap, zipfile
+zipfile.ZipFile('z.zip', 'w').writestr('x', 'y')
+with open('model', 'r+b') as file: mmap.mmap(file.fileno(), 0)[:1] = b'M'
+\"";
+
+#[test]
+fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()> {
+    let Some(store) = Seaweed::start("inputs_and_outputs_have_all_modes_and_content_is_fetched_once")? else {
+        return Ok(());
+    };
+    let (lab, relay) = (DataLab::up(TestCluster::options(), "")?, StoreRelay::to(store.0.port)?);
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", relay.port, "one"))?;
+    store.put("set/large", &"x".repeat(LARGE as usize))?;
+    store.put("set/deep/a b.txt", "first\n")?;
+
+    // The first run keeps its node, and changes its copy.
+    let download = input("s3/paths/set", "mode: download");
+    lab.submit(
+        "first",
+        &format!("echo own > <in>/large; echo $TIDEGATE_NODE > HOME/node; {}", gate("go")),
+        &download,
+    )?;
+    let (node, before) = (lab.line("node")?, relay.bytes());
+    let read = format!("test $TIDEGATE_NODE != {node}; wc -c < <in>/large; cat <in>/deep/*");
+    lab.run("second", &read, &download, &["1048576", "first", "from the cache of this machine"])?;
+    store.put("set/deep/a b.txt", "other\n")?;
+    lab.run("changed", &read, &download, &["1048576", "other", "6 B fetched"])?;
+    ensure!(before > LARGE && relay.bytes() - before < LARGE / 10, "{before}, then {}", relay.bytes());
+    lab.home.write("go", "")?;
+
+    let mounted = input("s3/paths/set", "") + &output("s3/paths/made/${{name}}", "");
+    lab.run(
+        "mounts",
+        &format!("cat <in>/deep/*; touch <in>/x || true; {WRITE}"),
+        &mounted,
+        &["other", "Read-only file system"],
+    )?;
+    assert_eq!(store.files("made/mounts")?, ["log", "model", "nothing", "z.zip"]);
+    assert_eq!([store.get("made/mounts/log")?, store.get("made/mounts/model")?], ["a\nb\n", "Model\n"]);
+
+    lab.fails("over", &output("s3/paths/made/mounts/log", ""), &["a file is there"])?;
+    store.put("set/MLTable", "paths: [{folder: deep}]")?;
+    let (table, before) = (input("s3/paths/set", "type: mltable, mode: eval_download"), relay.bytes());
+    lab.run("table", "cat <in>/deep/*; test ! -e <in>/large", &table, &["other"])?;
+    ensure!(relay.bytes() - before < LARGE / 10, "a file that the table does not name was fetched");
+
+    let upload = input("s3/paths/set/deep/a b.txt", "type: uri_file")
+        + &output("s3/paths/made/mounts", "mode: upload");
+    let left_out =
+        ["links were left out: `link`", "empty folders were left out: `empty`", "output `out` is complete"];
+    lab.run(
+        "upload",
+        "cat <in> > <out>/model; ln -s /etc <out>/link; mkdir <out>/empty",
+        &upload,
+        &left_out,
+    )?;
+    assert_eq!(
+        (store.files("made/mounts")?.len(), store.get("made/mounts/model")?),
+        (4, "other\n".to_owned())
+    );
+    let file = input("s3/paths/set", "mode: direct") + &output("s3/paths/made/one.txt", "type: uri_file");
+    lab.run("file", "echo <in> > <out>", &file, &[])?;
+    assert_eq!(store.get("made/one.txt")?, "s3://lab/set\n");
+
+    lab.fails("typo", &input("s3/paths/sett", ""), &["input `in`", "s3/paths/sett", "nothing is there"])?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("wrong", relay.port, "nobody"))?;
+    let told =
+        lab.fails("key", &input("wrong/paths/set", ""), &["refuses the key in the secret datastore.wrong."])?;
+    ensure!(!format!("{told}{}", lab.cluster.log()).contains(&Seaweed::key("nobody")), "{told}");
+    lab.cluster.apply_datastore(&Seaweed::datastore("reader", relay.port, "reader"))?;
+    lab.fails("rights", &output("reader/paths/made", "mode: upload"), &["output `out`", "refuses the key"])?;
+    Ok(())
+}
+
+#[test]
+fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> Result<()> {
+    const TEST: &str = "another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies";
+    let (Some(store), Some(podman), Some(user)) =
+        (Seaweed::start(TEST)?, Podman::new(TEST)?, UnixUser::new(TEST, "data", 1024)?)
+    else {
+        return Ok(());
+    };
+    podman.make_image("localhost/small:1", "image")?;
+    store.put("set/a", "first\n")?;
+    let options = podman
+        .variables()
+        .into_iter()
+        .fold(TestCluster::options(), |all, (name, value)| all.variable(name, value));
+    let lab = DataLab::up(
+        options.variable("TIDEGATE_UNIX_USER", user.name()),
+        "outside = false\n[preparation]\ncontainers = true",
+    )?;
+    for folder in [lab.cluster.home().path(), lab.cluster.data()] {
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o711))?;
+    }
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    let command = "id -un | cat /marker - <in>/a > <out>/b; touch <in>/new || true; ! echo changed > <in>/a";
+    for (name, modes) in [("mounted", ["", ""]), ("copied", ["mode: download", "mode: upload"])] {
+        let data = input("s3/paths/set", modes[0]) + &output("s3/paths/${{name}}", modes[1]);
+        lab.run(name, command, &format!("{data}environment: {{image: 'localhost/small:1'}}"), &[])?;
+        assert_eq!(store.get(&format!("{name}/b"))?, format!("image\n{}\nfirst\n", user.name()));
+    }
+
+    let lab = DataLab::up(TestCluster::options().with_own_devices("true"), "")?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    let says = ["is downloaded, since this node cannot mount: /dev/fuse", "is uploaded after the command"];
+    lab.run("plain", "cp <in>/a <out>", &(input("s3/paths/set", "") + &output("s3/paths/plain", "")), &says)?;
+    assert_eq!(store.get("plain/a")?, "first\n");
+    Ok(())
+}
