@@ -2,16 +2,14 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: reference lint-workflows
-.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
+.PHONY: program test-core reference lint-workflows
+.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
 TOOLS := $(TARGET)/tools
 export PATH := $(TOOLS)/bin:$(PATH)
-# Most targets compile everything once, where incremental compilation only costs time.
-export CARGO_INCREMENTAL ?= 0
 # Reference data beside the repository. Tests that need it report by name when it is missing.
 export TIDEGATE_SHARED ?= $(abspath ..)/shared
 
@@ -34,18 +32,17 @@ AZURE_SDK := $(TOOLS)/azureml/installed
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
 
-# rclone and SeaweedFS from conda-forge; Debian's rclone is too old. For `make soak` also Azurite, and Debian's programs for NFS.
+# rclone and SeaweedFS from conda-forge; Debian's rclone is too old.
 STORES := $(TOOLS)/bin/weed
-SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
 
-# The control plane of Kubernetes, from conda-forge.
-KUBERNETES := $(TOOLS)/kubernetes/installed
-
-# Where `make install` puts the program, and which one; `make deb` and `make soak` take it too.
+# Where `make install` puts the program, and which one; `make soak` takes it too. So does `make deb`, if it is given.
 PREFIX ?= /usr/local
+DEB_PROGRAM := $(or $(PROGRAM),$(TARGET)/dist/tidegate)
 PROGRAM ?= $(TARGET)/release/tidegate
 
-# Tests import few of the modules, so none is compiled ahead.
+# Tests import few of the modules, so none is compiled ahead. Each is compiled at its first import, and must then be kept: many
+# container images set this variable, and each start of MLflow or the Azure SDK would take seconds longer.
+unexport PYTHONDONTWRITEBYTECODE
 PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
 
 NEXTEST := 0.9.143
@@ -57,19 +54,17 @@ FUZZ_SANITIZER ?= none
 # The seeds that `make test` simulates: how many, and the first one. Each takes over a second of a processor.
 SEEDS ?= 80
 FIRST_SEED ?= 1
-# How many minutes `make soak` searches, and its first seed.
-export SOAK_MINUTES ?= 60
-SOAK_SEED ?= $(shell date +%s)
-# The release of Ray with which `make soak` makes a cluster for a run.
-RAY := 2.61.0
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-# A debug build: compiles in half the time of a release build and is fast enough for the demo.
-demo: ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up)
+# Naming a test gives the dependencies the features that they have in all tests, so this build is part of `test-build`.
+program: ## Build the debug program, which the demo and the stories start: target/debug/tidegate
+	.ci/needs
+	cargo build --locked --workspace --bin tidegate --test tidy
+
+demo: program ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up)
 	.ci/needs python
-	cargo build --locked -p tidegate
 	demo/run.sh $(TARGET)/debug/tidegate
 
 test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
@@ -83,6 +78,11 @@ test-clients: $(STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(BAT
 test-build:
 	cargo build --locked --workspace --bins --tests
 
+# Only the core differs from the daily build, and cargo keeps both.
+test-core: $(TOOLS)/nextest ## Run the tests of scheduler/ without optimising it (ONLY="name..." selects some)
+	cargo nextest run --locked --workspace --test scheduler --test scheduler_unit \
+		--config profile.dev.package.tidegate-scheduler.opt-level=0 $(ONLY)
+
 test-doc:
 	cargo test --locked --workspace --doc --quiet
 
@@ -93,13 +93,11 @@ test-run:
 	$(NEXTEST_RUN); status=0; wait $$! || status=$$?; cat $(TARGET)/seeds.log; exit $$status
 
 test-clients-run:
-	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/batch_ai examples/slurm examples/uml_provider.py
+	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/clients/batch_ai examples/slurm examples/uml_provider.py
 	$(NEXTEST_RUN) --profile clients
 
 # Installs the package beside the Python tools, with the debug program: building a wheel would compile everything again.
-python-package: $(PYTHON_TOOLS)
-	.ci/needs
-	cargo build --locked --workspace --bins --tests
+python-package: program $(PYTHON_TOOLS)
 	packages=$$($(PYTHON_BIN)/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))'); \
 	rm -rf $$packages/tidegate; cp -r python/tidegate $$packages; \
 	mkdir -p $$packages/bin; ln -sf $(abspath $(TARGET))/debug/tidegate $$packages/bin
@@ -130,21 +128,6 @@ test-azure-sdk: $(AZURE_SDK)
 		echo "tests/azureml: the tools of tests/requirements-azureml.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
-.PHONY: test-kubernetes
-soak: test-kubernetes
-test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
-	.ci/needs test kubernetes
-	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
-		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds; \
-	else \
-		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
-	fi
-
-$(KUBERNETES):
-	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \
-		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 && touch $@ || \
-		echo "Kubernetes cannot be installed by micromamba; its test is skipped" >&2
-
 PORTAL := cd nodes/portal && TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate
 PORTAL_TOOLS := nodes/portal/node_modules/.package-lock.json
 
@@ -155,7 +138,7 @@ $(PORTAL_TOOLS): nodes/portal/package-lock.json
 portal: $(PORTAL_TOOLS) ## Build the files of the portal again, after a change in nodes/portal/web
 	$(PORTAL) npm run --silent build
 
-test-portal: test-build ## Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
+test-portal: program ## Lint the portal, check its types and test it in Chromium (PICTURES=folder keeps a picture of each page)
 	.ci/needs node browser
 	if command -v chromium-headless-shell >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
 		$(MAKE) --no-print-directory $(PORTAL_TOOLS); $(PORTAL) npm test --silent; \
@@ -211,8 +194,8 @@ PORTABLE := $(shell uname -m)-unknown-linux-gnu
 
 portable: $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
 	.ci/needs
-	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release --locked -p tidegate --target $(PORTABLE).$(GLIBC)
-	@echo $(TARGET)/$(PORTABLE)/release/tidegate
+	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --profile dist --locked -p tidegate --target $(PORTABLE).$(GLIBC)
+	@echo $(TARGET)/$(PORTABLE)/dist/tidegate
 
 WHEELS := $(TARGET)/wheels
 WHEEL_MAX_BYTES := 40000000
@@ -221,14 +204,14 @@ WHEEL_MAX_BYTES := 40000000
 wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
 	.ci/needs
 	rm -rf $(WHEELS)/tidegate-*
-	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --release --zig --target $(PORTABLE) \
+	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --profile dist --zig --target $(PORTABLE) \
 		--compatibility manylinux_$(subst .,_,$(GLIBC)) --out $(WHEELS)
 	cd $(WHEELS) && $(ZIG)/bin/wheel unpack tidegate-*.whl && strip --strip-debug tidegate-*/*.data/scripts/tidegate && \
 		$(ZIG)/bin/wheel pack tidegate-*/ && rm -r tidegate-*/
 	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
 
 test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has, without Rust, and run the manual's first example
-	WHEEL=$$(echo $(WHEELS)/tidegate-*.whl) PYTHONPATH=python TIDEGATE_BIN=$(TARGET)/$(PORTABLE)/release/tidegate \
+	WHEEL=$$(echo $(WHEELS)/tidegate-*.whl) PYTHONPATH=python TIDEGATE_BIN=$(TARGET)/$(PORTABLE)/dist/tidegate \
 		$(PYTHON_BIN)/pytest -p no:cacheprovider python/tests/installed_wheel.py
 
 $(ZIG)/bin/maturin: $(ZIG)/installed
@@ -244,8 +227,9 @@ $(ZIG)/installed:
 
 # `sudo make install` after `make build` must not run cargo, which root may not have. So make compares the times, and
 # `build` sets that of the program, which cargo leaves as it is when nothing is linked.
-$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name node_modules -prune -o -type f \
+SOURCES := $(shell find Cargo.* scheduler transport nodes sim -name node_modules -prune -o -type f \
 	\( -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt' -o -name '*.py' -o -path '*/dist/*' \) -print)
+$(TARGET)/release/tidegate: $(SOURCES)
 	$(MAKE) build
 
 install: $(PROGRAM) ## Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)
@@ -254,9 +238,14 @@ install: $(PROGRAM) ## Install the program, man pages, completions and systemd u
 uninstall: ## Remove what `make install` has installed below PREFIX
 	DESTDIR='$(DESTDIR)' packaging/install.sh '$(PREFIX)' --remove
 
-deb: $(PROGRAM) ## Make a Debian package, in target/
+$(TARGET)/dist/tidegate: $(SOURCES)
+	.ci/needs
+	cargo build --profile dist --locked -p tidegate
+	touch $@
+
+deb: $(DEB_PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
-	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
+	packaging/deb.sh '$(DEB_PROGRAM)' '$(TARGET)'
 
 bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
@@ -266,16 +255,7 @@ bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/
 
 mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
-	cargo test --release --locked -p tidegate-sim-tests --features mutants --test all mutants::
-
-# Servers and the simulator are optimised. The tests are those that `make test` has built: they mostly wait for PROGRAM.
-soak: $(PROGRAM) test-build $(SERVERS) $(STORES) $(SOAK_STORES) $(TOOLS)/nextest $(PYTHON_TOOLS) $(TOOLS)/automl/installed $(TOOLS)/spark/installed ## Search for bugs in the simulator and by crashing real processes (SOAK_MINUTES each), and run the long tests
-	.ci/needs test clients soak node browser
-	$(MAKE) --no-print-directory $(PORTAL_TOOLS)
-	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
-	$(TOOLS)/python/bin/$(PIP_INSTALL) ray==$(RAY) optuna==5.1.0
-	$(PROGRAM) sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
-	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run --locked --workspace --tests --profile soak
+	cargo test --release --locked -p tidegate-sim-tests --features mutants --test sim mutants::
 
 RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)
 RELEASED_SOURCE := $(TARGET)/released/source
@@ -290,8 +270,8 @@ upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last releas
 		CARGO_TARGET_DIR=$(TARGET) cargo build --locked -p tidegate; \
 		cp $(TARGET)/debug/tidegate $(RELEASED_PROGRAM); \
 	fi
-	$(MAKE) --no-print-directory test-build
-	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --tests --profile upgrade --no-capture
+	$(MAKE) --no-print-directory program
+	TIDEGATE_RELEASED=$(RELEASED_PROGRAM) cargo nextest run --locked --workspace --test upgrade --profile upgrade --no-capture
 
 deny: $(TOOLS)/deny ## Check licences, bans and sources of all dependencies
 	cargo deny --locked check licenses bans sources
@@ -336,18 +316,6 @@ $(TYPESCRIPT):
 	npm install --silent --prefix $(TOOLS)/typescript typescript@5.9.3 @types/node@20.19.43 && \
 		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
 
-$(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
-	.ci/needs venv
-	python3 -m venv --clear $(@D)
-	$(@D)/bin/$(PIP_INSTALL) pytest==9.2.0 -r $<
-	touch $@
-
-$(TOOLS)/spark/installed:
-	.ci/needs venv java
-	python3 -m venv --clear $(@D)
-	$(@D)/bin/$(PIP_INSTALL) pyspark==4.3.0 distributed==2026.11.0
-	touch $@
-
 # A package is only unpacked: installing it would start its server for the whole network.
 $(SERVERS):
 	mkdir -p $(TOOLS)/bin $(TOOLS)/$(@F)
@@ -364,29 +332,10 @@ $(STORES):
 		ln -sf ../stores/bin/rclone ../stores/bin/weed $(TOOLS)/bin || \
 		echo "rclone and SeaweedFS cannot be installed by micromamba; tests that need them are skipped" >&2
 
-$(TOOLS)/azurite/installed:
-	.ci/needs node
-	npm install --silent --prefix $(@D) azurite@3.35.0 && ln -sfn node_modules/.bin $(@D)/bin && touch $@ || \
-		echo "Azurite cannot be installed; its test is skipped" >&2
-
-$(TOOLS)/nfs/installed:
-	mkdir -p $(@D)
-	cd $(@D) && apt-get download -qq nfs-common nfs-kernel-server libnfsidmap1 libwrap0 && \
-		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/sbin bin && touch $@ || \
-		echo "Debian's programs for NFS cannot be fetched; their test is skipped" >&2
-
-# Debian's Slurm, unpacked for the machines of a test, and the last Lightning for Debian's PyTorch.
-soak: $(TOOLS)/slurm/installed
-$(TOOLS)/slurm/installed: | $(PYTHON_TOOLS)
-	mkdir -p $(@D)
-	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 && \
-		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/bin bin && \
-		for daemon in $$(find usr/sbin -name '*-wlm'); do mv $$daemon $${daemon%-wlm}; done && \
-		$(PYTHON_BIN)/$(PIP_INSTALL) --no-deps --target python lightning-fabric==2.2.5 lightning-utilities==0.11.9 \
-			fsspec==2024.6.1 packaging==24.1 && touch $@ || echo "Debian's Slurm cannot be fetched; its test is skipped" >&2
-
 $(TOOLS)/deny:
 	mkdir -p $(TOOLS)
 	cargo deny --version 2>/dev/null || cargo install --locked --root $(TOOLS) --version $(DENY) \
 		--profile dev --config profile.dev.debug=false cargo-deny
 	touch $@
+
+include tests/soak/parts.mk

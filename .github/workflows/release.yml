@@ -25,7 +25,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --init
     env:
-      PROGRAM: target/${{ matrix.arch }}-unknown-linux-gnu/release/tidegate
+      PROGRAM: target/${{ matrix.arch }}-unknown-linux-gnu/dist/tidegate
     steps:
       - uses: actions/checkout@v4
         with:

@@ -19,7 +19,7 @@ pub fn tidegate_binary() -> Result<PathBuf> {
     match candidates.clone().find(|path| path.is_file()) {
         Some(path) => Ok(path),
         None => bail!(
-            "the program under test is missing at {}: build it with `cargo build -p tidegate`, or set TIDEGATE_BIN to its path",
+            "the program under test is missing at {}: build it with `make program`, or set TIDEGATE_BIN to its path",
             candidates.last().unwrap_or_default().display()
         ),
     }

@@ -16,6 +16,13 @@ struct Package {
     name: String,
     manifest_path: String,
     dependencies: Vec<Dependency>,
+    targets: Vec<CargoTarget>,
+}
+
+#[derive(Deserialize)]
+struct CargoTarget {
+    name: String,
+    kind: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -191,6 +198,24 @@ fn crates_depend_only_downwards() {
     refuse(
         "a crate depends only on crates below it",
         "Move the code to the crate where it belongs (ARCHITECTURE.md), or pass a value through a crate in between.",
+        &offenders,
+    );
+}
+
+#[test]
+fn each_test_target_has_its_own_name() {
+    let mut names = BTreeSet::new();
+    let mut offenders = Vec::new();
+    for package in packages() {
+        for target in package.targets.iter().filter(|target| target.kind == ["test"]) {
+            if !names.insert(target.name.clone()) {
+                offenders.push(format!("{}: {}", package.name, target.name));
+            }
+        }
+    }
+    refuse(
+        "each test target has its own name, so that `--workspace --test NAME` builds only what that target needs",
+        "Name it after its crate, in a `[[test]]` section of Cargo.toml.",
         &offenders,
     );
 }

@@ -1,40 +1,5 @@
 //! `tidegate`: the program for servers, agents and user commands.
 
-mod args;
-
-mod array_index;
-mod checkpoint;
-mod cluster;
-mod commands;
-
-mod copy;
-mod csv;
-mod duration;
-mod error;
-mod exec;
-mod failures;
-mod file_argument;
-mod follow;
-mod global_options;
-mod help;
-mod interrupt;
-mod invalid_argument;
-mod join_token;
-mod log;
-mod other_servers;
-mod output;
-mod printable;
-mod private_file;
-mod prompt;
-mod reader_watch;
-mod server;
-mod table;
-mod tracing_setup;
-mod upload;
-mod use_text;
-mod wait_reason;
-
-use clap::{CommandFactory, FromArgMatches};
 use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
@@ -42,28 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(commit) = option_env!("BUILD_COMMIT") {
-        tidegate_controller::set_commit(commit);
-    }
-    tidegate_worker::set_version(env!("BUILD_VERSION"));
-    tidegate_gateway::set_portal(tidegate_portal::file);
-    let mut program = help::grouped(args::Cli::command());
-    let cli = program
-        .try_get_matches_from_mut(commands::plan::mark_questions(commands::submit::SbatchArgs::mark(
-            std::env::args_os(),
-        )))
-        .and_then(|mut found| {
-            args::Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut program))
-        })
-        .unwrap_or_else(|error| error.exit());
-    // Servers and agents live long, and need it no more.
-    drop(program);
-    let workspace = cli.global.workspace.clone();
-    match cli.run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            failure.print_in(workspace.as_deref());
-            ExitCode::from(failure.code())
-        }
-    }
+    tidegate::run()
 }

@@ -1,0 +1,140 @@
+# The parts of `make soak`, and the tools that only they need. The Makefile includes this file.
+#
+# Each part runs alone as `make soak-NAME`. Split a part whose tests take more than 30 minutes on two slow cores.
+
+# How many minutes the simulator and the crashes of real processes each search, and the simulator's first seed.
+export SOAK_MINUTES ?= 20
+SOAK_SEED ?= $(shell date +%s)
+
+# Each of these parts runs the tests of nextest's profile `soak` that its filter selects.
+SOAK_PLACES := crashes faults replicas requests planner machines clouds environments training spark sweeps automl \
+	flaml-digits flaml-diabetes flaml-cancer
+soak_modules = package(tidegate-tests) and test(/^($(1))::/)
+SOAK_FILTER.crashes := binary(soak) and not test(/::/)
+SOAK_FILTER.faults := $(call soak_modules,faults)
+SOAK_FILTER.replicas := $(call soak_modules,replicas|backup|large_data)
+SOAK_FILTER.requests := package(tidegate-gateway) or $(call soak_modules,large_requests)
+SOAK_FILTER.planner := binary(planner) or $(call soak_modules,capacity)
+SOAK_FILTER.machines := $(call soak_modules,machines|systemd|virtual_machine|datastores)
+SOAK_FILTER.clouds := $(call soak_modules,rented|clients::clouds)
+SOAK_FILTER.environments := $(call soak_modules,environments|azure_jobs)
+SOAK_FILTER.training := $(call soak_modules,language_model|mpi|ray|slurm|torch)
+SOAK_FILTER.spark := $(call soak_modules,spark)
+SOAK_FILTER.sweeps := $(call soak_modules,sweeps)
+SOAK_FILTER.automl := $(call soak_modules,automl)
+SOAK_FILTER.flaml-digits := $(call soak_modules,flaml)
+SOAK_FILTER.flaml-diabetes := $(call soak_modules,flaml)
+SOAK_FILTER.flaml-cancer := $(call soak_modules,flaml)
+# This part takes what the others leave, so every long test belongs to a part.
+SOAK_FILTER.others := all() $(foreach part,$(SOAK_PLACES),and not ($(SOAK_FILTER.$(part))))
+
+SOAK_NEXTEST_PARTS := $(addprefix soak-,$(SOAK_PLACES) others)
+SOAK_PARTS := soak-simulator soak-portal soak-kubernetes $(SOAK_NEXTEST_PARTS)
+.PHONY: soak test-kubernetes $(SOAK_PARTS)
+
+# The control plane of Kubernetes, from conda-forge.
+KUBERNETES := $(TOOLS)/kubernetes/installed
+# Azurite, and Debian's programs for NFS.
+SOAK_STORES := $(TOOLS)/azurite/installed $(TOOLS)/nfs/installed
+AUTOML_TOOLS := $(PYTHON_TOOLS) $(TOOLS)/automl/installed
+# These packages are added to the Python tools. The name of each file says which release.
+RAY := $(TOOLS)/python/added/ray-2.61.0
+OPTUNA := $(TOOLS)/python/added/optuna-5.1.0
+
+soak: $(PROGRAM) test-build ## Run all parts below in turn, also after one has failed; prints how long each took
+	.ci/phases --keep-going $(SOAK_PARTS)
+
+soak-simulator: $(PROGRAM) ## Search for bugs in the simulator, for SOAK_MINUTES
+	$(abspath $(PROGRAM)) sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
+
+soak-portal: $(PROGRAM) $(PORTAL_TOOLS) ## Test the portal with 100,000 runs, and with its slow checks
+	.ci/needs test node browser
+	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
+
+soak-kubernetes: test-kubernetes ## Run `make test-kubernetes`
+soak-crashes: ## Give real processes random faults, for SOAK_MINUTES
+soak-faults: ## Test partitions, slow networks, full disks and paused controllers
+soak-replicas: ## Test fail-overs, restarts, backups and large data on several controllers
+soak-requests: $(PYTHON_TOOLS) ## Send random, large and many requests
+soak-planner: ## Compare the planner with theory, published traces and a real cluster
+soak-machines: $(STORES) $(SOAK_STORES) ## Test installed machines, systemd, power cuts, NFS and Azurite
+soak-clouds: $(PYTHON_TOOLS) ## Rent VMs from stand-ins for clouds, and from the example provider
+soak-environments: $(PYTHON_TOOLS) $(TOOLS)/bin/docker-registry ## Compare environments with pip and podman, and run Azure ML's public jobs
+soak-training: $(RAY) $(TOOLS)/slurm/installed ## Run PyTorch, MPI, Ray and Slurm's scripts, and fine-tune a language model
+soak-spark: $(TOOLS)/spark/installed ## Run Spark and Dask on several machines
+soak-sweeps: $(OPTUNA) ## Compare the Bayesian sampler with Optuna's, and measure early stopping
+soak-automl: $(AUTOML_TOOLS) ## Test AutoML's trials, its manual and its public files
+soak-flaml-digits: $(AUTOML_TOOLS) ## Compare AutoML with FLAML alone on the digits data (AUTOML_BUDGET, AUTOML_SEEDS)
+soak-flaml-diabetes: $(AUTOML_TOOLS) ## Compare them on the diabetes data
+soak-flaml-cancer: $(AUTOML_TOOLS) ## Compare them on the breast cancer data
+soak-others: ## Run the long tests that no other part has
+
+# The groups of .ci/needs that a part needs besides `test`.
+soak-machines soak-training: SOAK_NEEDS := clients soak
+soak-clouds: SOAK_NEEDS := soak
+soak-environments: SOAK_NEEDS := clients
+soak-spark: SOAK_NEEDS := java
+
+# The comparison with FLAML is too long for one part, so pytest selects its data. The last part takes what the others leave.
+soak-flaml-digits: export PYTEST_ADDOPTS := -k digits
+soak-flaml-diabetes: export PYTEST_ADDOPTS := -k diabetes
+soak-flaml-cancer: export PYTEST_ADDOPTS := -k 'not digits and not diabetes'
+
+# Only the servers are optimised: the tests mostly wait for PROGRAM. Each part keeps the times of its tests in NAME.xml.
+SOAK_REPORTS := target/nextest/soak
+$(SOAK_NEXTEST_PARTS): soak-%: $(PROGRAM) test-build $(TOOLS)/nextest
+	.ci/needs test $(SOAK_NEEDS)
+	rm -f $(SOAK_REPORTS)/junit.xml
+	trap '[ ! -e $(SOAK_REPORTS)/junit.xml ] || mv $(SOAK_REPORTS)/junit.xml $(SOAK_REPORTS)/$*.xml' EXIT; \
+	TIDEGATE_BIN=$(abspath $(PROGRAM)) cargo nextest run --locked --workspace --tests --profile soak \
+		-E '$(SOAK_FILTER.$*)'
+
+test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
+	.ci/needs test kubernetes
+	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds; \
+	else \
+		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+$(KUBERNETES):
+	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 && touch $@ || \
+		echo "Kubernetes cannot be installed by micromamba; its test is skipped" >&2
+
+$(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
+	.ci/needs venv
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/$(PIP_INSTALL) pytest==9.2.0 -r $<
+	touch $@
+
+$(TOOLS)/spark/installed:
+	.ci/needs venv java
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/$(PIP_INSTALL) pyspark==4.3.0 distributed==2026.11.0
+	touch $@
+
+$(TOOLS)/azurite/installed:
+	.ci/needs node
+	npm install --silent --prefix $(@D) azurite@3.35.0 && ln -sfn node_modules/.bin $(@D)/bin && touch $@ || \
+		echo "Azurite cannot be installed; its test is skipped" >&2
+
+$(TOOLS)/nfs/installed:
+	mkdir -p $(@D)
+	cd $(@D) && apt-get download -qq nfs-common nfs-kernel-server libnfsidmap1 libwrap0 && \
+		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/sbin bin && touch $@ || \
+		echo "Debian's programs for NFS cannot be fetched; their test is skipped" >&2
+
+# Debian's Slurm, unpacked for the machines of a test, and the last Lightning for Debian's PyTorch.
+$(TOOLS)/slurm/installed: | $(PYTHON_TOOLS)
+	mkdir -p $(@D)
+	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 && \
+		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/bin bin && \
+		for daemon in $$(find usr/sbin -name '*-wlm'); do mv $$daemon $${daemon%-wlm}; done && \
+		$(PYTHON_BIN)/$(PIP_INSTALL) --no-deps --target python lightning-fabric==2.2.5 lightning-utilities==0.11.9 \
+			fsspec==2024.6.1 packaging==24.1 && touch $@ || echo "Debian's Slurm cannot be fetched; its test is skipped" >&2
+
+$(RAY) $(OPTUNA): $(PYTHON_TOOLS)
+	$(PYTHON_BIN)/$(PIP_INSTALL) $(subst -,==,$(@F))
+	mkdir -p $(@D)
+	touch $@
