@@ -3,7 +3,6 @@
 //! Floats are fine here, since only the decisions enter the log.
 
 use crate::mutants::{self, Mutant};
-use crate::sorting::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -141,7 +140,7 @@ impl StoppingRule {
         let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
         let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
             let mut values: Vec<f64> = all.iter().filter_map(part).collect();
-            values.compact_sort_by(|a, b| goal.order(Some(*a), Some(*b)));
+            values.sort_by(|a, b| goal.order(Some(*a), Some(*b)));
             values
         };
         let best = || sorted(|it| it.best).first().copied();
