@@ -132,6 +132,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     replicas.finish()
 }
 
+/// Once this build has a newer machine version, check here too that a command which needs it gets 409 `not-upgraded`.
 fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
     let job = json!({"type": "pipeline", "jobs": {"step": {"command": "true", "compute": "busy"}}});
     let answer = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
