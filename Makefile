@@ -291,7 +291,7 @@ $(TOOLS)/bin/cargo-fuzz:
 $(TOOLS)/nextest:
 	.ci/needs
 	mkdir -p $(TOOLS)/bin
-	cargo nextest --version 2>/dev/null || { command -v micromamba >/dev/null && \
+	@cargo nextest --version 2>/dev/null || { command -v micromamba >/dev/null && \
 		micromamba create --quiet --yes --prefix $@-conda --override-channels --channel conda-forge cargo-nextest=0.9.132 && \
 		ln -sf ../nextest-conda/bin/cargo-nextest $(TOOLS)/bin; } || \
 		cargo install --locked --root $(TOOLS) --no-default-features --features default-no-update \
