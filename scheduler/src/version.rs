@@ -120,7 +120,7 @@ pub const GANG_DOMAINS: u32 = 3;
 pub const USAGE_OF_POOLS: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// The cluster needs a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 //! | 5 | 1 | the data of release 0037fe1 |
 //! | 6 | 2 | the data of release 83587b1 |
 //! | 7 | 3 | the data of release 7a92da3 |
+//! | 8 | 4 | the data of this build |
 //!
 //! The number rises with the machine version, before anything is written that an older release cannot read. Until then an
 //! older release can open the folder again.
@@ -110,7 +111,7 @@ mod tests {
         format.raise_to(version::NEWEST).unwrap();
         let mut again = Format::open(folder.path()).unwrap();
         again.raise_to(version::FIRST).unwrap();
-        assert_eq!(text(folder.path()), "tidegate 7\n");
+        assert_eq!(text(folder.path()), "tidegate 8\n");
     }
 
     #[test]
