@@ -16,6 +16,9 @@ const UPLOAD: &str = "upload a folder as a tar or zip file with `POST /api/v1/fo
     `PUT /api/v1/blobs/DIGEST`, and use its address: `tree:sha256-…` for a folder, `blob:sha256-…` for a file. \
     `tidegate submit` does this for you";
 
+const ALLOW_LOCAL_NODES: &str = "The cluster's owner can allow runs on controllers, where they can read the cluster's keys, with \
+    `tidegate config set workers.local true`";
+
 /// What is wrong, and where.
 #[derive(Debug, Error)]
 #[error("{cause}")]
@@ -83,6 +86,16 @@ pub enum AdmissionFault {
     UnknownSize(#[from] UnknownVmSize),
     #[error("use `compute: {THIS_MACHINE}` in place of `instance_type`")]
     SizeOfThisMachine,
+    #[error(
+        "the job asks for `serverless`, a VM size or a tier, but no provider rents VMs for this workspace, and the controllers \
+         execute no runs; name a pool from `tidegate pool list` as `compute`. {ALLOW_LOCAL_NODES}"
+    )]
+    ServerlessOnController,
+    #[error(
+        "a pool without a provider would execute its runs on a controller; below `tidegate`, write `provider: static` for \
+         machines that join, or the name of a cloud account. {ALLOW_LOCAL_NODES}"
+    )]
+    PoolOnController,
     #[error("{0}")]
     NoRentedSize(String),
     /// Nothing is at an address, or it names no datastore.

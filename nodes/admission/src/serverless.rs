@@ -30,6 +30,9 @@ pub(crate) fn choices(
             .cheapest(job.instance_type(), tier.into(), &capacity)
             .ok_or_else(|| none(rented.why_none(job.instance_type(), &capacity)));
     }
+    if !controller.settings().allows_local_nodes() {
+        return Err(AdmissionError::new(AdmissionFault::ServerlessOnController, "job.compute"));
+    }
     let sizes = match job.instance_type() {
         // Other pools of this size would offer the machine several times.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {

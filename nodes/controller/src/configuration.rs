@@ -27,6 +27,7 @@ use tokio::sync::watch;
 pub struct ClusterSettings {
     revision: u64,
     values: BTreeMap<String, Value>,
+    defaults: BTreeMap<String, Value>,
     catalogue: Arc<Catalogue>,
 }
 
@@ -44,11 +45,16 @@ impl ClusterSettings {
                 Err(error) => tracing::error!("a VM size of the configuration is left out: {error}"),
             }
         }
-        ClusterSettings { revision: shared.revision(), values, catalogue: Arc::new(all) }
+        ClusterSettings {
+            revision: shared.revision(),
+            values,
+            defaults: file.defaults.clone(),
+            catalogue: Arc::new(all),
+        }
     }
 
     fn value(&self, key: &str) -> Value {
-        self.values.get(key).cloned().unwrap_or_else(|| keys::default(key))
+        self.values.get(key).or(self.defaults.get(key)).cloned().unwrap_or_else(|| keys::default(key))
     }
 
     fn number(&self, key: &str) -> u64 {
@@ -68,6 +74,11 @@ impl ClusterSettings {
     /// Whether nodes run commands in the container images that jobs name.
     pub fn containers(&self) -> bool {
         self.value(keys::CONTAINERS) == true
+    }
+
+    /// Whether new pools may have local nodes, whose runs execute on a controller's machine.
+    pub fn allows_local_nodes(&self) -> bool {
+        self.value(keys::LOCAL_NODES) == true
     }
 
     /// The limit for each output stream of a run, if the configuration has one.

@@ -382,6 +382,9 @@ impl From<AdmissionError> for ApiError {
                 wrong("unknown-size", "There is no such VM size")
             }
             AdmissionFault::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
+            AdmissionFault::ServerlessOnController | AdmissionFault::PoolOnController => {
+                wrong("no-local-nodes", "The controllers execute no runs")
+            }
             AdmissionFault::NoData(_) => ApiError::new(404, "no-data", "There is no such data", detail),
             AdmissionFault::PlaceNotAllowed(_) => {
                 wrong("place-not-allowed", "The workspace may not use this place")

@@ -113,6 +113,9 @@ pub struct LogSettings {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerSettings {
+    /// Whether new pools and serverless jobs may have local nodes, whose runs execute on a controller's machine. It is on under
+    /// `tidegate up`, and for a controller whose file has `nodes`. Default: `false`.
+    pub local: Option<bool>,
     /// A node without runs ends when it has reached no controller for so many seconds. Default: 600.
     pub leave_after: Option<u64>,
     /// Seconds of silence after which the runs of a node are queued again; at least 3. Default: 60.

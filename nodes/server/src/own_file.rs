@@ -32,7 +32,8 @@ fn given<const N: usize>(keys: [(&str, Value); N]) -> BTreeMap<String, Value> {
 }
 
 impl ServerConfig {
-    pub(crate) fn own_file(&self) -> OwnFile {
+    /// `expects_local_nodes` is the default of `workers.local`.
+    pub(crate) fn own_file(&self, expects_local_nodes: bool) -> OwnFile {
         let mut shared = given([
             ("logs.limit_mib", json!(self.logs.limit_mib)),
             ("preparation.conda", json!(self.preparation.conda)),
@@ -40,6 +41,7 @@ impl ServerConfig {
             ("retention.days", json!(self.retention.days)),
             ("retention.outputs_days", json!(self.retention.outputs_days)),
             ("retention.runs", json!(self.retention.runs)),
+            ("workers.local", json!(self.workers.local)),
             ("workers.lost_after", json!(self.workers.lost_after)),
             ("workers.usage_notes_after", json!(self.workers.usage_notes_after)),
         ]);
@@ -61,6 +63,7 @@ impl ServerConfig {
             ("workers.leave_after", json!(self.workers.leave_after)),
             ("workers.pass_environment", json!(self.workers.pass_environment)),
         ]);
-        OwnFile { shared, compared, webhook_hosts: self.webhooks.allow.clone() }
+        let defaults = given([("workers.local", json!(expects_local_nodes))]);
+        OwnFile { shared, defaults, compared, webhook_hosts: self.webhooks.allow.clone() }
     }
 }

@@ -91,6 +91,7 @@ impl RunningServer {
         socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
         let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
         let mut usual = controller_config(&config, &data, None, &program)?;
+        usual.file = config.own_file(true);
         usual.clouds.local_url = url.is_empty().then(|| socket.url_for_others(None));
         let running =
             start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..usual }).await?;
@@ -175,7 +176,7 @@ fn controller_config(
         nodes: nodes.map(Path::to_owned),
         record: None,
         limits: config.limits(),
-        file: config.own_file(),
+        file: config.own_file(nodes.is_some()),
         log: Default::default(),
         catalogue: config.own_catalogue()?,
         clouds: CloudConfig {

@@ -12,6 +12,7 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) const OUTPUTS_DAYS: &str = "retention.outputs_days";
 pub(super) const USAGE_NOTES: &str = "workers.usage_notes_after";
+pub(super) const LOCAL_NODES: &str = "workers.local";
 pub(super) const LOG_LIMIT: &str = "logs.limit_mib";
 pub(super) const CONDA: &str = "preparation.conda";
 pub(super) const CONTAINERS: &str = "preparation.containers";
@@ -19,8 +20,17 @@ pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
 /// All keys but those of the two tables.
-pub(super) const SINGLE: [&str; 8] =
-    [LOG_LIMIT, CONDA, CONTAINERS, RETENTION_DAYS, OUTPUTS_DAYS, RETENTION_RUNS, LOST_AFTER, USAGE_NOTES];
+pub(super) const SINGLE: [&str; 9] = [
+    LOG_LIMIT,
+    CONDA,
+    CONTAINERS,
+    RETENTION_DAYS,
+    OUTPUTS_DAYS,
+    RETENTION_RUNS,
+    LOCAL_NODES,
+    LOST_AFTER,
+    USAGE_NOTES,
+];
 
 /// A lower value holds only when the longer leases have ended, so a slip of some digits would hold for years.
 const LOST_AFTER_MAX: u64 = 86_400;
@@ -59,7 +69,7 @@ pub(super) fn default(key: &str) -> Value {
         LOST_AFTER => json!(limits.lost_after.0 / 1000),
         USAGE_NOTES => json!(60),
         LOG_LIMIT => json!(256),
-        CONDA | CONTAINERS => json!(false),
+        CONDA | CONTAINERS | LOCAL_NODES => json!(false),
         _ => Value::Null,
     }
 }

@@ -19,6 +19,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub struct OwnFile {
     /// The keys of the shared configuration that it has.
     pub shared: BTreeMap<String, Value>,
+    /// Defaults of shared keys that depend on how the controller was started.
+    pub defaults: BTreeMap<String, Value>,
     /// Keys that stay in files, and that should be the same in all.
     pub compared: BTreeMap<String, Value>,
     /// The hosts that webhooks may call.

@@ -148,7 +148,9 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
                 }
                 Ok(as_it_was_made(core.state(), settings))
             };
-            ClientCommand::ApplyPool(Box::new(app.read(compared).await??))
+            let settings = app.read(compared).await??;
+            agent_rights::check_local_nodes(app, &settings).await?;
+            ClientCommand::ApplyPool(Box::new(settings))
         }
     };
     if let ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) = &command {

@@ -66,6 +66,7 @@ pub(crate) fn config(data: &Path, listen: SocketAddr) -> ControllerConfig {
         limits: Limits::default(),
         file: tidegate_controller::OwnFile {
             shared: [("retention.outputs_days".into(), 1.into())].into(),
+            defaults: [("workers.local".into(), true.into())].into(),
             ..Default::default()
         },
         log: Default::default(),

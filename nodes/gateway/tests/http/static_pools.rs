@@ -106,3 +106,39 @@ fn a_run_shows_the_labels_that_it_requires() {
     let explained = server.get("/runs/r/explain");
     assert!(explained.text.contains("gpu: A100"), "{explained:?}");
 }
+
+#[test]
+fn a_controller_gets_local_nodes_only_if_the_owner_allows_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = crate::harness::config(&folder.path().join("data"), "127.0.0.1:0".parse().unwrap());
+    config.file.defaults.clear();
+    let server = TestGateway::of(config);
+    let serverless = json!({"command": "true", "compute": "serverless"});
+    for job in [
+        serverless.clone(),
+        json!({"command": "true", "resources": {"instance_type": "Standard_D2s_v5"}}),
+        json!({"command": "true", "queue_settings": {"job_tier": "spot"}}),
+        json!({"type": "pipeline", "jobs": {"step": serverless}}),
+    ] {
+        let answer = server.post("/runs", &json!({"job": job}));
+        assert!(answer.status == 422 && answer.text.contains("workers.local true"), "{job}: {answer:?}");
+    }
+    let pool = json!({"max_instances": 0});
+    assert_eq!(server.put("/pools/here", &pool).problem(), "no-local-nodes");
+    assert_eq!(server.put("/pools/lab", &json!({"tidegate": {"provider": "static"}})).status, 200);
+
+    let allow = |value: bool| {
+        let answer = server.put("/config", &json!({"key": "workers.local", "value": value}));
+        assert_eq!(answer.status, 200, "{answer:?}");
+    };
+    allow(true);
+    assert_eq!(server.put("/pools/here", &pool).status, 200);
+    assert_eq!(server.post("/runs:dry-run", &json!({"job": serverless})).status, 200);
+    allow(false);
+    assert_eq!(
+        server.put("/pools/here", &json!({"max_instances": 1})).status,
+        200,
+        "a pool that exists stays"
+    );
+    assert_eq!(server.put("/pools/other", &pool).problem(), "no-local-nodes");
+}

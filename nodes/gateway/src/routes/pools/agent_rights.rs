@@ -5,6 +5,8 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult};
 use serde_json::Value;
+use tidegate_admission::{AdmissionError, AdmissionFault};
+use tidegate_controller::ProviderSettings;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::PoolSettings;
 
@@ -49,6 +51,22 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
          have such an operator apply the pool"
     );
     Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at(format!("tidegate.{key}")))
+}
+
+/// Refuses a new pool of local nodes, unless the cluster's owner allows them. A pool that exists can still be changed.
+pub(super) async fn check_local_nodes(app: &App, wanted: &PoolSettings) -> ApiResult<()> {
+    let (workspace, pool) = (wanted.workspace.clone(), wanted.name.clone());
+    let exists = app.read(move |core| {
+        let known = core.state().workspace(&workspace).and_then(|id| core.state().find_pool(id, &pool));
+        known.is_some_and(|(id, known)| {
+            !known.deleting
+                && matches!(ProviderSettings::of(core.state(), id), Ok(ProviderSettings::Local(_)))
+        })
+    });
+    if app.controller.settings().allows_local_nodes() || exists.await? {
+        return Ok(());
+    }
+    Err(ApiError::from(AdmissionError::from(AdmissionFault::PoolOnController)).at("tidegate.provider"))
 }
 
 /// An image is code that the VMs execute as root, as a setup script is. The default one is anybody's.
