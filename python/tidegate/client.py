@@ -11,6 +11,7 @@ from typing import Any, ClassVar, NoReturn
 
 from typing_extensions import Self, Unpack
 
+from ._credentials import checked_directory, uploadable
 from ._display import Table
 from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
@@ -119,6 +120,10 @@ class Calls(DataCalls[Mode]):
                         entry = tarfile.TarInfo(name)
                         entry.size = len(content)
                         archive.addfile(entry, io.BytesIO(content))
+                    elif os.path.isdir(content):
+                        directory = Path(checked_directory(content))
+                        for path in uploadable(directory):
+                            archive.add(path, str(name / path.relative_to(directory)), recursive=False)
                     elif os.path.exists(content):
                         archive.add(content, name)
                     else:

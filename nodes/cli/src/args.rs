@@ -4,7 +4,7 @@ use crate::commands::access::{audit, azureml, context, login, secret, token, ui,
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
-use crate::commands::internal::{contained, inside, keeper, ranks, transfer};
+use crate::commands::internal::{contained, find_credentials, inside, keeper, ranks, transfer};
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
@@ -178,6 +178,9 @@ pub(crate) enum CliCommand {
     /// Move and mount the data of a run; started by nodes
     #[command(hide = true)]
     Transfer(transfer::TransferArgs),
+    /// List the files that must not be uploaded; started by the Python library
+    #[command(hide = true)]
+    FindCredentials(find_credentials::FindCredentialsArgs),
 }
 
 impl Cli {
@@ -239,6 +242,7 @@ impl Cli {
             CliCommand::Inside(inside) => return inside.run(),
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Transfer(transfer) => transfer.run(),
+            CliCommand::FindCredentials(find) => find.run(),
             CliCommand::Contained(contained) => contained.run(),
         };
         done.map_err(|failure| other_servers::suggest(failure, &global))

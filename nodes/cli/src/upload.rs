@@ -9,9 +9,11 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use tidegate_client::{Client, Upload, UploadEvent};
+use tidegate_client::{Client, ClientError, Upload, UploadError, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
-use tidegate_store::{CodeRules, DATA_FOLDER, IgnoredPath, ScanOptions, preview_code};
+use tidegate_store::{
+    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions, preview_code,
+};
 
 /// Files ignored by default are named up to this number.
 const MAX_NAMED: usize = 5;
@@ -110,20 +112,44 @@ fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
 
 /// Lists code files that were ignored by default rules, not by rules of the user.
 fn note_default_ignores(ignored: &[IgnoredPath]) {
-    // Nobody is advised to upload keys.
-    let (keys, others): (Vec<_>, Vec<_>) = ignored.iter().partition(|out| out.rule == DATA_FOLDER);
-    keys.iter().for_each(|out| note(format_args!("not uploaded: {}, {DATA_FOLDER}", one_line(&out.path))));
-    let usual = others.iter().filter(|out| out.usual).map(|out| out.path.as_str());
-    let usual: Vec<&str> = usual.filter(|path| !Path::new(path).ends_with(".git")).collect();
-    let Some(first) = usual.first() else { return };
-    let named = usual.iter().take(MAX_NAMED).copied().collect::<Vec<_>>().join(", ");
-    let more = usual.len().saturating_sub(MAX_NAMED);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let (named, first) = (one_line(&named), one_line(first));
-    // A new .amlignore would switch all of git's rules off, and upload secrets.
+    let mut credentials = Vec::new();
+    let mut others = Vec::new();
+    for out in ignored.iter().filter(|out| out.usual && !Path::new(&out.path).ends_with(".git")) {
+        match out.rule.as_str() {
+            // Nobody is advised to upload the keys of a cluster.
+            DATA_FOLDER => note(format_args!("not uploaded: {}, {DATA_FOLDER}", one_line(&out.path))),
+            // A download is uploaded whenever the command names it.
+            DOWNLOAD => {}
+            CREDENTIALS => credentials.push(out.path.as_str()),
+            _ => others.push(out.path.as_str()),
+        }
+    }
+    note_credentials(&credentials);
+    if let Some(first) = others.first() {
+        note(format_args!("not uploaded: {}; to include it, {}", first_few(&others), how_to_include(first)));
+    }
+}
+
+/// Names the files that stay behind because they contain credentials.
+pub(crate) fn note_credentials(files: &[&str]) {
+    let Some(first) = files.first() else { return };
     note(format_args!(
-        "not uploaded: {named}{more}; to include it, add a line such as `!{first}` to .gitignore, or to .amlignore if you have one"
+        "credentials are not uploaded: {}\n  Give them to runs with `tidegate secret set`. If all readers of the workspace may \
+         see a file, {}",
+        first_few(files),
+        how_to_include(first)
     ));
+}
+
+fn first_few(paths: &[&str]) -> String {
+    let (named, others) = paths.split_at(paths.len().min(MAX_NAMED));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("{}{more}", one_line(&named.join(", ")))
+}
+
+/// A new .amlignore would switch all of git's rules off, and upload secrets.
+fn how_to_include(path: &str) -> String {
+    format!("add a line such as `!{}` to .gitignore, or to .amlignore if you have one", one_line(path))
 }
 
 /// Counts the code files that would be uploaded, and lists the others with the rules that exclude them.
@@ -134,6 +160,9 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result
         }
         let (ignored, sizes) = match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
             Ok(found) => found,
+            Err(error @ ScanError::HomeOrRoot(_)) => {
+                return Err(ClientError::from(UploadError::from(error)).into());
+            }
             Err(error) => {
                 note(format_args!("cannot upload the code: {error}"));
                 continue;

@@ -19,8 +19,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
-    scan_folder_by,
+    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions, TreeEntry,
+    TreeKind, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -210,7 +210,9 @@ impl Upload {
                 self.folder(local, &ScanOptions::CODE, rules, report)?.into()
             }
             (LocalPathRole::Input(_), LocalPathKind::Folder) => {
-                self.folder(local, &ScanOptions::input(INPUT_MAX_BYTES), rules, report)?.into()
+                let options =
+                    ScanOptions { ignore: IgnoreRules::Credentials, ..ScanOptions::input(INPUT_MAX_BYTES) };
+                self.folder(local, &options, rules, report)?.into()
             }
             // A single code file is uploaded as a folder with that file.
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {

@@ -44,10 +44,10 @@ pub use history::{
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
-pub use scan::is_recreated;
 pub use scan::{
-    CodeRules, DATA_FOLDER, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions,
-    ScannedFolder, UnsupportedFiles, preview_code, scan_folder, scan_folder_by,
+    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles,
+    ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, credentials_among, is_home_or_root,
+    is_recreated, preview_code, scan_folder, scan_folder_by,
 };
 pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{Digest, DigestWriter, NotADigest};

@@ -1,6 +1,7 @@
 //! Reads a folder from disk into a tree.
 
 mod content;
+mod credentials;
 mod default_ignores;
 mod error;
 mod follow;
@@ -17,7 +18,8 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-pub use default_ignores::{DATA_FOLDER, DOWNLOAD_MARK, is_recreated};
+pub use credentials::{CREDENTIALS, credentials_among, is_home_or_root};
+pub use default_ignores::{DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARK, is_recreated};
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 
@@ -29,9 +31,11 @@ use ignore_file::{IgnoreFile, IgnoreVerdict};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IgnoreRules {
     /// Follows the folder's `.amlignore` by the rules of the Azure ML client, or else its `.gitignore` by the rules of git.
-    /// Ignore files in subfolders do not count. Virtual environments, caches and `.git` are left out unless a line
-    /// includes them again.
+    /// Ignore files in subfolders do not count. Credentials, virtual environments, caches and `.git` are left out unless
+    /// a line includes them again.
     Code,
+    /// Leaves out only saved logins and private keys, unless a line of the ignore file includes them.
+    Credentials,
     /// Leaves nothing out.
     Nothing,
 }
@@ -118,15 +122,18 @@ pub fn scan_folder_by(
 ) -> Result<ScannedFolder, ScanError> {
     let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the folder", folder, "", e))?;
     let ignored = match options.ignore {
-        IgnoreRules::Code => IgnoreFile::read(folder, code)?,
-        IgnoreRules::Nothing => IgnoreFile::nothing(),
+        IgnoreRules::Code => rules_of_code(folder, code)?,
+        IgnoreRules::Credentials | IgnoreRules::Nothing => IgnoreFile::nothing(),
     };
-    let found = match options.unsupported {
+    let mut found = match options.unsupported {
         UnsupportedFiles::Refuse => follow::gather(folder, &ignored)?,
         UnsupportedFiles::LeaveOut => {
             walk::walk(&root, folder, "", &ignored, IgnoreVerdict::default(), options.unsupported)?
         }
     };
+    if options.ignore != IgnoreRules::Nothing {
+        credentials::leave_out(folder, &mut found)?;
+    }
     let followed = found.files.iter().filter(|file| file.followed).map(|file| file.path.clone()).collect();
     walk::check_size(folder, &found.files, options.max_bytes, ignored.file())?;
     let contents = content::read(&root, folder, &found.files, options.max_bytes)?;
@@ -147,8 +154,16 @@ pub fn scan_folder_by(
 /// # Errors
 /// As [`scan_folder`], except for errors in reading files.
 pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<(Vec<IgnoredPath>, Vec<u64>), ScanError> {
-    let found = follow::gather(folder, &IgnoreFile::read(folder, code)?)?;
+    let mut found = follow::gather(folder, &rules_of_code(folder, code)?)?;
+    credentials::leave_out(folder, &mut found)?;
     Ok((found.ignored, found.files.iter().map(|file| file.size).collect()))
+}
+
+fn rules_of_code(folder: &Path, code: CodeRules<'_>) -> Result<IgnoreFile, ScanError> {
+    if is_home_or_root(folder) {
+        return Err(ScanError::HomeOrRoot(folder.canonicalize().unwrap_or_else(|_| folder.to_owned())));
+    }
+    IgnoreFile::read(folder, code)
 }
 
 /// Removes links that leave the folder, unless they are to be refused.

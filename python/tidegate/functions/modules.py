@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from .._credentials import credentials_among
 from .._program import log
 from ..errors import UsageError
 from .pickling import Part
@@ -86,7 +87,9 @@ def _sources() -> dict[str, Path]:
         if path.stem not in ("tidegate", "cloudpickle"):
             files |= {str(file.relative_to(own)): file for file in _files(path) if file.suffix == ".py"}
     for root, path in set(_imported().values()):
-        files |= {str(file.relative_to(root)): file for file in _files(path)}
+        found = list(_files(path))
+        private = credentials_among(root, found)
+        files |= {str(file.relative_to(root)): file for file in found if file not in private}
     return files
 
 

@@ -18,6 +18,7 @@ from typing import Any, cast, get_args, get_origin
 
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS, _DYNAMIC_CLASS_TRACKER_BY_ID
 
+from .._credentials import checked_directory
 from .._program import log
 from ..functions import modules, node
 from ..functions.decorator import Function
@@ -194,7 +195,7 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     parts["function"] = parts.pop("calls")
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
-    keys |= {"code": graph.input("code", Input(os.path.abspath(code)))["path"]} if (code := options.get("code")) else {}
+    keys |= {"code": graph.input("code", Input(checked_directory(code)))["path"]} if (code := options.get("code")) else {}
     options = {
         "cpus": None if isinstance(gpus := options.get("gpus"), Promise) or gpus else 1,
         **options,

@@ -61,7 +61,64 @@ fn a_download_is_uploaded_only_for_a_command_that_names_it() -> Result<()> {
     let cluster = TestCluster::up()?;
     let submit = "tidegate submit --name first --wait -- 'echo 7 > outputs/model'";
     let again = sh(&cluster, &format!("{submit}; tidegate download first; {submit}"))?.succeeded()?;
-    says(&again.stderr, &["not uploaded: first/", "accepted before"]);
+    says(&again.stderr, &["accepted before"]);
+    assert!(!again.stderr.contains("first/;"), "{again}");
     assert_eq!(printed(&cluster, "tidegate submit --stream -- cat first/outputs/model")?, "7\n");
+    Ok(())
+}
+
+#[test]
+fn the_home_directory_is_never_code() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("ann/diary", "private")?;
+    cluster.home().write("ann/job.sh", "#!/bin/sh\n#SBATCH -c 1\ntest ! -e diary\n")?;
+    cluster.home().write("ann/job.yml", "command: cat diary\ncode: .\n")?;
+    let at_home = |line: &str| sh(&cluster, &format!("cd ann; export HOME=$PWD; {line}"));
+    for line in [
+        "tidegate submit --name typed --wait -- 'test ! -e diary && echo 7 > result'",
+        "tidegate sweep --wait -- test ! -e diary -a '{1,2}'",
+        "tidegate submit --wait job.sh",
+        "cd /; tidegate submit --wait -- test ! -e etc",
+    ] {
+        says(&at_home(line)?.succeeded()?.stderr, &["the run gets no code", "submit from there"]);
+    }
+    says(&printed(&cluster, "tidegate download typed >&2; find typed")?, &["result"]);
+    for line in ["tidegate submit job.yml", "tidegate submit --dry-run job.yml"] {
+        let refused = at_home(line)?;
+        assert!(
+            refused.code != Some(0) && refused.stderr.contains("ann cannot be uploaded as code"),
+            "{refused}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn credentials_stay_behind_unless_the_user_insists() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    for (path, content) in [
+        (".ssh/work", "key"),
+        ("app/.aws/credentials", "key"),
+        ("app/.env", "export HF_TOKEN='hf_1'"),
+        ("app/ca.pem", "-----BEGIN CERTIFICATE-----"),
+        ("app/settings.env", "MAX_TOKENS=5\nHF_TOKEN="),
+        ("app/vm.pem", "-----BEGIN RSA PRIVATE KEY-----"),
+    ] {
+        cluster.home().write(path, content)?;
+    }
+    let copy = "cd app; ln -s ../.ssh/work linked; cp -r $XDG_CONFIG_HOME/tidegate .";
+    let taken = sh(&cluster, &format!("{copy}; {FILES}"))?.succeeded()?;
+    assert_eq!(taken.stdout, "ca.pem\nsettings.env\n");
+    says(
+        &taken.stderr,
+        &["credentials are not uploaded: .aws/credentials, .env, linked, tidegate/contexts/"],
+    );
+
+    let as_input = "tidegate submit --input all=app --stream -- 'cd ${{inputs.all}}; ls *.pem'";
+    cluster.home().write("app/.gitignore", "!*.pem\n")?;
+    assert_eq!(printed(&cluster, as_input)?, "ca.pem\n");
+    cluster.home().write("app/.gitignore", "!vm.pem\n")?;
+    assert_eq!(printed(&cluster, as_input)?, "ca.pem\nvm.pem\n");
+    says(&printed(&cluster, &format!("cd app; {FILES}"))?, &["vm.pem"]);
     Ok(())
 }

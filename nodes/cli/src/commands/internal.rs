@@ -1,6 +1,7 @@
 //! Hidden commands, which nodes start.
 
 pub(crate) mod contained;
+pub(crate) mod find_credentials;
 pub(crate) mod inside;
 pub(crate) mod keeper;
 pub(crate) mod ranks;

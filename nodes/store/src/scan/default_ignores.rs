@@ -14,7 +14,8 @@ const CACHES: [&str; 6] =
 /// An empty folder of this name marks a folder that `tidegate run download` has made. Git and most other tools take no notice
 /// of it.
 pub const DOWNLOAD_MARK: &str = ".tidegate-download";
-pub(super) const DOWNLOAD: &str = "the download of a run";
+/// The rule that leaves out a directory with that mark.
+pub const DOWNLOAD: &str = "the download of a run";
 /// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
 pub const DATA_FOLDER: &str = "the data folder or a backup of a server, with its keys";
 

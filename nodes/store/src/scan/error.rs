@@ -62,6 +62,12 @@ pub enum ScanError {
     Tree { folder: PathBuf, source: TreeError },
     #[error("{} changed while it was being read; try again when no program writes to it", .0.display())]
     Changed(PathBuf),
+    #[error(
+        "{} cannot be uploaded as code: it holds your private files, and every reader of the workspace could download them; \
+         move the code into a directory of its own, and name that as `code`",
+        .0.display()
+    )]
+    HomeOrRoot(PathBuf),
     #[error(transparent)]
     Store(StoreError),
 }

@@ -88,6 +88,13 @@ impl IgnoreFile {
             && self.0.iter().flat_map(|rules| &rules.named).any(|named| named.starts_with(path))
     }
 
+    /// Whether a line such as `!keys/test.pem` includes a file. A general pattern does not show that the user meant this file.
+    pub(super) fn includes_by_name(&self, path: &str) -> bool {
+        let Some(rules) = &self.0 else { return false };
+        let matched = rules.patterns.matched(path, false);
+        matched.is_whitelist() && matched.inner().is_some_and(|glob| glob.original().contains(split(path).1))
+    }
+
     fn read_file(folder: &Path) -> Result<Self, ScanError> {
         for file in FILES {
             match fs::metadata(folder.join(file)) {

@@ -75,7 +75,7 @@ impl<'a> JobSource<'a> {
                 (read_str(&text, name, ".")?, name.to_owned())
             }
             JobSource::Words(words) => {
-                let mut job = json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
+                let mut job = json!({ "command": command_line(words), "code": implicit_code(), "tidegate": { "keep_files": KEEP_FILES } });
                 declared.into_iter().for_each(|(key, value)| job[key] = value);
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
@@ -83,6 +83,9 @@ impl<'a> JobSource<'a> {
             JobSource::Script(script) => {
                 report_notes(Some(script.clone()))?;
                 let mut script = script.clone();
+                if script.keys["code"] == "." {
+                    script.keys["code"] = implicit_code().into();
+                }
                 declared.into_iter().for_each(|(key, value)| script.keys[key] = value);
                 (script.document("the script", Path::new("."))?, String::new())
             }
@@ -103,6 +106,18 @@ impl<'a> JobSource<'a> {
             ))),
         }
     }
+}
+
+/// The code of a command that names none: the current directory, unless that holds all of the user's files.
+pub(super) fn implicit_code() -> Option<&'static str> {
+    if tidegate_store::is_home_or_root(Path::new(".")) {
+        note(
+            "the run gets no code, because your home directory and / are never uploaded; if the command needs files, put them into a \
+             directory of their own and submit from there",
+        );
+        return None;
+    }
+    Some(".")
 }
 
 fn is_job_file(path: &Path) -> bool {

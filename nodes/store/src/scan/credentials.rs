@@ -1,0 +1,144 @@
+//! Recognises saved logins and private keys. Every reader of a workspace can download what is uploaded, so they stay behind.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use tidegate_os::env_vars;
+
+use super::ignore_file::{IgnoreFile, IgnoredPath};
+use super::walk::FolderContents;
+use super::{CodeRules, ScanError};
+use crate::beneath::split;
+
+/// The rule that leaves out saved logins and private keys.
+pub const CREDENTIALS: &str = "it contains credentials";
+
+/// Every file below these directories is private.
+const DIRECTORIES: [&str; 10] = [
+    "/.ssh/",
+    "/.gnupg/",
+    "/.password-store/",
+    "/.oci/",
+    "/.aws/sso/",
+    "/.aws/cli/",
+    "/.azureml/auth/",
+    "/.config/gcloud/",
+    "/.local/share/keyrings/",
+    "/tidegate/contexts/",
+];
+
+/// Where well-known programs save their logins.
+const FILES: [&str; 29] = [
+    "/.aws/credentials",
+    "/.azure/accessTokens.json",
+    "/.azure/msal_token_cache.json",
+    "/.azure/service_principal_entries.json",
+    "/.boto",
+    "/.cargo/credentials.toml",
+    "/.config/gh/hosts.yml",
+    "/.databrickscfg",
+    "/.docker/config.json",
+    "/.git-credentials",
+    "/.huggingface/token",
+    "/.kube/config",
+    "/.mlflow/credentials",
+    "/.modal.toml",
+    "/.netrc",
+    "/.pgpass",
+    "/.pypirc",
+    "/.s3cfg",
+    "/.vault-token",
+    "/application_default_credentials.json",
+    "/containers/auth.json",
+    "/huggingface/stored_tokens",
+    "/huggingface/token",
+    "/id_dsa",
+    "/id_ecdsa",
+    "/id_ed25519",
+    "/id_rsa",
+    "/kaggle.json",
+    "/rclone.conf",
+];
+
+/// How the names of secret settings end, as in `HF_TOKEN`.
+const SECRET_SETTINGS: [&str; 5] = ["_KEY", "TOKEN", "SECRET", "PASSWORD", "CONNECTION_STRING"];
+/// The name of a JSON file with the key of a service account usually has one of these words.
+const ACCOUNT_WORDS: [&str; 4] = ["account", "credential", "secret", "key."];
+/// How much is read of a file whose name does not settle the question.
+const INSPECTED_BYTES: u64 = 64 << 10;
+
+/// Whether a directory holds all of the user's files, so that no list of names could make it safe to upload.
+pub fn is_home_or_root(folder: &Path) -> bool {
+    let Ok(folder) = folder.canonicalize() else { return false };
+    let home = std::env::var_os(env_vars::HOME).and_then(|home| Path::new(&home).canonicalize().ok());
+    folder == Path::new("/") || folder == Path::new("/home") || home == Some(folder)
+}
+
+/// Those files of `folder` that contain credentials, except the ones that its ignore file includes by name.
+///
+/// # Errors
+/// The directory or its ignore file cannot be read.
+pub fn credentials_among(folder: &Path, files: &[&str]) -> Result<BTreeSet<String>, ScanError> {
+    let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
+    let mut found = BTreeSet::new();
+    for file in files {
+        let path = real.join(file);
+        let target = || path.canonicalize().ok().filter(|target| *target != path);
+        if has_credentials(&path) || target().is_some_and(|target| has_credentials(&target)) {
+            found.insert((*file).to_owned());
+        }
+    }
+    if !found.is_empty() {
+        let rules = IgnoreFile::read(folder, CodeRules::default())?;
+        found.retain(|file| !rules.includes_by_name(file));
+    }
+    Ok(found)
+}
+
+/// Moves the files with credentials to the ignored ones.
+pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<(), ScanError> {
+    let files: Vec<&str> = contents.files.iter().map(|file| file.path.as_str()).collect();
+    let private = credentials_among(folder, &files)?;
+    contents.files.retain(|file| !private.contains(&file.path));
+    let ignored = |path| IgnoredPath { path, rule: CREDENTIALS.to_owned(), usual: true };
+    contents.ignored.extend(private.into_iter().map(ignored));
+    Ok(())
+}
+
+/// `path` is absolute, so the answer does not depend on which directory is uploaded.
+fn has_credentials(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    if DIRECTORIES.iter().any(|known| text.contains(known)) || FILES.iter().any(|known| text.ends_with(known))
+    {
+        return true;
+    }
+    let name = split(&text).1.to_ascii_lowercase();
+    let has_private_key = || beginning(path).contains("PRIVATE KEY-----");
+    match name.rsplit_once('.') {
+        Some((_, "pem" | "key")) => has_private_key(),
+        Some((_, "json")) => ACCOUNT_WORDS.iter().any(|word| name.contains(word)) && has_private_key(),
+        Some((".env", "example" | "sample" | "template")) => false,
+        Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => beginning(path).lines().any(sets_secret),
+        Some(_) => false,
+        // The owner's token, in the data directory of a server.
+        None => name == "token" && path.with_file_name("lock").exists(),
+    }
+}
+
+fn sets_secret(line: &str) -> bool {
+    let Some((name, value)) = line.split_once('=') else { return false };
+    let name = name.trim().to_ascii_uppercase();
+    let value = value.trim().trim_matches(['"', '\'']);
+    SECRET_SETTINGS.iter().any(|ending| name.ends_with(ending))
+        && !value.is_empty()
+        && !value.starts_with('$')
+}
+
+/// Empty for a file that cannot be read: its upload will fail and say why.
+fn beginning(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(INSPECTED_BYTES).read_to_end(&mut bytes));
+    read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+}

@@ -1,0 +1,44 @@
+"""Credentials stay on the user's machine, also where the library packs files itself."""
+
+import importlib
+import sys
+from pathlib import Path
+
+import pytest
+
+import tidegate
+from tidegate.functions import modules
+
+
+@pytest.fixture
+def package(folder: Path) -> Path:
+    (package := folder / "with_key").mkdir()
+    for name in ("__init__.py", "words.txt", "id_ed25519"):
+        (package / name).touch()
+    return package
+
+
+def test_an_uploaded_directory_has_no_key(client: tidegate.Client, package: Path, caplog: pytest.LogCaptureFixture) -> None:
+    address = client.upload({"code": package})
+    assert "credentials are not uploaded: id_ed25519" in caplog.text
+    (package / "id_ed25519").unlink()
+    assert client.upload({"code": package}) == address
+    (package / "words.txt").unlink()
+    assert client.upload({"code": package}) != address
+
+
+def test_the_home_directory_is_refused(client: tidegate.Client, home: Path) -> None:
+    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded as code"):
+        client.upload({"code": home})
+    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded as code"):
+        client.submit({"command": "true", "code": str(home)})
+
+
+def test_an_imported_package_travels_without_its_key(package: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(package.parent)
+    importlib.import_module(package.name)
+    try:
+        packed = {name for name in modules._sources() if name.startswith(package.name)}
+    finally:
+        del sys.modules[package.name]
+    assert packed == {"with_key/__init__.py", "with_key/words.txt"}
