@@ -45,6 +45,7 @@ fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
     let gate = cluster.home().path().join("gate");
     let command = format!(
         "for value in \"$TOKEN\" \"$KEY\"; do printf %s \"$value\" | sha256sum; done\n\
+         (set -x; : \"$KEY\"); echo \"$TOKEN\" | dd bs=1 status=none\n\
          until test -e {}; do sleep 0.05; done",
         gate.display()
     );
@@ -56,7 +57,9 @@ fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
     let digest = Digest::of(secret.value().as_bytes()).to_string();
     let line = format!("{}  -\n", digest.trim_start_matches("sha256-"));
     let log = || Ok(cluster.tidegate(["run", "logs", "sealed"])?.stdout);
-    wait::until_value("the run to print the digests of its secrets", log, |log| *log == line.repeat(2))?;
+    wait::until_value("the run to print the digests of its secrets", log, |log| {
+        *log == format!("{line}{line}****\n")
+    })?;
 
     is_found_nowhere(&cluster, &secret).context("while the run runs")?;
     fs::write(gate, "")?;

@@ -40,6 +40,7 @@ mod ledger;
 mod link;
 mod log_limit;
 mod main_loop;
+pub mod masking;
 mod orders;
 mod orphans;
 mod output;

@@ -4,7 +4,7 @@
 //! stdout were the log file itself, `echo x > /dev/stdout` would empty the log: opening that name opens a file anew, but
 //! gives the same pipe again. If the keeper dies, the command can print no more; but then it is killed as well.
 //!
-//! The pipes take some descriptors per run. When few are left, a command writes to its log files directly.
+//! The pipes take some descriptors per run. When few are left, a command without secrets writes to its log files directly.
 
 use std::{
     fs::{File, OpenOptions},
@@ -27,7 +27,9 @@ use rustix::{
 };
 use tidegate_os::{is_disk_full, unix_user::RunUser};
 
-use super::{output_order::OutputOrder, protocol::StartRequest, start_error::CommandStartError};
+use super::{
+    masking::SecretMask, output_order::OutputOrder, protocol::StartRequest, start_error::CommandStartError,
+};
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
 const PIECE_BYTES: usize = 16 << 10;
@@ -73,6 +75,7 @@ struct OutputStream {
     /// `None` once no more output can come.
     from: Option<OwnedFd>,
     log: File,
+    mask: Option<SecretMask>,
     /// A piece that the disk had no space for, and since when it waits.
     blocked: Option<(Vec<u8>, Instant)>,
 }
@@ -89,9 +92,13 @@ impl CommandOutput {
         let (stdout, stderr) = (&request.stdout, &request.stderr);
         let out = open_log(stdout)?;
         let err = (stderr != stdout).then(|| open_log(stderr)).transpose()?;
+        let mask = SecretMask::of(&request.env);
         let made = make_pipe().and_then(|out| Ok((out, err.as_ref().map(|_| make_pipe()).transpose()?)));
         let ((from_out, stdout), from_err) = match made {
             Ok(pipes) => pipes,
+            Err(error) if mask.is_some() => {
+                return Err(CommandStartError::Step("create the pipes in which secrets are masked", error));
+            }
             Err(error) => {
                 tracing::debug!(%error, fence = request.fence, "no pipes: a command writes to its logs directly");
                 return Ok((CommandOutput::default(), None));
@@ -101,10 +108,10 @@ impl CommandOutput {
         // The transfers of a run's inputs have printed there.
         order.is_at_stderr =
             err.as_ref().is_some_and(|log| log.metadata().is_ok_and(|found| found.len() > 0));
-        let mut streams = vec![OutputStream::new(from_out, out)];
+        let mut streams = vec![OutputStream::new(from_out, out, mask.clone())];
         let mut ends = PipeEnds { stdout, stderr: None };
         if let (Some(log), Some((from, end))) = (err, from_err) {
-            streams.push(OutputStream::new(from, log));
+            streams.push(OutputStream::new(from, log, mask));
             ends.stderr = Some(end);
         }
         Ok((CommandOutput { streams, ends: None, order: Some(order) }, Some(ends)))
@@ -149,22 +156,27 @@ impl CommandOutput {
     /// Copies one piece from each pipe. Returns whether any of them had one.
     pub(super) fn copy_some(&mut self) -> bool {
         let ([stdout, stderr], Some(order)) = (&mut self.streams[..], &mut self.order) else {
-            return self.streams.iter_mut().any(|stream| stream.copy_some() > 0);
+            return self.streams.iter_mut().any(|stream| stream.copy_some().is_some());
         };
         let printed = stdout.copy_some();
-        if printed > 0 {
-            order.note_stdout(printed, &stdout.log, &stderr.log);
+        if let Some(added @ 1..) = printed {
+            order.note_stdout(added, &stdout.log, &stderr.log);
         }
-        let has_errors = stderr.copy_some() > 0;
+        let has_errors = stderr.copy_some().is_some();
         order.is_at_stderr |= has_errors;
-        printed > 0 || has_errors
+        printed.is_some() || has_errors
     }
 
     /// Copies what is left in the pipes. No process of the run writes any more.
     pub(super) fn finish(&mut self) {
         for _ in 0..LAST_PIECES {
             if !self.copy_some() {
-                return;
+                break;
+            }
+        }
+        for stream in &mut self.streams {
+            if let Some(rest) = stream.mask.as_mut().map(SecretMask::finish) {
+                stream.write(&rest, Instant::now());
             }
         }
     }
@@ -191,22 +203,24 @@ impl CommandOutput {
 }
 
 impl OutputStream {
-    fn new(from: OwnedFd, log: File) -> OutputStream {
-        OutputStream { from: Some(from), log, blocked: None }
+    fn new(from: OwnedFd, log: File, mask: Option<SecretMask>) -> OutputStream {
+        OutputStream { from: Some(from), log, mask, blocked: None }
     }
 
-    /// Returns how many bytes the pipe had.
-    fn copy_some(&mut self) -> usize {
+    /// Returns how many bytes the log gets; `None` if the pipe was empty.
+    fn copy_some(&mut self) -> Option<usize> {
         if let Some((piece, since)) = self.blocked.take() {
             self.write(&piece, since);
         }
-        let Some(from) = self.from.as_ref().filter(|_| self.blocked.is_none()) else { return 0 };
+        let from = self.from.as_ref().filter(|_| self.blocked.is_none())?;
         let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
         match rustix::io::read(from, &mut piece) {
             Ok(([], _)) => self.from = None,
             Ok((read, _)) => {
-                self.write(read, Instant::now());
-                return read.len();
+                let masked = self.mask.as_mut().map(|mask| mask.pass(read));
+                let logged = masked.as_deref().unwrap_or(read);
+                self.write(logged, Instant::now());
+                return Some(logged.len());
             }
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(error) => {
@@ -214,7 +228,7 @@ impl OutputStream {
                 self.from = None;
             }
         }
-        0
+        None
     }
 
     /// Writes a piece to the log. If the disk is full, the piece waits, and the command with it. After [`PATIENCE`] the

@@ -42,7 +42,8 @@ impl SpawnCommand {
     /// Prepares a request; `mark` is added to its environment. The command will write to its log files directly.
     pub(super) fn new(request: &StartRequest, mark: Option<(&str, &str)>) -> Result<Self, CommandStartError> {
         let program = super::program::resolve(request)?;
-        let env: CommandVariables = request.env.iter().chain(mark).collect();
+        let own = request.env.iter().filter(|(name, _)| !super::masking::is_mask(name));
+        let env: CommandVariables = own.chain(mark).collect();
         if let Some((name, _)) = env.iter().find(|(name, value)| name.contains('\0') || value.contains('\0'))
         {
             return Err(CommandStartError::NulByte { what: "environment variable", text: name.into() });

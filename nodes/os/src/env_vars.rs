@@ -74,6 +74,8 @@ names! {
     TIDEGATE_NODE_MARK;
     /// Internal: marks the processes of a run where there are no cgroups: the folder's id, `:`, and the attempt.
     TIDEGATE_RUN_MARK;
+    /// Internal: with a number after it, a value that the keeper masks in the logs of a run.
+    TIDEGATE_MASK;
     /// Internal: tell the processes that `mpirun` starts the launcher's program and folder.
     TIDEGATE_RANKS_LAUNCHER, TIDEGATE_RANKS_FOLDER;
 

@@ -23,8 +23,8 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
         ("--env 'PATH=/x:$PATH' -- 'echo $PATH | cut -d: -f1'", "/x\n"),
         ("--env SEED -- printenv SEED", "5\n"),
         (
-            "--env 'A=${{secrets.lines}}' --env 'B=${{secrets.line}}' -- 'echo \"$A$B.\"'",
-            "BEGIN\nkey\nword.\n",
+            "--env 'A=${{secrets.lines}}' --env 'B=${{secrets.line}}' -- 'echo \"$A$B.\" | tr a-z A-Z'",
+            "BEGIN\nKEY\nWORD.\n",
         ),
     ] {
         let ended =

@@ -86,7 +86,8 @@ impl Preparer {
             (None, None) => ToKeeper::Start(start),
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
         };
-        let start = self.with_overlay(start, chosen, &folder, account.as_deref())?;
+        let mut start = self.with_overlay(start, chosen, &folder, account.as_deref())?;
+        secrets.mask_in_logs(&mut start);
         let mut record = record(assignment, &job.outputs, chosen);
         record.notes.extend(not_installed.filter(|_| job.code.is_some()));
         record.notes.extend(self.base.warning(assignment));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use tidegate_keeper::variables::CommandVariables;
+use tidegate_keeper::{masking::mask_values, protocol::ToKeeper, variables::CommandVariables};
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_spec::{CommandJob, Literal, MissingSecret, SpecError, fill_secrets, split_at_secrets};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
@@ -38,6 +38,14 @@ impl SecretValues {
             None => Err(End::CannotStart { reason: gone(&name, &assignment.workspace) }),
         });
         known.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Has the keeper mask the values in the logs of the command that this order starts.
+    pub(super) fn mask_in_logs(&self, order: &mut ToKeeper) {
+        if let ToKeeper::Start(start) | ToKeeper::StartAs(_, start) = order {
+            let values: Vec<&str> = self.0.values().map(|SecretText(text)| text.as_str()).collect();
+            mask_values(&mut start.env, &values);
+        }
     }
 
     /// Sets the variables of the job that refer to secrets or have other expressions. `expand` fills those in a part of a variable.

@@ -1,0 +1,151 @@
+//! Replaces the values of secrets in what a command prints, before it reaches a log file.
+//!
+//! The values travel among the command's variables, which a keeper of any release accepts and never stores.
+
+use std::{fmt, ops::Range};
+
+use memchr::{memchr_iter, memmem};
+use tidegate_os::env_vars::TIDEGATE_MASK;
+
+use crate::variables::CommandVariables;
+
+/// What a log has in place of a secret.
+const MASK: &[u8] = b"****";
+/// Shorter lines of a secret, such as the `{` of a JSON file, give nothing away and occur in every log.
+const MIN_LINE_BYTES: usize = 8;
+
+/// Tells the keeper to mask these values in the output of the command that has these variables.
+pub fn mask_values(variables: &mut CommandVariables, values: &[&str]) {
+    for (number, value) in values.iter().enumerate() {
+        variables.set(&format!("{TIDEGATE_MASK}:{number}"), value);
+    }
+}
+
+/// Whether a variable is meant for the keeper, and not for the command.
+pub(crate) fn is_mask(name: &str) -> bool {
+    name.strip_prefix(TIDEGATE_MASK).is_some_and(|rest| rest.starts_with(':'))
+}
+
+/// The filter of one output stream.
+#[derive(Clone)]
+pub(crate) struct SecretMask {
+    patterns: Vec<Vec<u8>>,
+    /// The end of the output so far, if the next write could complete it to a secret.
+    held: Vec<u8>,
+    /// How many of the held bytes belong to a secret whose mask is already written.
+    masked: usize,
+}
+
+impl fmt::Debug for SecretMask {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("SecretMask").finish_non_exhaustive()
+    }
+}
+
+impl SecretMask {
+    /// Returns `None` for a command without secrets.
+    pub(crate) fn of(variables: &CommandVariables) -> Option<SecretMask> {
+        let mut patterns = Vec::new();
+        for (_, value) in variables.iter().filter(|(name, _)| is_mask(name)) {
+            // A logger may put a prefix before each line.
+            let lines = value.lines().map(str::trim).filter(|line| line.len() >= MIN_LINE_BYTES);
+            for pattern in lines.chain([value.trim()]).flat_map(spellings).map(String::into_bytes) {
+                if !pattern.is_empty() && !patterns.contains(&pattern) {
+                    patterns.push(pattern);
+                }
+            }
+        }
+        (!patterns.is_empty()).then_some(SecretMask { patterns, held: Vec::new(), masked: 0 })
+    }
+
+    /// What can be written to the log, now that the command has printed `piece`.
+    pub(crate) fn pass(&mut self, piece: &[u8]) -> Vec<u8> {
+        self.held.extend_from_slice(piece);
+        let unfinished =
+            self.patterns.iter().filter_map(|pattern| unfinished_start(&self.held, pattern)).min();
+        self.release(unfinished.unwrap_or(self.held.len()))
+    }
+
+    /// What was held back, once no more output can come.
+    pub(crate) fn finish(&mut self) -> Vec<u8> {
+        self.release(self.held.len())
+    }
+
+    /// Gives up the first `count` held bytes. Secrets that overlap get one mask.
+    fn release(&mut self, count: usize) -> Vec<u8> {
+        let mut secrets: Vec<Range<usize>> = Vec::new();
+        for pattern in &self.patterns {
+            let starts = memmem::find_iter(&self.held, pattern).take_while(|start| *start < count);
+            secrets.extend(starts.map(|start| start..start + pattern.len()));
+        }
+        secrets.sort_unstable_by_key(|secret| secret.start);
+        let mut output = Vec::with_capacity(count);
+        let mut done = self.masked;
+        for secret in secrets {
+            if secret.start >= done {
+                output.extend_from_slice(&self.held[done..secret.start]);
+                output.extend_from_slice(MASK);
+            }
+            done = done.max(secret.end);
+        }
+        output.extend_from_slice(&self.held[done.min(count)..count]);
+        self.masked = done.saturating_sub(count);
+        self.held.drain(..count);
+        output
+    }
+}
+
+/// A value as it is, and as `set -x`, JSON and Python quote it.
+fn spellings(value: &str) -> [String; 4] {
+    let escaped = value.replace('\\', r"\\").replace('\n', r"\n");
+    [
+        value.to_owned(),
+        value.replace('\'', r"'\''"),
+        escaped.replace('"', "\\\""),
+        escaped.replace('\'', r"\'"),
+    ]
+}
+
+/// Where the longest end of `text` starts that is the beginning of `pattern`, but not all of it.
+fn unfinished_start(text: &[u8], pattern: &[u8]) -> Option<usize> {
+    let earliest = text.len().saturating_sub(pattern.len() - 1);
+    let mut starts = memchr_iter(pattern[0], &text[earliest..]).map(|offset| earliest + offset);
+    starts.find(|start| pattern.starts_with(&text[*start..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mask(values: &[&str]) -> SecretMask {
+        let mut variables = CommandVariables::default();
+        mask_values(&mut variables, values);
+        SecretMask::of(&variables).unwrap()
+    }
+
+    #[test]
+    fn secrets_are_masked_however_the_output_is_split() {
+        let values = ["hunter2", "hunter2-longer", "r2d2", "it's \"x\"", "{\n  first-line\n}\n", ""];
+        for (printed, logged) in [
+            ("a hunter2 hunhunter2 hunter", "a **** hun**** hunter"),
+            ("hunter2-longer hunter2-long hunter2d2 hunter2", "**** ****-long **** ****"),
+            (r#"+ echo 'it'\''s "x"' "it's \"x\"""#, r#"+ echo '****' "****""#),
+            ("0: {\n0:   first-line\n0: }\n", "0: {\n0:   ****\n0: }\n"),
+        ] {
+            for size in 1..=printed.len() {
+                let mut mask = mask(&values);
+                let mut log: Vec<u8> =
+                    printed.as_bytes().chunks(size).flat_map(|piece| mask.pass(piece)).collect();
+                log.extend(mask.finish());
+                assert_eq!(String::from_utf8_lossy(&log), logged, "in writes of {size} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_possible_beginning_of_a_secret_is_delayed() {
+        let mut mask = mask(&["hunter2"]);
+        assert_eq!(mask.pass(b"\r50% hun"), b"\r50% ");
+        assert_eq!(mask.pass(b"dred"), b"hundred");
+    }
+}
