@@ -78,7 +78,7 @@ pub enum AdmissionFault {
     )]
     ArrayOfGangs { instances: u32, elements: u32 },
     #[error(
-        "a URL has `****` for its password, as Tidegate shows it; write the password again. A package list or a variable \
+        "a URL has `****` for its password or signature, as Tidegate shows it; write it again. A package list or a variable \
          can take it from a secret, as `${{{{secrets.NAME}}}}`, and such a job can be copied"
     )]
     HiddenPassword,

@@ -9,6 +9,10 @@ use serde_json::Value;
 /// What people see in place of a password.
 const HIDDEN: &str = "****";
 
+/// The query parameters that make a URL a credential: in a SAS of Azure, and in presigned URLs of AWS and Google Cloud.
+const SIGNATURES: [&str; 5] =
+    ["sig=", "signature=", "x-amz-signature=", "x-amz-security-token=", "x-goog-signature="];
+
 /// Where the URLs of a text have credentials, without the `@`, and whether the URL is one of HTTP.
 pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
     text.match_indices("://").filter_map(|(colon, _)| {
@@ -41,8 +45,30 @@ fn is_reference(password: &str) -> bool {
         || variable.is_some_and(|name| name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_'))
 }
 
-/// Where a text has passwords. In HTTP a user without a password is a token; elsewhere it is a name, as in `ssh://git@host`.
+/// Where a text has the passwords and signatures of URLs, in order.
 fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut found: Vec<Range<usize>> = user_passwords(text).chain(signatures(text)).collect();
+    found.sort_unstable_by_key(|range| range.start);
+    // A password may contain what looks like a signature.
+    found.dedup_by(|later, earlier| later.start < earlier.end);
+    found.into_iter()
+}
+
+/// A signature is Base64 or hexadecimal, so a reference such as `sig=$SIG` stays visible.
+fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
+    text.match_indices(['?', '&']).filter_map(|(separator, _)| {
+        let parameter = &text[separator + 1..];
+        let is_next =
+            |name: &&str| parameter.get(..name.len()).is_some_and(|next| next.eq_ignore_ascii_case(name));
+        let start = separator + 1 + SIGNATURES.into_iter().find(is_next)?.len();
+        let is_encoded = |byte: &u8| byte.is_ascii_alphanumeric() || b"%+/=-_~*".contains(byte);
+        let length = text[start..].bytes().take_while(is_encoded).count();
+        (length > 0).then_some(start..start + length)
+    })
+}
+
+/// Where URLs have passwords. In HTTP a user without a password is a token; elsewhere it is a name, as in `ssh://git@host`.
+fn user_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     let found = credentials(text).filter_map(|(range, is_http)| match text[range.clone()].split_once(':') {
         Some((user, "" | "x-oauth-basic")) if is_http => Some(range.start..range.start + user.len()),
         Some((user, _)) => Some(range.start + user.len() + 1..range.end),
@@ -66,7 +92,7 @@ pub(crate) fn replace<E>(
     Ok(if rest == 0 { Cow::Borrowed(text) } else { Cow::Owned(replaced + &text[rest..]) })
 }
 
-/// The text with `****` for the passwords of its URLs.
+/// The text with `****` for the passwords and signatures of its URLs.
 pub fn hide_passwords(text: &str) -> Cow<'_, str> {
     let Ok(hidden) = replace(text, passwords(text), |_| Ok::<_, Infallible>(HIDDEN.to_owned()));
     hidden
@@ -108,6 +134,11 @@ mod tests {
     fn passwords_and_tokens_are_hidden() {
         for (text, hidden) in [
             ("-i http://u:p@h/a and https://u:p@q:r@h:1", "-i http://u:****@h/a and https://u:****@h:1"),
+            ("https://h/f.csv?sv=1&sig=a%2Bb%3D&sp=r", "https://h/f.csv?sv=1&sig=****&sp=r"),
+            (
+                "'http://h?X-Amz-Signature=0f' http://u:&sig=p@h",
+                "'http://h?X-Amz-Signature=****' http://u:****@h",
+            ),
             ("x @ git+https://token@h/x.git@v1", "x @ git+https://****@h/x.git@v1"),
             ("https://token:@h postgres://é:ü@h", "https://****:@h postgres://é:****@h"),
         ] {
