@@ -3,7 +3,7 @@
 use crate::ids::ContentId;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -102,7 +102,7 @@ impl fmt::Display for Roles {
 }
 
 /// A person or a program that sends requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct User {
     /// Digest of the user's token.
     pub token: ContentId,
@@ -111,8 +111,19 @@ pub struct User {
     /// More requests are refused for a moment; unlimited when absent.
     pub requests_per_second: Option<u32>,
     /// The token is refused from then on; never when absent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub expires: Option<WallMicros>,
+    /// Empty if it is all workspaces in which the user has a role.
+    #[serde(default)]
+    pub(crate) home: BTreeSet<String>,
+}
+
+impl User {
+    /// The workspaces whose team the user belongs to. Whoever owns them all can replace the user's token and delete the user.
+    /// A role that the owner of another workspace gives does not add to them, and a user who loses the last role keeps them.
+    pub fn home(&self) -> BTreeSet<String> {
+        if self.home.is_empty() { self.roles.workspaces.keys().cloned().collect() } else { self.home.clone() }
+    }
 }
 
 /// The user who sent a request.

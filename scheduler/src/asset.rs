@@ -13,6 +13,29 @@ pub const LATEST: &str = "latest";
 /// The label of a schedule that submits no runs.
 pub const PAUSED: &str = "paused";
 
+/// The label with the user who added a version, or who created an asset without one.
+pub const AUTHOR: &str = "user.author";
+
+/// The label that keeps the owner of an asset once a version was deleted. It is empty if the asset has no owner.
+pub const OWNER: &str = "user.owner";
+
+/// The datastore that is part of every workspace. All contributors write to it, so it has no owner.
+pub const WORKSPACE_DATASTORE: &str = "workspaceblobstore";
+
+/// Who owns an asset, and who may add a version to it. The owner and the workspace's operators may make every change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Ownership {
+    /// The author of the first version owns it. Every contributor may add a version, and then change or delete that version.
+    OpenToVersions,
+    /// The author of the first version owns it. A new version replaces the one before, so other contributors may add none.
+    FirstAuthor,
+    /// As `FirstAuthor`, but it acts with the rights of its author, so an operator who replaces it becomes its owner.
+    LatestAuthor,
+    /// It is named `WHOLE.NAME`, and belongs to the owner of the asset `WHOLE` of this kind.
+    PartOf(&'static AssetKind),
+}
+
 /// Labels of an asset or of a version. Unlike a definition, they can change. A key with a dot, such as `tag.team`, only
 /// annotates: setting it leaves the time of the last change as it is.
 pub type Labels = BTreeMap<String, String>;
@@ -28,6 +51,7 @@ pub struct AssetKind {
     pub since: u32,
     /// The role in the workspace that a change needs.
     pub role: AccessRole,
+    pub ownership: Ownership,
     /// The most versions in a workspace, of all names together.
     pub max_versions: u32,
     pub max_definition_bytes: u32,
@@ -43,6 +67,7 @@ impl AssetKind {
         plural: "environments",
         since: version::ENVIRONMENTS,
         role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
         max_versions: crate::limits::agreed::ENVIRONMENTS as u32,
         max_definition_bytes: crate::limits::agreed::ENVIRONMENT_BYTES as u32,
         is_registry: false,
@@ -54,6 +79,7 @@ impl AssetKind {
         plural: "webhooks",
         since: version::WEBHOOKS,
         role: AccessRole::Operator,
+        ownership: Ownership::FirstAuthor,
         max_versions: 100,
         max_definition_bytes: 4096,
         is_registry: false,
@@ -65,6 +91,7 @@ impl AssetKind {
         plural: "datastores",
         since: version::DATA,
         role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
         max_versions: 500,
         max_definition_bytes: 16 << 10,
         is_registry: false,
@@ -76,6 +103,7 @@ impl AssetKind {
         plural: "data",
         since: version::DATA,
         role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
         max_versions: 20_000,
         max_definition_bytes: 8 << 10,
         is_registry: false,
@@ -87,6 +115,7 @@ impl AssetKind {
         plural: "models",
         since: version::MODELS,
         role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
         max_versions: 20_000,
         max_definition_bytes: 128 << 10,
         is_registry: true,
@@ -98,6 +127,7 @@ impl AssetKind {
         plural: "components",
         since: version::COMPONENTS,
         role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
         max_versions: 10_000,
         max_definition_bytes: 128 << 10,
         is_registry: false,
@@ -109,6 +139,7 @@ impl AssetKind {
         plural: "batch-endpoints",
         since: version::TREES,
         role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
         max_versions: 500,
         max_definition_bytes: 16 << 10,
         is_registry: false,
@@ -120,6 +151,7 @@ impl AssetKind {
         plural: "batch-deployments",
         since: version::TREES,
         role: AccessRole::Contributor,
+        ownership: Ownership::PartOf(&AssetKind::BATCH_ENDPOINT),
         max_versions: 1000,
         max_definition_bytes: 256 << 10,
         is_registry: false,
@@ -131,6 +163,7 @@ impl AssetKind {
         plural: "schedules",
         since: version::SCHEDULES,
         role: AccessRole::Contributor,
+        ownership: Ownership::LatestAuthor,
         max_versions: 500,
         max_definition_bytes: 256 << 10,
         is_registry: false,
@@ -142,6 +175,7 @@ impl AssetKind {
         plural: "endpoints",
         since: version::ENDPOINTS,
         role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
         max_versions: 200,
         max_definition_bytes: 16 << 10,
         is_registry: false,
@@ -153,6 +187,7 @@ impl AssetKind {
         plural: "deployments",
         since: version::ENDPOINTS,
         role: AccessRole::Contributor,
+        ownership: Ownership::PartOf(&AssetKind::ENDPOINT),
         max_versions: 1000,
         max_definition_bytes: 160 << 10,
         is_registry: false,

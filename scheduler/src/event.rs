@@ -193,6 +193,11 @@ pub enum What {
         reused: Option<(RunId, String)>,
         report: Box<Report>,
     },
+    /// A new user has got the name `from`. All that a former user of that name has left belongs to `to` from now on.
+    OwnerRenamed {
+        from: String,
+        to: String,
+    },
 }
 
 /// What happened to a node.

@@ -172,6 +172,13 @@ pub enum Refusal {
         hint = self.ending()
     )]
     NoMachineFits { pool: String, need: String, largest: Vec<String> },
+    #[error("{what} belongs to {owner}; ask its owner for this change, or an `operator` of workspace {workspace}")]
+    NotTheOwner {
+        /// An asset, one of its versions, or a secret, such as `data labels:1`.
+        what: String,
+        owner: String,
+        workspace: String,
+    },
 }
 
 /// Environments have refusals of their own, which clients and controllers of machine version 2 know.

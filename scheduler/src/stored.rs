@@ -16,6 +16,7 @@ mod cursor;
 mod environments;
 pub mod forwarded;
 mod layouts;
+pub(crate) mod owners;
 mod read;
 
 pub use cursor::Unreadable;

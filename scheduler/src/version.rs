@@ -46,6 +46,16 @@ pub const AUTHORITY_RENEWAL: u32 = 2;
 /// From this version on workspaces have environments.
 pub const ENVIRONMENTS: u32 = 2;
 
+/// From this version on the core notes and checks the owners of assets and secrets, and a new user gets nothing that a former
+/// user of that name has left.
+pub const OWNERS: u32 = 4;
+
+/// From this version on the owners of a user's [home](crate::access::User::home) manage that user.
+pub const HOME_WORKSPACES: u32 = 4;
+
+/// From this version on a pool can have an [origin](crate::state::pools::Pool::origin).
+pub const POOL_ORIGINS: u32 = 4;
+
 /// From this version on the tokens of users can expire.
 pub const TOKEN_EXPIRY: u32 = 3;
 

@@ -40,10 +40,10 @@ pub struct AssetView {
     /// What it is for. Absent in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// The user who registered this version of a model or component.
+    /// The user who added this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
-    /// The owner of the model.
+    /// The owner of the asset. Absent if an earlier release has stored it without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// The server had no files at the source of this version of a model.

@@ -14,6 +14,9 @@ pub struct SecretView {
     /// When its value was stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_at: Option<Timestamp>,
+    /// The user who may replace or delete it, beside operators. Absent if an earlier release has stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// The value of a secret.

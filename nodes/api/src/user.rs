@@ -145,6 +145,9 @@ pub struct UserToken {
     /// The roles of a new user, by workspace.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub workspaces: BTreeMap<String, RoleName>,
+    /// How many roles the user has lost with the former token, because they were in workspaces that the caller does not own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoked_roles: Option<u64>,
 }
 
 /// A role that a user gets or loses.

@@ -251,6 +251,7 @@ impl From<Refusal> for ApiError {
             UnknownUser(_) => (404, "unknown-user", "There is no such user"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
+            NotTheOwner { .. } => (403, "not-yours", "It belongs to another user"),
             LastOwner(_) => (409, "last-owner", "The cluster needs an owner"),
             AuthorityRenewing => (409, "authority-renewing", "The authority is being renewed"),
             AuthorityNotStored(_) => (409, "authority-not-stored", "A controller lacks the new authority"),

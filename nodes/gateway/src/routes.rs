@@ -71,6 +71,7 @@ fn by_role() -> Vec<Route> {
             folders::upload,
         ],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
+        Anywhere(Reader) => [users::list],
         Anywhere(Owner) => [users::create, users::set_role, users::delete],
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
@@ -96,7 +97,7 @@ fn by_role() -> Vec<Route> {
         ],
         InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
         InWorkspaces(Operator) => [audit::list, tokens::list],
-        InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics, configuration::show],
+        InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
             quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
         ],

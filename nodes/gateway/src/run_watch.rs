@@ -89,6 +89,7 @@ pub(crate) fn run_of(what: &What) -> Option<RunId> {
         | What::QuotaSet { .. }
         | What::ReportedLate { .. }
         | What::Tracked(_)
+        | What::OwnerRenamed { .. }
         | What::Node { .. } => None,
     }
 }

@@ -4,7 +4,7 @@ use crate::job::{AzureStorage, RemoteStore};
 use crate::model_reference::{ModelChoice, ModelReference};
 
 /// The datastore that every workspace has. Its files are in the cluster's store.
-pub const OWN_DATASTORE: &str = "workspaceblobstore";
+pub const OWN_DATASTORE: &str = tidegate_scheduler::asset::WORKSPACE_DATASTORE;
 
 /// What an address means. Paths have no slash at either end.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -198,6 +198,12 @@ pub enum ClientCommand {
     Track(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Submits or cancels steps, or ends their parent. The leader sends this itself.
     Tree(Box<TreeCommand>),
+    /// Notes which API has created a pool.
+    SetPoolOrigin {
+        workspace: String,
+        pool: String,
+        origin: String,
+    },
 }
 
 /// A command with the user who sent it.
@@ -242,6 +248,7 @@ impl ClientCommand {
             | ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
             | ClientCommand::TakeOver
+            | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }

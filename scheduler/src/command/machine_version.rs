@@ -45,6 +45,7 @@ impl ClientCommand {
             ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
             ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
             ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
+            ClientCommand::SetPoolOrigin { .. } => version::POOL_ORIGINS,
             ClientCommand::Configure(_) => version::CONFIGURATION,
             ClientCommand::Webhook(_) => version::WEBHOOKS,
             ClientCommand::Track(_) => version::TRACKING,

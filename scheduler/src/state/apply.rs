@@ -25,8 +25,10 @@ mod serverless;
 mod submit;
 mod trees;
 mod unequal_machines;
+mod user_changes;
 
 use super::{State, idempotency_keys};
+use crate::access::Requester;
 use crate::command::{ClientCommand, Command, Entry, Outcome};
 use crate::event::{Event, What};
 use crate::ids::{Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
@@ -81,9 +83,15 @@ struct ApplyContext<'a> {
     index: u64,
     changes: &'a mut Changes,
     wall: crate::time::WallMicros,
+    /// The user who sent the command, if one did.
+    by: Option<&'a Requester>,
 }
 
 impl ApplyContext<'_> {
+    fn user(&self) -> Option<&str> {
+        self.by.map(|by| by.user.as_str())
+    }
+
     /// The number of the next attempt; `None` if the entry has created too many.
     fn fence(&mut self) -> Option<Fence> {
         let position = self.changes.attempts;
@@ -120,7 +128,7 @@ impl State {
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
         let mut changes = Changes::default();
         for (position, command) in entry.commands.iter().enumerate() {
-            let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall };
+            let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
             match command {
                 Command::Client { key, command } => {
                     let result = self.apply_requested(*key, command, &mut context);
@@ -139,16 +147,17 @@ impl State {
     }
 
     /// Checks the right of the user who sent the command, if one did.
-    fn apply_requested(
+    fn apply_requested<'a>(
         &mut self,
         key: Option<RequestKey>,
-        command: &ClientCommand,
-        context: &mut ApplyContext<'_>,
+        command: &'a ClientCommand,
+        context: &mut ApplyContext<'a>,
     ) -> Result<Outcome, Refusal> {
         let ClientCommand::Requested(request) = command else {
             return self.apply_keyed(key, command, context);
         };
         self.check_right(request)?;
+        context.by = Some(&request.by);
         let is_repeated = key.is_some_and(|key| self.keys.is_known(key));
         // Before the change, which may remove the node, token or user.
         let described = self.describe(request.command.bare());

@@ -1,5 +1,7 @@
 //! The assets of all workspaces, by kind, name and version. Their definitions are opaque to the core.
 
+mod owners;
+
 use super::names::check_name;
 use crate::asset::{AssetKey, AssetKind, KeptBlob, LATEST, Labels};
 use crate::command::{AssetChange, AssetCommand, ExpectedAsset, Outcome};

@@ -124,6 +124,17 @@ pub struct CostLedger {
 }
 
 impl CostLedger {
+    pub(super) fn rename_owner(&mut self, from: &str, to: &str) {
+        for day in Arc::make_mut(&mut self.days).values_mut() {
+            let keys: Vec<CostKey> = day.keys().filter(|key| &*key.user == from).cloned().collect();
+            for key in keys {
+                let day = Arc::make_mut(day);
+                let parts = day.remove(&key).unwrap_or_default();
+                *day.entry(CostKey { user: to.into(), ..key }).or_default() += parts;
+            }
+        }
+    }
+
     /// Each entry, with the start of its day in UTC.
     pub fn days(&self) -> impl Iterator<Item = (WallMicros, &CostKey, CostParts)> {
         self.days.iter().flat_map(|(day, all)| all.iter().map(|(key, parts)| (*day, key, *parts)))

@@ -58,6 +58,9 @@ pub struct Pool {
     /// Only in a pool of unequal machines: how many nodes have each size.
     #[serde(default)]
     pub sizes: Option<BTreeMap<Resources, u32>>,
+    /// The API that has created the pool, if that API deletes its pools together with something else.
+    #[serde(default)]
+    pub origin: Option<String>,
 }
 
 impl Pool {
@@ -80,6 +83,7 @@ impl Pool {
             teams: BTreeMap::new(),
             last_end: Millis::default(),
             sizes: None,
+            origin: None,
         }
     }
 

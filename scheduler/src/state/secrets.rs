@@ -24,6 +24,9 @@ pub struct Secret {
     pub value: Vec<u8>,
     /// The leader's wall clock when the value was stored.
     pub set: WallMicros,
+    /// The user who stored the first value. A secret of an earlier release has none, and every contributor may change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 impl Secrets {
@@ -81,12 +84,37 @@ impl Secrets {
         let count = known.filter(|known| !known.contains_key(name)).map_or(0, BTreeMap::len);
         check_limit("the number of secrets in a workspace", count as u64 + 1, agreed::SECRETS as u64)?;
         self.set_key(key)?;
-        let secret = Secret { value: value.to_vec(), set: wall };
+        let owner = self.get(workspace, name).and_then(|known| known.owner.clone());
+        let secret = Secret { value: value.to_vec(), set: wall, owner };
         Arc::make_mut(&mut self.by_workspace)
             .entry(workspace.into())
             .or_default()
             .insert(name.into(), secret);
         Ok(())
+    }
+
+    pub(crate) fn set_owner(&mut self, workspace: &str, name: &str, owner: Option<&str>) {
+        let secrets = Arc::make_mut(&mut self.by_workspace).get_mut(workspace);
+        if let Some(secret) = secrets.and_then(|secrets| secrets.get_mut(name)) {
+            secret.owner = owner.map(str::to_owned);
+        }
+    }
+
+    /// Refuses a contributor's change of another user's secret.
+    pub(crate) fn check_owner(&self, user: &str, workspace: &str, name: &str) -> Result<(), Refusal> {
+        match self.get(workspace, name).and_then(|secret| secret.owner.clone()) {
+            Some(owner) if owner != user => {
+                Err(Refusal::NotTheOwner { what: format!("secret {name}"), owner, workspace: workspace.to_owned() })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str) {
+        let all = Arc::make_mut(&mut self.by_workspace).values_mut().flat_map(BTreeMap::values_mut);
+        for secret in all.filter(|secret| secret.owner.as_deref() == Some(from)) {
+            secret.owner = Some(to.to_owned());
+        }
     }
 
     pub(crate) fn delete(&mut self, workspace: &str, name: &str) -> Result<(), Refusal> {

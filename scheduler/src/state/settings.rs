@@ -48,6 +48,16 @@ impl SettingsOfRuns {
         self.begin(next, rest);
     }
 
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str) {
+        let owned = self.iter().filter(|(_, settings)| settings.owner.as_deref() == Some(from));
+        let entries: Vec<RunId> = owned.map(|(run, _)| run).collect();
+        for run in entries {
+            if let Some(settings) = self.0.get_mut(&run) {
+                Arc::make_mut(settings).owner = Some(to.to_owned());
+            }
+        }
+    }
+
     /// Makes these settings hold from `run` on, up to the next entry.
     fn begin(&mut self, run: RunId, settings: JobSettings) {
         self.0.remove(&run);

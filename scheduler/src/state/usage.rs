@@ -44,6 +44,14 @@ impl UsageByMonth {
         self.0.is_empty()
     }
 
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str) {
+        let keys: Vec<UsageKey> = self.0.keys().filter(|key| &*key.user == from).cloned().collect();
+        for key in keys {
+            let used = Arc::make_mut(&mut self.0).remove(&key).unwrap_or_default();
+            self.add(UsageKey { user: to.into(), ..key }, used);
+        }
+    }
+
     pub(crate) fn add(&mut self, key: UsageKey, used: Used) {
         let all = Arc::make_mut(&mut self.0);
         all.entry(key).or_default().add(used);

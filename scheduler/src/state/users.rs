@@ -68,6 +68,65 @@ impl Users {
         }
     }
 
+    /// Refuses a `manager` who does not own the [home](User::home) of the user `name`. Only an owner of the cluster manages a
+    /// user who has no home, or a role for the whole cluster.
+    ///
+    /// # Errors
+    /// Where `manager` lacks the role `owner`.
+    pub fn check_manages(&self, manager: &str, name: &str) -> Result<(), Refusal> {
+        let home = self.get(name).filter(|user| user.roles.cluster.is_none()).map(User::home).unwrap_or_default();
+        if home.is_empty() {
+            return self.check_owns(manager, None);
+        }
+        home.iter().try_for_each(|workspace| self.check_owns(manager, Some(workspace)))
+    }
+
+    /// Refuses a user who is no owner of a workspace, or of the whole cluster.
+    ///
+    /// # Errors
+    /// The role that the user lacks.
+    pub fn check_owns(&self, user: &str, workspace: Option<&str>) -> Result<(), Refusal> {
+        let role = AccessRole::Owner;
+        if self.role(user, workspace) >= Some(role) {
+            return Ok(());
+        }
+        Err(Refusal::NotAllowed { user: user.to_owned(), role, workspace: workspace.map(str::to_owned) })
+    }
+
+    /// The workspaces in which the user `name` loses the role if `manager` replaces the token. The manager gets to see the
+    /// token, so it must open no workspace that the manager does not own.
+    pub fn roles_lost_with_token(&self, manager: &str, name: &str) -> Vec<String> {
+        let user = self.get(name).filter(|_| manager != name);
+        let workspaces = user.into_iter().flat_map(|user| user.roles.workspaces.keys());
+        workspaces.filter(|workspace| self.check_owns(manager, Some(workspace)).is_err()).cloned().collect()
+    }
+
+    /// Sets the home after a change of roles. A user who has roles only elsewhere has moved there.
+    pub(crate) fn set_home(&mut self, name: &str, mut home: BTreeSet<String>) -> Result<(), Refusal> {
+        let user = self.user_mut(name)?;
+        if !user.roles.workspaces.is_empty() {
+            home.retain(|workspace| user.roles.workspaces.contains_key(workspace));
+        }
+        user.home = home;
+        Ok(())
+    }
+
+    /// Lets the runs that have passed from the owner `from` to `to` keep their Unix user.
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str, unix_user: Option<&str>) {
+        if let Some(unix_user) = unix_user {
+            Arc::make_mut(&mut self.unix_users).insert(to.to_owned(), unix_user.to_owned());
+        }
+        let unmapped = Arc::make_mut(&mut self.unmapped);
+        if let Some(last) = unmapped.remove(from) {
+            unmapped.insert(to.to_owned(), last);
+        }
+    }
+
+    /// Forgets the Unix users of the owners for which `is_needed` is false.
+    pub(crate) fn retain_unix_users(&mut self, is_needed: &dyn Fn(&str) -> bool) {
+        Arc::make_mut(&mut self.unix_users).retain(|owner, _| is_needed(owner));
+    }
+
     pub(crate) fn change(&mut self, change: &UserChange, wall: WallMicros) -> Result<(), Refusal> {
         match change {
             UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime } => {
@@ -78,6 +137,7 @@ impl Users {
                     created: wall,
                     requests_per_second: *requests_per_second,
                     expires: expiry(wall, *lifetime),
+                    home: BTreeSet::new(),
                 };
                 let added = self.add(name, user);
                 let added = added.and_then(|()| match unix_user {

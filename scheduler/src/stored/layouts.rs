@@ -4,6 +4,7 @@
 //! the cluster. So a value is written only up to its last field that says something. A type with a single later field
 //! needs no line here: `skip_serializing_if` does the same.
 
+use crate::access::User;
 use crate::job::JobSettings;
 use crate::message::Assignment;
 use crate::state::State;
@@ -62,6 +63,12 @@ layout!(Pool always {
 } then {
     last_end if last_end.0 != 0,
     sizes if sizes.is_some(),
+    origin if origin.is_some(),
+});
+
+layout!(User always { token, roles, created, requests_per_second } then {
+    expires if expires.is_some(),
+    home if !home.is_empty(),
 });
 
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {

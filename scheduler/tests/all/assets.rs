@@ -19,7 +19,7 @@ fn entry(command: Command) -> Entry {
     Entry { now: Millis(5), wall: WallMicros(7), commands: vec![command] }
 }
 
-fn ask_with(state: &mut State, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
+pub(crate) fn ask_with(state: &mut State, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
     state.apply(state.applied() + 1, &entry(Command::Client { key, command })).replies.remove(0).1
 }
 
@@ -171,7 +171,7 @@ fn every_change_needs_the_role_of_its_kind_and_is_audited() {
     );
 }
 
-fn raise(state: &mut State, to: u32) {
+pub(crate) fn raise(state: &mut State, to: u32) {
     let card = ControllerCard { supports: to, ..ControllerCard::default() };
     let seen = Command::Observed(Observation::ControllerSeen { id: ControllerId(1), card });
     for command in [seen, Command::Plan(PlanCommand::RaiseVersion { to })] {

@@ -18,11 +18,11 @@ use tidegate_scheduler::{Outcome, Refusal, State};
 
 const DONE: Result<Outcome, Refusal> = Ok(Outcome::Done);
 
-fn by(user: &str, command: ClientCommand) -> ClientCommand {
+pub(crate) fn by(user: &str, command: ClientCommand) -> ClientCommand {
     command.requested_by(Some(Requester { user: user.into(), from: "10.0.0.9".into() }))
 }
 
-fn add(
+pub(crate) fn add(
     name: &str,
     token: u8,
     cluster: Option<AccessRole>,
@@ -291,6 +291,32 @@ fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
     assert_eq!(cluster.execute(by("admin", remove)), DONE);
     let (_, fence) = cluster.attempt_of("mapped");
     assert_eq!(cluster.core.state().assignment(fence).unwrap().unix_user.as_deref(), Some("ann"));
+}
+
+#[test]
+fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
+    let mut cluster = lab();
+    assert_eq!(cluster.execute(by("admin", map("contributor", Some("ann")))), DONE);
+    for (node, name) in [(1, "ended"), (2, "open")] {
+        assert!(cluster.execute(submit("contributor", name)).is_ok());
+        cluster.run_effects();
+        cluster.boot(NodeId(node));
+        cluster.run_effects();
+    }
+    let (node, fence) = cluster.attempt_of("ended");
+    cluster.end(node, fence, End::Succeeded);
+    let remove = ClientCommand::ChangeUser(UserChange::Remove { name: "contributor".into() });
+    let again = add("contributor", 20, None, &[("default", AccessRole::Contributor)]);
+    for command in [remove, again, map("contributor", Some("ben"))] {
+        assert_eq!(cluster.execute(by("admin", command)), DONE);
+    }
+    let (_, fence) = cluster.attempt_of("open");
+    let state = cluster.core.state();
+    assert_eq!(state.assignment(fence).unwrap().unix_user.as_deref(), Some("ann"));
+    assert!(state.may_enter("contributor", "default", "open").is_err());
+    let (key, used) = state.usage().pop_first().unwrap();
+    assert!(key.user.starts_with("contributor~") && used.attempts == 2, "{key:?} {used:?}");
+    assert_eq!(state.users().role(&key.user, Some("default")), None, "the run's token has no rights");
 }
 
 #[test]

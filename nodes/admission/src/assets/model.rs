@@ -14,10 +14,6 @@ use tidegate_spec::{DataKind, DataPath, ModelChoice};
 pub const ALIAS: &str = "alias.";
 /// Begins the key of a tag.
 pub const TAG: &str = "tag.";
-/// The user who added a version, or who created a model. Only the server sets it.
-pub const AUTHOR: &str = "user.author";
-/// The author of a model's first version, once a version was deleted. Only the server sets it.
-pub const OWNER: &str = "user.owner";
 pub const STAGE: &str = "stage";
 pub const DESCRIPTION: &str = "description";
 /// The stages of MLflow. A version without the label is in the first.
@@ -74,12 +70,6 @@ pub fn labels_below<'a>(labels: &'a Labels, prefix: &'a str) -> impl Iterator<It
 /// The stage that a version is in.
 pub fn stage(version: &AssetVersion) -> &str {
     version.labels.get(STAGE).map_or(STAGES[0], String::as_str)
-}
-
-/// The user who registered a model's first version; before that, the one who created it.
-pub fn owner(model: &Asset) -> Option<&String> {
-    let first = model.versions().first().map_or(model.labels(), |first| &first.labels);
-    model.labels().get(OWNER).or(first.get(AUTHOR))
 }
 
 /// Versions of models are numbers.

@@ -40,10 +40,14 @@ impl Controller {
         value: &str,
     ) -> Result<(), SecretError> {
         let (sealing, wrapped) = self.sealing_key().await?;
-        let value = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
-        let set = ClientCommand::SetSecret { workspace, name, key: wrapped, value };
-        self.ask_leader(Some(key), set.requested_by(requester)).await?;
-        Ok(())
+        let sealed = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
+        let set = ClientCommand::SetSecret { workspace: workspace.clone(), name: name.clone(), key: wrapped, value: sealed };
+        let Err(refusal) = self.ask_leader(Some(key), set.requested_by(requester)).await else { return Ok(()) };
+        // Colleagues apply the same files, and the core cannot see that a value stays the same. The answer tells a contributor
+        // nothing that a run could not read.
+        let is_unchanged = matches!(refusal, Refusal::NotTheOwner { .. })
+            && self.secret(&workspace, &name).await?.is_some_and(|stored| stored.0 == value);
+        if is_unchanged { Ok(()) } else { Err(refusal.into()) }
     }
 
     /// The key of all secrets, and its encrypted form. If the state has none, this is a new one for a command to store.

@@ -5,6 +5,7 @@ pub(crate) mod data;
 mod document;
 pub(crate) mod endpoints;
 pub(crate) mod models;
+pub(crate) mod owners;
 mod route;
 pub(crate) mod schedules;
 pub(crate) mod webhooks;
@@ -18,7 +19,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
-use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, STAGES, TAG, labels_below};
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -36,9 +37,8 @@ async fn list(
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
     let mut views = Vec::new();
     for (name, asset) in assets.of_kind(&workspace, kind.rules) {
-        views.extend(
-            asset.versions().iter().map(|version| view(&workspace, kind.rules, name, asset, version)),
-        );
+        let key = AssetKey::new(&workspace, kind.rules, name);
+        views.extend(asset.versions().iter().map(|version| view(&assets, &key, asset, version)));
     }
     if kind.rules == AssetKind::DATASTORE {
         views.retain(|view| view.latest);
@@ -100,10 +100,10 @@ async fn put(
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
-    models::owners::sign(&app, &caller, &asset, &version).await?;
+    owners::sign(&app, &caller, &asset, &version).await?;
     if differ(&app, &asset, &version, &labels).await? {
         let change = AssetChange::Label { version: Some(version.clone()), labels };
-        models::owners::permit(&app, &caller, &asset, &change).await?;
+        owners::permit(&app, &caller, &asset, &change).await?;
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
     schedules::drop_earlier(&app, &asset).await?;
@@ -132,11 +132,9 @@ async fn dry_run(
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
-    let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
-    let is_replaced_store = asset.kind == AssetKind::DATASTORE && version != "1";
-    let replaces =
-        !known && (is_replaced_store || schedules::check_owner(&app, &caller, &asset).await?.is_some());
-    let replaces = replaces || !known && batch::exists(&app, &asset).await?;
+    let trial = app.try_out(&caller, command(asset.clone(), change)).await?;
+    let (version, known) = added(trial.outcome)?;
+    let replaces = !known && schedules::ONE_VERSION.contains(&asset.kind) && trial.before.assets().find(&asset).is_some();
     let effect = if !known && !replaces {
         PutEffect::Created
     } else if replaces || differ(&app, &asset, &version, &labels).await? {
@@ -164,11 +162,10 @@ async fn delete(
         );
         return Err(endpoints::apply::conflict(why));
     }
-    schedules::check_owner(&app, &caller, &asset).await?;
-    batch::before_delete(&app, &caller, key, &asset).await?;
     data::check_changeable(&asset)?;
     let change = AssetChange::Delete { version: Some(version) };
-    models::owners::permit(&app, &caller, &asset, &change).await?;
+    owners::permit(&app, &caller, &asset, &change).await?;
+    batch::before_delete(&app, &caller, key, &asset).await?;
     app.ask(&caller, key, command(asset, change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -215,16 +212,17 @@ fn find(state: &State, key: &AssetKey, version: &str) -> Result<AssetView, ApiEr
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
         description: found.labels.get(DESCRIPTION).cloned(),
-        ..view(&key.workspace, key.kind, &key.name, asset, found)
+        ..view(state.assets(), key, asset, found)
     })
 }
 
-fn view(workspace: &str, kind: AssetKind, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
+fn view(assets: &Assets, key: &AssetKey, asset: &Asset, version: &AssetVersion) -> AssetView {
+    let kind = key.kind;
     let is_model = kind == AssetKind::MODEL;
     AssetView {
-        name: name.to_owned(),
+        name: key.name.clone(),
         version: version.version.clone(),
-        workspace: workspace.to_owned(),
+        workspace: key.workspace.clone(),
         latest: asset.version(LATEST).is_some_and(|latest| latest.version == version.version),
         added_at: Timestamp::of(version.added),
         definition: [AssetKind::DATA, AssetKind::DATASTORE]
@@ -239,8 +237,8 @@ fn view(workspace: &str, kind: AssetKind, name: &str, asset: &Asset, version: &A
         stage: Some(model::stage(version)).filter(|stage| *stage != STAGES[0]).map(str::to_owned),
         tags: Default::default(),
         description: None,
-        author: version.labels.get(AUTHOR).cloned(),
-        owner: model::owner(asset).filter(|_| is_model).cloned(),
+        author: version.author(kind).map(str::to_owned),
+        owner: assets.owner(key).map(str::to_owned),
         lacks_files: is_model && model::stored(version).is_ok_and(|it| it.path.is_none()),
     }
 }

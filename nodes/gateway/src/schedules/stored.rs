@@ -107,7 +107,7 @@ impl StoredSchedule {
         ScheduleStatus {
             name: self.key.name.clone(),
             workspace: self.key.workspace.clone(),
-            owner: self.definition.owner.clone(),
+            owner: self.asset.owner(self.key.kind).unwrap_or_default().to_owned(),
             paused: self.is_paused(),
             unusable: self.unusable(controller),
             next_times: next.map(|time| self.trigger.local_text(time)).collect(),

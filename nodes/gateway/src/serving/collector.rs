@@ -5,14 +5,14 @@
 use super::samples::FILE_BYTES;
 use crate::app::App;
 use crate::problem::{ApiResult, internal};
-use crate::routes::assets::command;
+use crate::routes::assets::{added, command, owners};
 use crate::routes::mlflow::artifacts::{store_tree, tree_of};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_admission::{KINDS, SubmitPurpose};
 use tidegate_api::{AssetPut, format_wall};
 use tidegate_scheduler::access::SERVER_USER;
-use tidegate_scheduler::asset::{AssetKey, LATEST};
+use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
 use tidegate_store::tracking::StoredFile;
 use tokio::time::{Instant, sleep};
@@ -86,7 +86,11 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
     // Another controller may add its file at the same time.
     let expected = Some(asset.map_or(ExpectedAsset::Absent, |it| ExpectedAsset::Revision(it.revision())));
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
-    app.controller.ask_leader(None, put).await?;
+    let (version, _) = added(app.controller.ask_leader(None, put).await?)?;
+    // An error would store the same lines again.
+    if let Err(problem) = sign(app, key, version).await {
+        tracing::warn!(data = key.name, reason = problem.detail, "a version of collected requests has no author");
+    }
     if replaced.is_some()
         && let Err(refusal) = app
             .controller
@@ -96,4 +100,16 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
         tracing::warn!(data = key.name, %refusal, "an earlier version of collected requests stays");
     }
     Ok(())
+}
+
+/// Gives a version to the owner of the endpoint that has collected it, or to the server's user if the endpoint is gone.
+async fn sign(app: &App, key: &AssetKey, version: String) -> ApiResult<()> {
+    let table = app.serving.table();
+    let mut deployments = table.deployments.values().map(|deployment| &deployment.stored);
+    let collecting = deployments.find(|stored| {
+        stored.key.workspace == key.workspace && stored.collected_data().as_ref() == Some(&key.name)
+    });
+    let endpoint = collecting.and_then(|deployment| table.endpoints.get(&deployment.endpoint));
+    let owner = endpoint.map_or(SERVER_USER, |endpoint| endpoint.stored.owner.as_str());
+    owners::label(app, key, Some(version), (AUTHOR, owner)).await
 }

@@ -38,7 +38,7 @@ impl StoredEndpoint {
         Ok(StoredEndpoint {
             key: key.clone(),
             asset: asset.clone(),
-            owner: keys["owner"].as_str().unwrap_or_default().to_owned(),
+            owner: asset.owner(key.kind).unwrap_or_default().to_owned(),
             spec: EndpointSpec::from_json(&keys).map_err(internal)?,
             traffic: label(asset, TRAFFIC)?,
             mirror: label(asset, MIRROR)?,

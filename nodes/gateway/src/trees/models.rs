@@ -5,7 +5,7 @@ use super::results::output_of;
 use super::sweep::best_trial;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
-use crate::routes::assets::{added, command, data, models};
+use crate::routes::assets::{added, command, data, models, owners};
 use serde_json::json;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
 use tidegate_api::AssetPut;
@@ -75,6 +75,6 @@ pub(super) async fn register(
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
     let (version, _) = added(outcome)?;
-    models::owners::sign(app, &caller, &key, &version).await?;
+    owners::sign(app, &caller, &key, &version).await?;
     Ok(format!("registered as model {}:{version}", wanted.name))
 }

@@ -9,7 +9,7 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{ApiResult, internal, not_found};
-use crate::routes::assets::{added, command, data, models};
+use crate::routes::assets::{added, command, data, models, owners};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -134,5 +134,5 @@ async fn register(
         app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
-    models::owners::sign(app, caller, &key, &added(outcome)?.0).await
+    owners::sign(app, caller, &key, &added(outcome)?.0).await
 }

@@ -15,6 +15,7 @@ mod keys;
 mod machines;
 mod many_runs;
 mod models;
+mod owners;
 mod request_log;
 mod roles;
 mod route_table;

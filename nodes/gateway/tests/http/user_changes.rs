@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
 
 /// Sends requests with a user's token.
-struct UserClient<'a> {
+pub(crate) struct UserClient<'a> {
     server: &'a TestGateway,
-    token: String,
+    pub(crate) token: String,
 }
 
 impl<'a> UserClient<'a> {
@@ -16,17 +16,17 @@ impl<'a> UserClient<'a> {
         UserClient { server, token: TOKEN.to_owned() }
     }
 
-    fn new(server: &'a TestGateway, name: &str, role: &str, workspace: &str) -> UserClient<'a> {
+    pub(crate) fn new(server: &'a TestGateway, name: &str, role: &str, workspace: &str) -> UserClient<'a> {
         let made = server.post("/users", &json!({"name": name, "role": role, "workspaces": [workspace]}));
         UserClient::of(server, &made.json())
     }
 
-    fn of(server: &'a TestGateway, made: &Value) -> UserClient<'a> {
+    pub(crate) fn of(server: &'a TestGateway, made: &Value) -> UserClient<'a> {
         UserClient { server, token: made["token"].as_str().unwrap_or_else(|| panic!("{made}")).to_owned() }
     }
 
     /// `line` is a method and a path.
-    fn send(&self, line: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn send(&self, line: &str, body: &Value) -> (u16, Value) {
         self.send_as(&format!("{:x}", rand::random::<u128>()), line, body)
     }
 
@@ -44,7 +44,7 @@ impl<'a> UserClient<'a> {
         (status, if body.is_empty() { Value::Null } else { serde_json::from_str(body).unwrap() })
     }
 
-    fn get(&self, path: &str) -> (u16, Value) {
+    pub(crate) fn get(&self, path: &str) -> (u16, Value) {
         self.send(&format!("GET {path}"), &Value::Null)
     }
 }

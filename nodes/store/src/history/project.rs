@@ -85,6 +85,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
         | What::QuotaSet { .. } => at.event(None, None, event),
         What::Node { node, .. } => at.event(None, Some(*node), event),
         What::Forgotten { runs } => runs.iter().try_for_each(|run| at.forgotten(*run)),
+        What::OwnerRenamed { from, to } => at.owner_renamed(from, to),
         What::Tracked(batch) => return tracking::write_batch(db, position, event, batch),
     }?;
     Ok(None)
@@ -99,6 +100,11 @@ struct EventWriter<'a> {
 }
 
 impl EventWriter<'_> {
+    fn owner_renamed(&self, from: &str, to: &str) -> SqlResult {
+        let rename = "UPDATE OR FAIL tracked SET owner = ?2, changed = ?3 WHERE owner = ?1";
+        self.db.execute(rename, (from, to, self.index)).map(drop)
+    }
+
     fn submitted(&self, run: RunId, pool: &str, submit: &Submit) -> SqlResult {
         let labels::RunLabels { display_name, tags } = labels::read(&submit.body);
         // A copy without the body, which may have 64 KiB.

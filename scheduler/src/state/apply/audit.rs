@@ -123,6 +123,7 @@ impl State {
             | ClientCommand::JoinController { .. }
             | ClientCommand::RemoveController { .. }
             | ClientCommand::TakeOver
+            | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::JoinMachine(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
@@ -219,6 +220,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
+        ClientCommand::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),
         ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
         ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
         ClientCommand::Asset(command) => describe_asset(command),

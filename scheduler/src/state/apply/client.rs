@@ -38,6 +38,7 @@ impl State {
             ClientCommand::DeletePool { workspace, pool, force } => {
                 self.delete_pool(workspace, pool, *force, context)
             }
+            ClientCommand::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
             ClientCommand::AddController { voter, replaces } => {
                 self.add_controller(*voter, *replaces, context)
             }
@@ -61,14 +62,14 @@ impl State {
             }
             ClientCommand::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
             ClientCommand::SetSecret { workspace, name, key, value } => {
-                self.set_secret((workspace, name), key, value)
+                self.set_secret((workspace, name), key, value, context.user())
             }
             ClientCommand::DeleteSecret { workspace, name } => {
                 self.secrets.delete(workspace, name).map(|()| Outcome::Done)
             }
-            ClientCommand::Asset(command) => self.change_asset(command, self.applied),
+            ClientCommand::Asset(command) => self.change_asset(command, self.applied, context.user()),
             ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
-                command.asset().map_or(Ok(Outcome::Done), |change| self.change_environment(&change))
+                command.asset().map_or(Ok(Outcome::Done), |asset| self.change_environment(&asset, context))
             }
             ClientCommand::Rental(command) => self.apply_rental(command, context),
             ClientCommand::Configure(command) => self.configure_and_note(command, context),
@@ -82,7 +83,7 @@ impl State {
             ClientCommand::RevokeMachine { node } => self.revoke_machine(*node, context),
             ClientCommand::MachineStopped { node } => self.machine_stopped(*node, context),
             ClientCommand::Requested(request) => self.apply_client(&request.command, context),
-            ClientCommand::ChangeUser(change) => self.change_user(change),
+            ClientCommand::ChangeUser(change) => self.change_user(change, context),
             ClientCommand::Act(act) => self.permit(act),
             ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
             ClientCommand::TakeOver => Ok(self.take_over()),
@@ -95,16 +96,24 @@ impl State {
         self.submit(submit, &before.unwrap_or_default(), context)
     }
 
-    fn set_secret(&mut self, (workspace, name): (&str, &str), key: &[u8], value: &[u8]) -> CommandReply {
+    fn set_secret(&mut self, (workspace, name): (&str, &str), key: &[u8], value: &[u8], user: Option<&str>) -> CommandReply {
         check_name("workspace", workspace)?;
         check_name("name of a secret", name)?;
+        let is_new = self.secrets.get(workspace, name).is_none();
         self.secrets.set(workspace, name, key, value, self.wall)?;
+        if is_new && self.version >= version::OWNERS {
+            self.secrets.set_owner(workspace, name, user);
+        }
         self.workspace_or_new(workspace);
         Ok(Outcome::Done)
     }
 
-    fn change_asset(&mut self, command: &AssetCommand, revision: u64) -> CommandReply {
-        let outcome = self.assets.apply(command, revision, self.wall)?;
+    fn change_asset(&mut self, command: &AssetCommand, revision: u64, user: Option<&str>) -> CommandReply {
+        let outcome = if self.version >= version::OWNERS {
+            self.assets.apply_as(user, command, revision, self.wall)?
+        } else {
+            self.assets.apply(command, revision, self.wall)?
+        };
         self.workspace_or_new(&command.key.workspace);
         if command.key.kind == AssetKind::WEBHOOK && !matches!(outcome, Outcome::Asset { known: true, .. }) {
             self.follow_webhook(command);
@@ -113,9 +122,9 @@ impl State {
     }
 
     /// Applies a command of machine version 2, which has no revisions and another reply.
-    fn change_environment(&mut self, command: &AssetCommand) -> CommandReply {
+    fn change_environment(&mut self, command: &AssetCommand, context: &ApplyContext<'_>) -> CommandReply {
         let revision = if self.version < version::ASSETS { 0 } else { self.applied };
-        Ok(match self.change_asset(command, revision)? {
+        Ok(match self.change_asset(command, revision, context.user())? {
             Outcome::Asset { version, known } => Outcome::Environment { version, known },
             other => other,
         })
@@ -376,6 +385,14 @@ impl State {
             context.touch(IndexUpdate::Order(id));
         }
         Ok(id)
+    }
+
+    fn set_origin(&mut self, workspace: &str, name: &str, origin: &str) -> CommandReply {
+        check_name("origin of a pool", origin)?;
+        let id = self.workspace(workspace).and_then(|workspace| Some(self.find_pool(workspace, name)?.0));
+        let pool = id.and_then(|id| self.pools.get_mut(&id));
+        pool.ok_or_else(|| Refusal::UnknownPool(name.to_owned()))?.origin = Some(origin.to_owned());
+        Ok(Outcome::Done)
     }
 
     /// Charges the nodes of a pool to another account.

@@ -2,7 +2,8 @@
 
 use super::State;
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
-use crate::command::{ClientCommand, Outcome, RentalCommand, UserRequest};
+use crate::asset::AssetKey;
+use crate::command::{AssetChange, ClientCommand, RentalCommand, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
 use crate::machine::Admits;
 use crate::refusal::Refusal;
@@ -20,7 +21,7 @@ struct Right<'a> {
 }
 
 impl State {
-    /// Refuses the request if the user lacks the role, or if the run belongs to another user.
+    /// Refuses the request if the user lacks the role, or if what it changes belongs to another user.
     pub(super) fn check_right(&self, request: &UserRequest) -> Result<(), Refusal> {
         let user = request.by.user.as_str();
         if let ClientCommand::ChangeUser(change) = &request.command {
@@ -29,7 +30,29 @@ impl State {
         if let ClientCommand::Act(Act::EnterRun { workspace, run, .. }) = &request.command {
             return self.may_enter(user, workspace, run);
         }
-        self.right(&request.command).map_or(Ok(()), |right| self.check_role(user, right))
+        self.right(&request.command).map_or(Ok(()), |right| self.check_role(user, right))?;
+        if self.version < version::OWNERS {
+            return Ok(());
+        }
+        if let ClientCommand::SetSecret { workspace, name, .. } | ClientCommand::DeleteSecret { workspace, name } =
+            request.command.bare()
+            && !self.is_operator(user, workspace)
+        {
+            return self.secrets.check_owner(user, workspace, name);
+        }
+        request.command.asset().map_or(Ok(()), |command| self.check_asset_owner(user, &command.key, &command.change))
+    }
+
+    /// Refuses a change that the asset's [ownership](crate::asset::Ownership) does not leave to this user.
+    ///
+    /// # Errors
+    /// Who owns the asset, or the version that would change.
+    pub fn check_asset_owner(&self, user: &str, key: &AssetKey, change: &AssetChange) -> Result<(), Refusal> {
+        if self.is_operator(user, &key.workspace) { Ok(()) } else { self.assets.check_owner(user, key, change) }
+    }
+
+    fn is_operator(&self, user: &str, workspace: &str) -> bool {
+        self.users.role(user, Some(workspace)) >= Some(AccessRole::Operator)
     }
 
     /// Refuses a user who may not start a command inside a run, or stay there.
@@ -86,7 +109,7 @@ impl State {
 
     /// Whether attempts of a user, in one run or in any, execute as a Unix user of their own. An attempt keeps the one with
     /// which it started.
-    fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
+    pub(super) fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
         let goes_on = |last: &Fence| {
             let earlier =
                 self.attempts().take_while(|(fence, _)| fence <= last).map(|(_, attempt)| attempt.slot.run);
@@ -95,34 +118,9 @@ impl State {
         self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(goes_on)
     }
 
-    /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
-    pub(super) fn change_user(&mut self, change: &UserChange) -> Result<Outcome, Refusal> {
-        let owner = change.name();
-        let had = self.users.unix_user(owner).is_some();
-        self.users.change(change, self.wall)?;
-        if had && self.users.unix_user(owner).is_none() && self.version >= version::FORMER_UNIX_USERS {
-            self.note_unmapped(owner);
-        }
-        Ok(Outcome::Done)
-    }
-
-    fn note_unmapped(&mut self, owner: &str) {
-        let mut unmapped = (*self.users.unmapped).clone();
-        unmapped.retain(|name, _| self.has_unix_user(name, None));
-        let own = self.attempts().filter(|(_, attempt)| self.owner(attempt.slot.run) == owner);
-        unmapped.extend(own.last().map(|(last, _)| (owner.to_owned(), last)));
-        self.users.unmapped = unmapped.into();
-    }
-
-    /// Refuses a change of another user, unless the requester owns all that the other has a role for.
+    /// Refuses a change of another user, unless the requester owns the workspaces that the change concerns.
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
-        let owns = |scope: Option<&str>| {
-            if self.users.role(user, scope) >= Some(AccessRole::Owner) {
-                Ok(())
-            } else {
-                Err(not_allowed(user, AccessRole::Owner, scope))
-            }
-        };
+        let owns = |scope: Option<&str>| self.users.check_owns(user, scope);
         match change {
             // The holder of the new token gets the rights of a Unix user on all machines.
             UserChange::Add { name, .. } | UserChange::SetToken { name, .. }
@@ -139,11 +137,7 @@ impl State {
                 Ok(())
             }
             UserChange::SetToken { name, .. } | UserChange::Remove { name } => {
-                let Some(changed) = self.users.get(name).filter(|known| known.roles.highest().is_some())
-                else {
-                    return owns(None);
-                };
-                changed.roles.scopes().try_for_each(owns)
+                self.users.check_manages(user, name)
             }
             UserChange::Add { .. }
             | UserChange::SetRate { .. }
@@ -180,6 +174,7 @@ impl State {
                 within(AccessRole::Operator, &settings.workspace)
             }
             ClientCommand::DeletePool { workspace, .. }
+            | ClientCommand::SetPoolOrigin { workspace, .. }
             | ClientCommand::DrainPool { workspace, .. }
             | ClientCommand::ResumePool { workspace, .. } => within(AccessRole::Operator, workspace),
             ClientCommand::SetSecret { workspace, .. }

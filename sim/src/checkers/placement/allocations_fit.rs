@@ -156,6 +156,7 @@ impl Checker for AllocationsFit {
                 | What::Promoted { .. }
                 | What::ReportedLate { .. }
                 | What::Tracked(_)
+                | What::OwnerRenamed { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }

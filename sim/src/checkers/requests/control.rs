@@ -72,6 +72,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => {
             return Err(format!("{command:?} is judged elsewhere"));

@@ -82,6 +82,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }

@@ -81,6 +81,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }

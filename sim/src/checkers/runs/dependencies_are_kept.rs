@@ -162,6 +162,7 @@ impl DependenciesAreKept {
             | What::Promoted { .. }
             | What::ReportedLate { .. }
             | What::Tracked(_)
+            | What::OwnerRenamed { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

@@ -86,6 +86,7 @@ impl HoldsAreKept {
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
             | ClientCommand::TakeOver
+            | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}
         }

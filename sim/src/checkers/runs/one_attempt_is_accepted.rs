@@ -107,6 +107,7 @@ impl Checker for OneAttemptIsAccepted {
                 | What::Promoted { .. }
                 | What::ReportedLate { .. }
                 | What::Tracked(_)
+                | What::OwnerRenamed { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }

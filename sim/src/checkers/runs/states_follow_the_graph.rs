@@ -207,6 +207,7 @@ impl StatesFollowTheGraph {
             | What::Promoted { .. }
             | What::ReportedLate { .. }
             | What::Tracked(_)
+            | What::OwnerRenamed { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

@@ -179,6 +179,7 @@ impl TriesAreCounted {
             | What::Promoted { .. }
             | What::ReportedLate { .. }
             | What::Tracked(_)
+            | What::OwnerRenamed { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

@@ -232,6 +232,13 @@ impl UserTokenArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let wanted = self.expires.unwrap_or_default();
         let made = client.create_user_token(&self.name, &wanted)?;
+        if made.revoked_roles.is_some() {
+            note(format_args!(
+                "warning: {} has lost the roles in workspaces that you do not own, because this token would open them to you; \
+                 their owners can grant the roles again",
+                made.name
+            ));
+        }
         if wanted.ttl_s.is_some() && made.expires_at.is_none() {
             note(
                 "warning: this token never expires, because the server runs an earlier release; upgrade it, and make another",

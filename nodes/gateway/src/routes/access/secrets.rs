@@ -27,6 +27,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
                 name: name.to_owned(),
                 workspace: workspace.clone(),
                 set_at: Timestamp::of(secret.set),
+                owner: secret.owner.clone(),
             };
             of.map(view).collect::<Vec<_>>()
         })

@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::{JsonBody, NamedFields};
 use crate::problem::{ApiError, ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::http::header;
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde::Deserialize;
@@ -38,15 +39,33 @@ pub(crate) struct RoleScope {
 }
 
 /// Lists the users with their roles.
-#[utoipa::path(operation_id = "list_users", tag = "users", responses(
-    (status = 200, description = "All users, without their tokens", body = Page<UserView>),
+///
+/// A user with a role for the cluster sees all. An owner of workspaces sees their members, and only the roles that hold there.
+/// Other users are refused.
+#[utoipa::path(operation_id = "list_users", tag = "users", params(WorkspaceQuery), responses(
+    (status = 200, description = "The users, without their tokens", body = Page<UserView>),
 ))]
 #[get("/api/v1/users")]
-pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
+pub(crate) async fn list(app: web::Data<App>, caller: Caller, scope: web::Query<WorkspaceQuery>) -> ApiResult {
     let users = app.controller.users();
+    if users.role(caller.user(), None).is_none() {
+        return Ok(HttpResponse::Ok().json(Page::whole(members(&users, &caller, scope.workspace.as_deref())?)));
+    }
     let server_user = (!users.is_revoked(&app.guard.server_token())).then(|| server_user(&users));
     let others = users.iter().filter_map(|(name, _)| view(&users, name));
     Ok(HttpResponse::Ok().json(Page::whole(server_user.into_iter().chain(others).collect::<Vec<_>>())))
+}
+
+/// The users who have a role or their home in a workspace that the caller owns: in the one that is named, or else in any.
+fn members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec<UserView>> {
+    let roles = users.get(caller.user()).into_iter().flat_map(|user| &user.roles.workspaces);
+    let highest = roles.max_by_key(|(_, role)| **role).map(|(workspace, _)| workspace.as_str());
+    users.check_owns(caller.user(), named.or(highest))?;
+    let is_listed = |workspace: &String| {
+        named.is_none_or(|named| named == workspace) && users.check_owns(caller.user(), Some(workspace)).is_ok()
+    };
+    let members = users.iter().filter(|(_, user)| user.roles.workspaces.keys().chain(&user.home()).any(is_listed));
+    Ok(members.filter_map(|(name, _)| view_for(caller, users, name)).collect())
 }
 
 /// Returns the user who sends the request.
@@ -115,7 +134,7 @@ pub(crate) async fn set_role(
         UserChange::SetRole { name: name.clone(), workspace, role: role.map(AccessRole::from) },
     )
     .await?;
-    answer(&app, &name).await
+    answer(&app, caller, &name).await
 }
 
 /// Limits how many requests a user sends.
@@ -132,7 +151,7 @@ pub(crate) async fn set_limit(
     let (name, RequestLimit { requests_per_second }) = (name.into_inner(), wanted.into_inner().0);
     check_rate(requests_per_second)?;
     change(&app, &caller, UserChange::SetRate { name: name.clone(), requests_per_second }).await?;
-    answer(&app, &name).await
+    answer(&app, caller, &name).await
 }
 
 /// Names the Unix user under which a user's runs execute.
@@ -150,12 +169,13 @@ pub(crate) async fn set_unix_user(
 ) -> ApiResult {
     let (name, UnixUserPut { unix_user }) = (name.into_inner(), wanted.into_inner().0);
     change(&app, &caller, UserChange::SetUnixUser { name: name.clone(), unix_user }).await?;
-    answer(&app, &name).await
+    answer(&app, caller, &name).await
 }
 
 /// Makes a new token for a user. The token before it is refused from then on.
 ///
-/// Users can do this for themselves, but only an owner makes a token that outlasts the one before.
+/// Users can do this for themselves, but only an owner makes a token that outlasts the one before. If another user makes the
+/// token, the user loses the roles in workspaces which that one does not own.
 #[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
     (status = 201, description = "The user's new token", body = UserToken),
 ))]
@@ -193,6 +213,7 @@ pub(crate) async fn make_token(
         (lifetime, false) => lifetime,
     };
     let set = |token| UserChange::SetToken { name: name.clone(), token, lifetime };
+    let lost = app.controller.users().roles_lost_with_token(caller.user(), &name).len() as u64;
     let made = new_token(&app, &caller, key, &name, set).await;
     let own_expiry = view(&app.controller.users(), caller.user()).and_then(|user| user.expires_at);
     match (made, own_expiry) {
@@ -203,7 +224,7 @@ pub(crate) async fn make_token(
             );
             Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
         }
-        (made, _) => made.map(secret),
+        (made, _) => Ok(secret(UserToken { revoked_roles: (lost > 0).then_some(lost), ..made? })),
     }
 }
 
@@ -235,11 +256,11 @@ async fn change(app: &App, caller: &Caller, change: UserChange) -> ApiResult<()>
     Ok(())
 }
 
-async fn answer(app: &App, name: &str) -> ApiResult {
+async fn answer(app: &App, caller: Caller, name: &str) -> ApiResult {
     let wanted = name.to_owned();
     let view = app.read(move |core| {
         let users = core.state().users();
-        view(users, &wanted).or_else(|| (wanted == SERVER_USER).then(|| server_user(users)))
+        view_for(&caller, users, &wanted).or_else(|| (wanted == SERVER_USER).then(|| server_user(users)))
     });
     let unknown = || Refusal::UnknownUser(name.to_owned());
     Ok(HttpResponse::Ok().json(view.await?.ok_or_else(unknown)?))
@@ -248,6 +269,20 @@ async fn answer(app: &App, name: &str) -> ApiResult {
 fn view(users: &Users, name: &str) -> Option<UserView> {
     let unix_user = users.unix_user(name).map(str::to_owned);
     Some(UserView { unix_user, ..UserView::of(name, users.get(name)?) })
+}
+
+/// What the caller may know of a user: the roles that hold in the caller's workspaces, and the rest only of the own team.
+fn view_for(caller: &Caller, users: &Users, name: &str) -> Option<UserView> {
+    if caller.user() == name || users.role(caller.user(), None).is_some() {
+        return view(users, name);
+    }
+    let mut shown = if users.check_manages(caller.user(), name).is_ok() {
+        view(users, name)?
+    } else {
+        UserView::with_roles(name, &users.get(name)?.roles)
+    };
+    shown.workspaces.retain(|workspace, _| users.check_owns(caller.user(), Some(workspace)).is_ok());
+    Some(shown)
 }
 
 fn server_user(users: &Users) -> UserView {
@@ -295,7 +330,7 @@ async fn new_token(
     let expires =
         app.read(move |core| core.state().users().get(&of).filter(|user| user.token == digest)?.expires);
     let expires_at = expires.await?.and_then(Timestamp::of);
-    Ok(UserToken { name: name.to_owned(), token, expires_at, cluster: None, workspaces: BTreeMap::new() })
+    Ok(UserToken { name: name.to_owned(), token, expires_at, cluster: None, workspaces: BTreeMap::new(), revoked_roles: None })
 }
 
 fn secret(token: UserToken) -> HttpResponse {

@@ -232,13 +232,6 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
     Ok(())
 }
 
-/// Whether this is a batch endpoint or deployment that a new definition would replace.
-pub(super) async fn exists(app: &App, asset: &AssetKey) -> ApiResult<bool> {
-    let key = asset.clone();
-    let is_stored = app.read(move |core| core.state().assets().find(&key).is_some()).await?;
-    Ok(is_stored && [ENDPOINT, DEPLOYMENT].contains(&asset.kind))
-}
-
 /// Makes a deployment the default of an endpoint that has none.
 pub(super) async fn after_put(
     app: &App,

@@ -199,7 +199,7 @@ pub(crate) async fn register_output(
         app.admission.admit_asset(caller.user(), &AdmittedKind::DATA, put, SubmitPurpose::Run).await?;
     let change = command(key.clone(), change).requested_by(caller.requester());
     let (version, _) = added(app.controller.ask_leader(None, change).await?)?;
-    super::models::owners::sign(app, caller, key, &version).await?;
+    super::owners::sign(app, caller, key, &version).await?;
     Ok(version)
 }
 

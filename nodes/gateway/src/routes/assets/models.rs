@@ -1,10 +1,9 @@
 //! What models have beyond other assets: files from runs, and aliases, stages and tags.
 
 pub(crate) mod inputs;
-pub(crate) mod owners;
 pub(crate) mod source;
 
-use super::{command, find, locate};
+use super::{command, find, locate, owners};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;

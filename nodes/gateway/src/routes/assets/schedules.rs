@@ -2,6 +2,7 @@
 
 use super::command;
 use super::models::inputs::pin_logged;
+use super::owners::require_owner;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -14,12 +15,15 @@ use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, Page, ScheduleStatus, ScheduleTriggered};
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
 
 /// Leaves room in the names of runs for the time.
 const NAME_LENGTH: usize = 200;
+
+/// The kinds of which a new version replaces the one before at once.
+pub(super) const ONE_VERSION: [AssetKind; 4] =
+    [AssetKind::SCHEDULE, AssetKind::BATCH_ENDPOINT, AssetKind::BATCH_DEPLOYMENT, AssetKind::DATASTORE];
 
 /// Lists the schedules of a workspace with their coming and their last times.
 #[utoipa::path(operation_id = "list_schedule_statuses", tag = "schedules", params(WorkspaceQuery), responses(
@@ -124,7 +128,7 @@ pub(crate) async fn remove(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let asset = key_of(&scope, &name);
-    check_owner(&app, &caller, &asset).await?;
+    require_owner(&app, &caller, &asset).await?;
     app.ask(&caller, key, command(asset, AssetChange::Delete { version: None })).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -147,30 +151,17 @@ async fn set_paused(
     paused: bool,
 ) -> ApiResult {
     // Resuming a schedule that is not paused would drop a time that is due.
-    if check_owner(app, caller, &asset).await?.is_some_and(|it| it.is_paused() != paused) {
+    if owned(app, caller, &asset).await?.is_some_and(|it| it.is_paused() != paused) {
         let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
         app.ask(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels })).await?;
     }
     answer(app, &asset).await
 }
 
-/// As with runs, only an operator changes the schedule of another user. Assets of other kinds pass.
-pub(super) async fn check_owner(
-    app: &App,
-    caller: &Caller,
-    asset: &AssetKey,
-) -> ApiResult<Option<StoredSchedule>> {
-    if asset.kind != AssetKind::SCHEDULE {
-        return Ok(None);
-    }
-    let schedule = StoredSchedule::load(&app.controller, asset).await?;
-    if let Some(owner) = schedule.as_ref().map(|it| &it.definition.owner).filter(|it| *it != caller.user()) {
-        app.require(caller, AccessRole::Operator, &asset.workspace).map_err(|mut problem| {
-            problem.0.detail = format!("schedule {} belongs to {owner}; {}", asset.name, problem.detail);
-            problem
-        })?;
-    }
-    Ok(schedule)
+/// A schedule that the caller may change, if it exists.
+async fn owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
+    require_owner(app, caller, asset).await?;
+    StoredSchedule::load(&app.controller, asset).await
 }
 
 /// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
@@ -183,7 +174,7 @@ pub(super) async fn complete(
     let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else {
         return Ok(());
     };
-    let is_new = check_owner(app, caller, asset).await?.is_none();
+    let is_new = owned(app, caller, asset).await?.is_none();
     let trigger = keys.get("trigger").and_then(|it| tidegate_spec::Trigger::from_json(it).ok());
     if is_new && trigger.is_some_and(|it| it.times_after(now(), now()).next().is_none()) {
         let why = "no time of this trigger is to come; check its days and its `end_time`";
@@ -267,9 +258,7 @@ fn overlay(value: &mut Value, over: Value) {
 /// Frees the content of the versions that an asset had before, if its kind keeps only one.
 pub(super) async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let single =
-        [AssetKind::SCHEDULE, AssetKind::BATCH_ENDPOINT, AssetKind::BATCH_DEPLOYMENT, AssetKind::DATASTORE];
-    let schedule = assets.find(asset).filter(|_| single.contains(&asset.kind));
+    let schedule = assets.find(asset).filter(|_| ONE_VERSION.contains(&asset.kind));
     for earlier in schedule.iter().flat_map(|it| it.versions().iter().rev().skip(1)) {
         let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
         match app.controller.ask_leader(None, command(asset.clone(), change)).await {

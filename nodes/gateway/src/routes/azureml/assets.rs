@@ -5,13 +5,13 @@ use super::references::{self, ANONYMOUS};
 use super::{ARCHIVED, is_listed, named, remove, resource, route, signed, text, written};
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
-use crate::routes::assets::models::{LabelChanges, owners};
-use crate::routes::assets::{await_outputs, command, locate};
+use crate::routes::assets::models::LabelChanges;
+use crate::routes::assets::{await_outputs, command, locate, owners};
 use crate::routes::parameters;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
-use tidegate_admission::model::{AUTHOR, DESCRIPTION, STAGE, TAG, labels_below, number};
+use tidegate_admission::model::{DESCRIPTION, STAGE, TAG, labels_below, number};
 use tidegate_api::Timestamp;
 use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -89,15 +89,8 @@ async fn show(call: ArmCall, kind: AssetKind) -> ApiResult {
 
 async fn archive(call: ArmCall, kind: AssetKind) -> ApiResult {
     let (assets, key) = read(&call, kind).await?;
-    let first = locate(&assets, &key, LATEST)?.0.versions().first().map(|first| first.version.clone());
-    // A model belongs to the author of its first version.
-    owners::permit(
-        &call.app,
-        &call.caller,
-        &key,
-        &AssetChange::Label { version: first, labels: archived(&call) },
-    )
-    .await?;
+    locate(&assets, &key, LATEST)?;
+    owners::require_owner(&call.app, &call.caller, &key).await?;
     label(&call, key, None, archived(&call)).await?;
     show(call, kind).await
 }
@@ -191,7 +184,7 @@ async fn view(call: &ArmCall, kind: Kinds, version: &AssetVersion) -> ApiResult<
     if kind.0 == AssetKind::MODEL {
         (more["stage"], more["jobName"]) = (stage(version).into(), keys["lineage"]["run"].clone());
     }
-    let author = version.labels.get(AUTHOR).map(String::as_str);
+    let author = version.author(kind.0);
     Ok(signed(
         body_of(call, kind, &version.version, keys, more),
         author,

@@ -9,12 +9,14 @@ use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_api::{NodeView, Page, PoolView, QuotaView, read_region};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::version;
 use tidegate_spec::BatchAiTranslation;
 use tokio::time::{Instant, sleep};
 
-pub(super) const RECORD: &str = "cluster";
-/// In a record: the pool is older than its cluster.
-pub(super) const WAS_THERE: &str = "wasPool";
+const RECORD: &str = "cluster";
+/// The origin of the pools that this API has created.
+const ORIGIN: &str = "batch-ai";
 /// Azure's `limit` where there is none.
 const UNLIMITED: i64 = -1;
 
@@ -68,7 +70,7 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
 /// A pool that exists keeps what the request does not name. So it may be of any provider.
 pub(super) async fn put(call: ArmCall) -> ApiResult {
     let name = name(&call, "name")?;
-    let (mut cluster, mut warnings) = needs::accepted(BatchAiTranslation::of_cluster(&call.body, name))?;
+    let (cluster, mut warnings) = needs::accepted(BatchAiTranslation::of_cluster(&call.body, name))?;
     workspaces::find(&call).await?;
     let known = if call.request.method() == Method::PATCH {
         Some(find(&call).await?)
@@ -90,24 +92,52 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     needs::send_with(&call, cluster.needs, &mut warnings, call.send(Method::PUT, &target, &file)).await?;
     let pool = find(&call).await?;
     if known.is_none() {
+        warnings.extend(note_origin(&call, &pool.name).await?);
         records::remove(&call, RECORD, &pool.name).await?;
-    } else if records::get(&call, RECORD, &pool.name).await?.is_none() {
-        cluster.shown[WAS_THERE] = true.into();
     }
     let mut view = view(&call, &pool, Some(records::put(&call, RECORD, &pool.name, &cluster.shown).await?));
     view["warnings"] = warnings.into();
     ok(view)
 }
 
+/// Marks a new pool as one that goes with its workspace. Returns a warning if the cluster cannot store that yet.
+async fn note_origin(call: &ArmCall, pool: &str) -> ApiResult<Option<String>> {
+    if call.app.read(|core| core.state().version()).await? < version::POOL_ORIGINS {
+        return Ok(Some(format!(
+            "a controller runs an earlier release, so deleting the workspace will not delete cluster {pool}; delete it by its name"
+        )));
+    }
+    let command = ClientCommand::SetPoolOrigin { workspace: call.workspace.clone(), pool: pool.to_owned(), origin: ORIGIN.to_owned() };
+    call.app.controller.ask_leader(None, command).await?;
+    Ok(None)
+}
+
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
-    remove(&call, name(&call, "name")?, true).await?;
+    remove(&call, name(&call, "name")?).await?;
     deleted()
 }
 
+/// Deletes the pools that this API has created in the workspace, and the records of all clusters.
+pub(super) async fn remove_own(call: &ArmCall) -> ApiResult<()> {
+    let workspace = call.workspace.clone();
+    let own = call.app.read(move |core| {
+        let pools = core.state().pools().map(|(_, pool)| pool);
+        let own = pools.filter(|pool| pool.settings.workspace == workspace && pool.origin.as_deref() == Some(ORIGIN));
+        own.map(|pool| pool.settings.name.clone()).collect::<Vec<_>>()
+    });
+    for name in own.await? {
+        remove(call, &name).await?;
+    }
+    for name in records::all(call, &call.workspace, RECORD).await?.keys() {
+        records::remove(call, RECORD, name).await?;
+    }
+    Ok(())
+}
+
 /// The jobs of a deleted pool fail, as in Batch AI.
-pub(super) async fn remove(call: &ArmCall, name: &str, with_pool: bool) -> ApiResult<()> {
+async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
     let end = Instant::now() + PATIENCE;
-    while with_pool && let Some(pool) = pool(call, name).await? {
+    while let Some(pool) = pool(call, name).await? {
         if Instant::now() > end {
             return Err(not_yet(&format!("cluster {name}")));
         }

@@ -90,9 +90,7 @@ pub(super) async fn delete(call: ArmCall) -> ApiResult {
     for name in records::all(&call, &call.workspace, EXPERIMENT).await?.keys() {
         remove_experiment(&call, name).await?;
     }
-    for (name, record) in records::all(&call, &call.workspace, clusters::RECORD).await? {
-        clusters::remove(&call, &name, record[clusters::WAS_THERE] != true).await?;
-    }
+    clusters::remove_own(&call).await?;
     for name in records::all(&call, &call.workspace, file_servers::RECORD).await?.keys() {
         file_servers::remove(&call, name).await?;
     }

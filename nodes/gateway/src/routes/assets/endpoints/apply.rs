@@ -6,6 +6,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, bad_spec, internal};
 use crate::routes::assets::models::LabelChanges;
 use crate::routes::assets::models::inputs::pin_logged;
+use crate::routes::assets::owners::require_owner;
 use crate::routes::assets::{added, command};
 use crate::schedules::stored::user_created;
 use crate::serving::stored::{CLEARED, MIRROR, PinnedInstance, StoredEndpoint, TRAFFIC};
@@ -15,7 +16,6 @@ use std::sync::Arc;
 use tidegate_admission::{AdmittedKind, Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, PutEffect, SubmitRequest};
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
 use tidegate_spec::{DeploymentSpec, EndpointSpec, is_serving_name};
@@ -77,9 +77,10 @@ async fn complete_endpoint(
     let spec = EndpointSpec::from_json(keys).map_err(|error| bad_spec("definition.", &[error]))?;
     let table = app.serving.refresh(&app.controller).await?;
     let known = table.endpoints.get(asset).map(|it| &*it.stored);
-    known.map_or(Ok(()), |known| check_owner(app, caller, known))?;
+    require_owner(app, caller, asset).await?;
     if let Some(keys) = keys.as_object_mut() {
         keys.retain(|key, _| ![TRAFFIC, MIRROR, "$schema", "name"].contains(&key.as_str()));
+        // Controllers of machine version 3 look for the owner here.
         keys.insert("owner".to_owned(), known.map_or(caller.user(), |it| &it.owner).into());
     }
     traffic_labels(&spec, &table, known, true)
@@ -212,19 +213,8 @@ pub(crate) async fn owned(
         (app.serving.refresh(&app.controller).await?, AssetKey::new(workspace, AssetKind::ENDPOINT, name));
     let endpoint =
         table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?.stored.clone();
-    check_owner(app, caller, &endpoint).map(|()| (table, endpoint))
-}
-
-/// As with runs, only an operator changes the endpoint of another user.
-fn check_owner(app: &App, caller: &Caller, endpoint: &StoredEndpoint) -> ApiResult<()> {
-    if endpoint.owner == caller.user() {
-        return Ok(());
-    }
-    app.require(caller, AccessRole::Operator, &endpoint.key.workspace).map_err(|mut problem| {
-        problem.0.detail =
-            format!("endpoint {} belongs to {}; {}", endpoint.key.name, endpoint.owner, problem.detail);
-        problem
-    })
+    require_owner(app, caller, &key).await?;
+    Ok((table, endpoint))
 }
 
 pub(super) fn split(name: &str) -> ApiResult<(&str, &str)> {

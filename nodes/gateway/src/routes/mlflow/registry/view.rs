@@ -9,7 +9,7 @@ use crate::routes::mlflow::fields::PageWanted;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, TAG, labels_below};
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, TAG, labels_below};
 use tidegate_scheduler::asset::{AssetKind, Labels};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
@@ -51,7 +51,7 @@ pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
         "creation_timestamp": millis(model.created()),
         "last_updated_timestamp": millis(model.changed()),
         "description": model.labels().get(DESCRIPTION),
-        "user_id": model::owner(model),
+        "user_id": model.owner(AssetKind::MODEL),
         "latest_versions": latest(name, model, &[])?,
         "tags": tags(model.labels()),
         "aliases": aliases.map(|(alias, version)| json!({"alias": alias, "version": version})).collect::<Value>(),
@@ -78,7 +78,7 @@ pub(super) fn version(name: &str, version: &AssetVersion) -> ApiResult<Value> {
         "version": version.version,
         "creation_timestamp": millis(version.added),
         "last_updated_timestamp": millis(version.changed),
-        "user_id": version.labels.get(AUTHOR),
+        "user_id": version.author(AssetKind::MODEL),
         "current_stage": model::stage(version),
         "description": version.labels.get(DESCRIPTION).map_or("", String::as_str),
         "source": hide_passwords(&super::files::source(&definition)),

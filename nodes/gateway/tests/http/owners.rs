@@ -1,0 +1,125 @@
+//! What belongs to whom: the things of users, the users of workspaces, and the pools of Batch AI.
+
+use crate::harness::{TestGateway, job};
+use crate::models;
+use crate::user_changes::UserClient;
+use serde_json::{Value, json};
+
+/// Makes a thing of each sort as `user`, and returns the requests that change them.
+fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(String, Value)> {
+    let defined = |definition: Value| json!({"definition": definition});
+    let trigger = json!({"type": "cron", "expression": "0 0 29 2 *"});
+    for (line, body) in [
+        ("POST /runs", json!({"name": "a", "job": job()})),
+        ("PUT /secrets/a", json!({"value": "first"})),
+        ("PUT /environments/a", defined(json!({"image": "x"}))),
+        ("PUT /components/a", defined(json!({"command": "x"}))),
+        ("PUT /batch-endpoints/a", defined(json!({}))),
+        ("PUT /endpoints/a", defined(json!({}))),
+        ("PUT /schedules/a", defined(json!({"trigger": trigger, "create_job": job()}))),
+    ] {
+        let (status, answer) = user.send(line, &body);
+        assert!(status < 300, "{line}: {answer}");
+    }
+    let (_, tracked) = models::send(server, (&user.token, ""), "POST runs/create", &json!({"experiment_id": "0"}));
+    let delete_tracked = format!("DELETE /tracked-runs/{}", tracked["run"]["info"]["run_id"].as_str().unwrap());
+    let other_default = defined(json!({"defaults": {"deployment_name": "other"}}));
+    let changes = [
+        ("POST /runs/a/cancel", json!({})),
+        (delete_tracked.as_str(), Value::Null),
+        ("PUT /secrets/a", json!({"value": "second"})),
+        ("DELETE /secrets/a", Value::Null),
+        ("DELETE /environments/a/versions/1", Value::Null),
+        ("DELETE /components/a/versions/1", Value::Null),
+        ("POST /batch-endpoints/a/dry-run", other_default.clone()),
+        ("PUT /batch-endpoints/a", other_default),
+        ("POST /endpoints/a/keys", json!({})),
+        ("POST /schedules/a/pause", json!({})),
+    ];
+    changes.map(|(line, body)| (line.to_owned(), body)).into()
+}
+
+#[test]
+fn a_contributor_changes_only_its_own_things() {
+    let server = TestGateway::with_pool();
+    let [ann, ben] = ["ann", "ben"].map(|name| UserClient::new(&server, name, "contributor", "default"));
+    let changes = make_things(&server, &ann);
+    assert_eq!(ben.send("PUT /secrets/a", &json!({"value": "first"})).0, 204, "that changes nothing");
+    for list in ["/secrets", "/environments"] {
+        assert_eq!(ben.get(list).1["items"][0]["owner"], "ann");
+    }
+    for (line, body) in changes {
+        assert_eq!(ben.send(&line, &body).0, 403, "{line}");
+        let (status, answer) = ann.send(&line, &body);
+        assert!(status < 300, "{line}: {answer}");
+    }
+}
+
+#[test]
+fn a_new_user_with_an_old_name_owns_nothing() {
+    let server = TestGateway::with_pool();
+    let changes = make_things(&server, &UserClient::new(&server, "sam", "contributor", "default"));
+    assert_eq!(server.delete("/users/sam").status, 204);
+    let sam = UserClient::new(&server, "sam", "contributor", "default");
+    for (line, body) in changes {
+        assert_eq!(sam.send(&line, &body).0, 403, "{line}");
+    }
+    assert_eq!(sam.get("/runs?mine=true").1["items"], json!([]));
+    let former = sam.get("/runs").1["items"][0]["owner"].take();
+    assert!(former.as_str().unwrap().starts_with("sam~"), "{former}");
+    assert_eq!(sam.get("/schedules/a/status").1["owner"], former);
+    let refused = server.post("/users", &json!({"name": former, "role": "reader"}));
+    assert!(refused.text.contains("not a usable name"), "{refused:?}");
+}
+
+#[test]
+fn a_role_from_another_workspace_takes_no_user_from_its_team() {
+    let server = TestGateway::start();
+    let [audio, vision] = ["audio", "vision"].map(|name| UserClient::new(&server, name, "owner", name));
+    let leaked = UserClient::new(&server, "sam", "contributor", "vision");
+    let grant = || audio.send("PUT /users/sam/role", &json!({"role": "reader", "workspace": "audio"})).1;
+    assert_eq!(grant(), json!({"name": "sam", "workspaces": {"audio": "reader"}}));
+    for line in ["POST /users/sam/token", "DELETE /users/sam"] {
+        assert_eq!(audio.send(line, &Value::Null).0, 403, "{line}");
+    }
+    let (_, made) = vision.send("POST /users/sam/token", &Value::Null);
+    assert_eq!(made["revoked_roles"], 1, "{made}");
+    assert_eq!(leaked.get("/whoami").0, 401);
+    let (_, sam) = UserClient::of(&server, &made).get("/whoami");
+    assert_eq!(sam["workspaces"], json!({"vision": "contributor"}), "the token opens no other workspace");
+    assert!(audio.get("/audit").1.to_string().contains("user.revoke"));
+    grant();
+    assert_eq!(vision.send("DELETE /users/sam", &Value::Null).0, 204);
+}
+
+#[test]
+fn an_owner_lists_and_deletes_a_member_who_has_lost_the_last_role() {
+    let server = TestGateway::start();
+    let [audio, vision] = ["audio", "vision"].map(|name| UserClient::new(&server, name, "owner", name));
+    let sam = UserClient::new(&server, "sam", "operator", "vision");
+    assert_eq!(sam.get("/users").0, 403);
+    assert_eq!(vision.send("PUT /users/sam/role", &json!({"role": null, "workspace": "vision"})).0, 200);
+    let listed = |owner: &UserClient<'_>| -> Value {
+        owner.get("/users").1["items"].as_array().unwrap().iter().map(|user| user["name"].clone()).collect()
+    };
+    assert_eq!([listed(&vision), listed(&audio)], [json!(["sam", "vision"]), json!(["audio"])]);
+    assert_eq!(audio.send("DELETE /users/sam", &Value::Null).0, 403);
+    assert_eq!(vision.send("DELETE /users/sam", &Value::Null).0, 204);
+    assert_eq!(sam.get("/whoami").0, 401);
+}
+
+#[test]
+fn a_workspace_of_batch_ai_deletes_only_the_pools_that_it_has_made() {
+    let server = TestGateway::start();
+    let workspace = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.BatchAI/workspaces/default";
+    let scale = json!({"manual": {"targetNodeCount": 0}});
+    let cluster = json!({"properties": {"vmSize": "STANDARD_D2S_V3", "scaleSettings": scale}});
+    for name in ["cpu", "gpu"] {
+        let made = server.put(&format!("{workspace}/clusters/{name}"), &cluster);
+        assert_eq!(made.status, 200, "{made:?}");
+    }
+    assert_eq!(server.delete("/pools/gpu").status, 204);
+    assert_eq!(server.put("/pools/gpu", &json!({"type": "amlcompute", "max_instances": 0})).status, 200);
+    assert!(server.delete(workspace).status < 300);
+    assert_eq!(["/pools/cpu", "/pools/gpu"].map(|pool| server.get(pool).status), [404, 200]);
+}

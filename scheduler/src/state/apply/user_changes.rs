@@ -1,0 +1,80 @@
+//! Applies changes of users, with what follows for their homes, their roles and the things that they own.
+
+use super::{ApplyContext, State, audit};
+use crate::access::{SERVER_USER, User, UserChange};
+use crate::command::{ClientCommand, Outcome};
+use crate::event::What;
+use crate::refusal::Refusal;
+use crate::state::users::Users;
+use crate::version;
+use std::collections::BTreeSet;
+
+/// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
+const FORMER: char = '~';
+
+impl State {
+    /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
+    pub(super) fn change_user(&mut self, change: &UserChange, context: &mut ApplyContext<'_>) -> Result<Outcome, Refusal> {
+        let name = change.name();
+        let before = self.users.clone();
+        self.users.change(change, self.wall)?;
+        let loses_unix_user = before.unix_user(name).is_some() && self.users.unix_user(name).is_none();
+        if loses_unix_user && self.version >= version::FORMER_UNIX_USERS {
+            self.note_unmapped(name);
+        }
+        if matches!(change, UserChange::Add { .. }) && self.version >= version::OWNERS {
+            self.rename_former_owner(name, before.unix_user(name), context);
+        }
+        if self.version >= version::HOME_WORKSPACES {
+            self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;
+            if matches!(change, UserChange::SetToken { .. }) {
+                self.revoke_foreign_roles(name, context)?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Frees a name for a new user: all that a former user of this name has left passes to a name of its own. So two owners are
+    /// the same user exactly if their names are equal. Whatever stores an owner must be renamed here.
+    fn rename_former_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
+        let former = format!("{name}{FORMER}{}", self.applied);
+        self.settings.rename_owner(name, &former);
+        self.assets.rename_owner(name, &former, self.applied);
+        self.secrets.rename_owner(name, &former);
+        self.usage.rename_owner(name, &former);
+        self.rentals.ledger.rename_owner(name, &former);
+        self.users.rename_owner(name, &former, unix_user);
+        let with_runs: BTreeSet<&str> = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref()).collect();
+        self.users.retain_unix_users(&|owner| !owner.contains(FORMER) || with_runs.contains(owner));
+        context.event(What::OwnerRenamed { from: name.to_owned(), to: former });
+    }
+
+    /// Only who manages a user adds a workspace to that user's home.
+    fn update_home(&mut self, change: &UserChange, before: &Users, requester: &str) -> Result<(), Refusal> {
+        let UserChange::SetRole { name, workspace: Some(workspace), role } = change else { return Ok(()) };
+        let mut home = before.get(name).map(User::home).unwrap_or_default();
+        if role.is_some() && before.check_manages(requester, name).is_ok() {
+            home.insert(workspace.clone());
+        }
+        self.users.set_home(name, home)
+    }
+
+    /// Revokes the roles that a new token must not give to the user who has made it, and tells their workspaces' audit logs.
+    fn revoke_foreign_roles(&mut self, name: &str, context: &mut ApplyContext<'_>) -> Result<(), Refusal> {
+        let Some(by) = context.by else { return Ok(()) };
+        for workspace in self.users.roles_lost_with_token(&by.user, name) {
+            let revoke = UserChange::SetRole { name: name.to_owned(), workspace: Some(workspace), role: None };
+            self.users.change(&revoke, self.wall)?;
+            audit::note(by, self.describe(&ClientCommand::ChangeUser(revoke)), &Outcome::Done, context);
+        }
+        Ok(())
+    }
+
+    fn note_unmapped(&mut self, owner: &str) {
+        let mut unmapped = (*self.users.unmapped).clone();
+        unmapped.retain(|name, _| self.has_unix_user(name, None));
+        let own = self.attempts().filter(|(_, attempt)| self.owner(attempt.slot.run) == owner);
+        unmapped.extend(own.last().map(|(last, _)| (owner.to_owned(), last)));
+        self.users.unmapped = unmapped.into();
+    }
+}

@@ -1,0 +1,146 @@
+//! The rule of ownership, for assets of all kinds.
+
+use super::{Asset, AssetVersion, Assets};
+use crate::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels, OWNER, Ownership, WORKSPACE_DATASTORE};
+use crate::command::{AssetChange, AssetCommand, Outcome};
+use crate::refusal::Refusal;
+use crate::stored::owners::owner_in_definition;
+use crate::time::WallMicros;
+use std::sync::Arc;
+
+impl AssetVersion {
+    /// The user who added this version, unless an earlier release has not noted one.
+    pub fn author(&self, kind: AssetKind) -> Option<&str> {
+        self.labels.get(AUTHOR).map(String::as_str).or_else(|| owner_in_definition(kind, &self.definition))
+    }
+
+    fn is_changed_by(&self, change: &AssetChange) -> bool {
+        let loses_label = matches!(change, AssetChange::Move { key, value, others, .. }
+            if self.labels.get(key) == Some(value) && others.as_ref() != Some(value));
+        loses_label || change.version().is_none_or(|version| version == self.version)
+    }
+}
+
+impl Asset {
+    /// The owner of an asset that is no part of another. [`Assets::owner`] knows that of any asset.
+    pub fn owner(&self, kind: AssetKind) -> Option<&str> {
+        if kind.ownership == Ownership::LatestAuthor {
+            return self.versions.last()?.author(kind);
+        }
+        match (self.labels.get(OWNER), self.versions.first()) {
+            (Some(owner), _) => Some(owner.as_str()).filter(|owner| !owner.is_empty()),
+            (None, Some(first)) => first.author(kind),
+            (None, None) => self.labels.get(AUTHOR).map(String::as_str),
+        }
+    }
+
+    /// Whether a change puts a version that the asset has already, and so does nothing.
+    fn already_has(&self, change: &AssetChange) -> bool {
+        let AssetChange::Put { version, definition, .. } = change else { return false };
+        self.version(version.as_deref().unwrap_or(LATEST)).is_some_and(|known| known.definition == *definition)
+    }
+}
+
+impl Assets {
+    /// The owner of an asset. What an earlier release has stored without an author has none.
+    pub fn owner(&self, key: &AssetKey) -> Option<&str> {
+        if let Ownership::PartOf(kind) = key.kind.ownership {
+            let (whole, _) = key.name.split_once('.')?;
+            return self.owner(&AssetKey::new(&key.workspace, *kind, whole));
+        }
+        if key.kind == AssetKind::DATASTORE && key.name == WORKSPACE_DATASTORE {
+            return None;
+        }
+        self.find(key)?.owner(key.kind)
+    }
+
+    /// Refuses a contributor's change of what belongs to another user.
+    pub(crate) fn check_owner(&self, user: &str, key: &AssetKey, change: &AssetChange) -> Result<(), Refusal> {
+        let asset = self.find(key);
+        // What has no owner stays as open as earlier releases had it: to all contributors, except in a registry.
+        let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
+        if owner == Some(user) || asset.is_some_and(|asset| asset.already_has(change)) {
+            return Ok(());
+        }
+        let check = |name: &str, holder: Option<&str>| match holder {
+            Some(holder) if holder != user => Err(Refusal::NotTheOwner {
+                what: format!("{} {name:.600}", key.kind),
+                owner: holder.to_owned(),
+                workspace: key.workspace.clone(),
+            }),
+            Some(_) | None => Ok(()),
+        };
+        if key.kind.ownership != Ownership::OpenToVersions {
+            return check(&key.name, owner);
+        }
+        let Some(asset) = asset.filter(|_| !is_open_to_all(key.kind, change)) else { return Ok(()) };
+        if change.version().is_none() {
+            check(&key.name, owner)?;
+        }
+        asset.versions.iter().filter(|version| version.is_changed_by(change)).try_for_each(|version| {
+            check(&format!("{}:{}", key.name, version.version), version.author(key.kind).or(owner))
+        })
+    }
+
+    /// As [`Assets::apply`], but notes the author of what is added, and keeps the owner when the first version is deleted.
+    pub(crate) fn apply_as(
+        &mut self,
+        author: Option<&str>,
+        command: &AssetCommand,
+        revision: u64,
+        wall: WallMicros,
+    ) -> Result<Outcome, Refusal> {
+        let AssetCommand { key, change, .. } = command;
+        let owner = self.owner(key).unwrap_or_default().to_owned();
+        let outcome = self.apply(command, revision, wall)?;
+        let Some(asset) = self.by_key.get_mut(key) else { return Ok(outcome) };
+        let signature = author.map(|author| (AUTHOR.to_owned(), author.to_owned()));
+        if matches!(change, AssetChange::Delete { .. }) {
+            Arc::make_mut(asset).labels.insert(OWNER.to_owned(), owner);
+        } else if matches!(change, AssetChange::Create { .. }) {
+            Arc::make_mut(asset).labels.extend(signature);
+        } else if matches!(outcome, Outcome::Asset { known: false, .. })
+            && let Some(added) = Arc::make_mut(asset).versions.last_mut()
+        {
+            added.labels.extend(signature);
+        }
+        Ok(outcome)
+    }
+
+    /// Gives another name to an owner or author. The assets that change get `revision`.
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str, revision: u64) {
+        let names_user = |labels: &Labels, label: &str| labels.get(label).is_some_and(|user| user == from);
+        let concerned = self.iter().filter(|(key, asset)| {
+            [OWNER, AUTHOR].iter().any(|label| names_user(&asset.labels, label))
+                || asset.versions.iter().any(|version| version.author(key.kind) == Some(from))
+        });
+        let keys: Vec<AssetKey> = concerned.map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            let Some(asset) = self.by_key.get_mut(&key).map(Arc::make_mut) else { continue };
+            asset.revision = revision;
+            for label in [OWNER, AUTHOR] {
+                if names_user(&asset.labels, label) {
+                    asset.labels.insert(label.to_owned(), to.to_owned());
+                }
+            }
+            for version in asset.versions.iter_mut().filter(|version| version.author(key.kind) == Some(from)) {
+                version.labels.insert(AUTHOR.to_owned(), to.to_owned());
+            }
+        }
+    }
+}
+
+/// Whether every contributor may make this change of an asset that is open to versions.
+fn is_open_to_all(kind: AssetKind, change: &AssetChange) -> bool {
+    match change {
+        AssetChange::Put { .. } | AssetChange::Append { .. } | AssetChange::Create { .. } => true,
+        // MLflow's clients tag and describe a model when they add a version.
+        AssetChange::Label { version: None, labels } => {
+            kind.is_registry && !labels.contains_key(OWNER) && !labels.contains_key(AUTHOR)
+        }
+        AssetChange::Label { .. }
+        | AssetChange::Move { .. }
+        | AssetChange::Rename { .. }
+        | AssetChange::Delete { .. } => false,
+    }
+}

@@ -1,0 +1,30 @@
+//! Machine version 3 has the owners of schedules and endpoints only in their definitions.
+
+use crate::asset::AssetKind;
+
+/// The value of `owner` in the outermost object. The server has written the JSON without spaces, and no name needs an escape.
+pub(crate) fn owner_in_definition(kind: AssetKind, definition: &[u8]) -> Option<&str> {
+    if kind != AssetKind::SCHEDULE && kind != AssetKind::ENDPOINT {
+        return None;
+    }
+    let mut bytes = definition.iter();
+    let mut depth = 0_i64;
+    let mut is_in_string = false;
+    loop {
+        if depth == 1
+            && !is_in_string
+            && let Some(value) = bytes.as_slice().strip_prefix(b"\"owner\":\"")
+        {
+            return std::str::from_utf8(value.split(|byte| *byte == b'"').next()?).ok();
+        }
+        match bytes.next()? {
+            b'\\' => {
+                bytes.next();
+            }
+            b'"' => is_in_string = !is_in_string,
+            b'{' if !is_in_string => depth += 1,
+            b'}' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+    }
+}
