@@ -172,7 +172,9 @@ pub enum Refusal {
         hint = self.ending()
     )]
     NoMachineFits { pool: String, need: String, largest: Vec<String> },
-    #[error("{what} belongs to {owner}; ask its owner for this change, or an `operator` of workspace {workspace}")]
+    #[error(
+        "{what} belongs to {owner}; ask its owner for this change, or an `operator` of workspace {workspace}"
+    )]
     NotTheOwner {
         /// An asset, one of its versions, or a secret, such as `data labels:1`.
         what: String,

@@ -44,6 +44,9 @@ pub struct QuotaView {
     /// Seconds until the budget's next period. Absent if there is no budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_resets_in: Option<f64>,
+    /// What a limit that was just set leaves unlimited. Absent in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Quota granted to a region, workspace or team, in vCPU.

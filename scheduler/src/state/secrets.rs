@@ -103,9 +103,11 @@ impl Secrets {
     /// Refuses a contributor's change of another user's secret.
     pub(crate) fn check_owner(&self, user: &str, workspace: &str, name: &str) -> Result<(), Refusal> {
         match self.get(workspace, name).and_then(|secret| secret.owner.clone()) {
-            Some(owner) if owner != user => {
-                Err(Refusal::NotTheOwner { what: format!("secret {name}"), owner, workspace: workspace.to_owned() })
-            }
+            Some(owner) if owner != user => Err(Refusal::NotTheOwner {
+                what: format!("secret {name}"),
+                owner,
+                workspace: workspace.to_owned(),
+            }),
             Some(_) | None => Ok(()),
         }
     }

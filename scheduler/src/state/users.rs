@@ -74,7 +74,8 @@ impl Users {
     /// # Errors
     /// Where `manager` lacks the role `owner`.
     pub fn check_manages(&self, manager: &str, name: &str) -> Result<(), Refusal> {
-        let home = self.get(name).filter(|user| user.roles.cluster.is_none()).map(User::home).unwrap_or_default();
+        let home =
+            self.get(name).filter(|user| user.roles.cluster.is_none()).map(User::home).unwrap_or_default();
         if home.is_empty() {
             return self.check_owns(manager, None);
         }

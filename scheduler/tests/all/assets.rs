@@ -19,7 +19,11 @@ fn entry(command: Command) -> Entry {
     Entry { now: Millis(5), wall: WallMicros(7), commands: vec![command] }
 }
 
-pub(crate) fn ask_with(state: &mut State, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
+pub(crate) fn ask_with(
+    state: &mut State,
+    key: Option<RequestKey>,
+    command: ClientCommand,
+) -> Result<Outcome, Refusal> {
     state.apply(state.applied() + 1, &entry(Command::Client { key, command })).replies.remove(0).1
 }
 

@@ -49,7 +49,12 @@ fn delete(version: &str) -> AssetChange {
 }
 
 fn alias(version: &str) -> AssetChange {
-    AssetChange::Move { version: version.into(), key: "alias.best".into(), value: String::new(), others: None }
+    AssetChange::Move {
+        version: version.into(),
+        key: "alias.best".into(),
+        value: String::new(),
+        others: None,
+    }
 }
 
 fn changes_of_version(version: &str) -> [AssetChange; 3] {
@@ -59,7 +64,11 @@ fn changes_of_version(version: &str) -> [AssetChange; 3] {
 
 fn changes_of_whole() -> [AssetChange; 3] {
     let labels = [(OWNER.to_owned(), Some("ben".to_owned()))].into();
-    [AssetChange::Delete { version: None }, AssetChange::Rename { to: "other".into() }, AssetChange::Label { version: None, labels }]
+    [
+        AssetChange::Delete { version: None },
+        AssetChange::Rename { to: "other".into() },
+        AssetChange::Label { version: None, labels },
+    ]
 }
 
 /// A team in which `author` has added the first version of an asset.
@@ -158,7 +167,11 @@ fn what_version_3_has_stored_without_an_author_stays_as_open_as_it_was() {
         assert!(does(&mut state, "ann", &key, put("first")));
         raise(&mut state, version::OWNERS);
         assert!(does(&mut state, "ben", &key, put("second")));
-        assert_eq!(["1", "2"].map(|version| who_may(&state, &key, &delete(version))), [first, second], "{kind}");
+        assert_eq!(
+            ["1", "2"].map(|version| who_may(&state, &key, &delete(version))),
+            [first, second],
+            "{kind}"
+        );
         assert!(does(&mut state, "olga", &key, delete("1")));
         assert_eq!(state.assets().owner(&key), None, "ben has not taken the {kind} from its users");
     }

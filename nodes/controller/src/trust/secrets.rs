@@ -41,8 +41,15 @@ impl Controller {
     ) -> Result<(), SecretError> {
         let (sealing, wrapped) = self.sealing_key().await?;
         let sealed = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
-        let set = ClientCommand::SetSecret { workspace: workspace.clone(), name: name.clone(), key: wrapped, value: sealed };
-        let Err(refusal) = self.ask_leader(Some(key), set.requested_by(requester)).await else { return Ok(()) };
+        let set = ClientCommand::SetSecret {
+            workspace: workspace.clone(),
+            name: name.clone(),
+            key: wrapped,
+            value: sealed,
+        };
+        let Err(refusal) = self.ask_leader(Some(key), set.requested_by(requester)).await else {
+            return Ok(());
+        };
         // Colleagues apply the same files, and the core cannot see that a value stays the same. The answer tells a contributor
         // nothing that a run could not read.
         let is_unchanged = matches!(refusal, Refusal::NotTheOwner { .. })

@@ -134,7 +134,9 @@ async fn dry_run(
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let trial = app.try_out(&caller, command(asset.clone(), change)).await?;
     let (version, known) = added(trial.outcome)?;
-    let replaces = !known && schedules::ONE_VERSION.contains(&asset.kind) && trial.before.assets().find(&asset).is_some();
+    let replaces = !known
+        && schedules::ONE_VERSION.contains(&asset.kind)
+        && trial.before.assets().find(&asset).is_some();
     let effect = if !known && !replaces {
         PutEffect::Created
     } else if replaces || differ(&app, &asset, &version, &labels).await? {

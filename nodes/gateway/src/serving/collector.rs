@@ -89,7 +89,11 @@ async fn store(app: &App, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ApiRe
     let (version, _) = added(app.controller.ask_leader(None, put).await?)?;
     // An error would store the same lines again.
     if let Err(problem) = sign(app, key, version).await {
-        tracing::warn!(data = key.name, reason = problem.detail, "a version of collected requests has no author");
+        tracing::warn!(
+            data = key.name,
+            reason = problem.detail,
+            "a version of collected requests has no author"
+        );
     }
     if replaced.is_some()
         && let Err(refusal) = app

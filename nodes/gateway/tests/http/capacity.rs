@@ -100,3 +100,17 @@ fn only_existing_nodes_can_be_evicted() {
     assert_eq!(server.post("/nodes/n7/evict", &json!({"notice_s": -1})).problem(), "bad-request");
     assert_eq!(server.get("/status").json()["evictions"], 0);
 }
+
+#[test]
+fn a_limit_of_a_workspace_names_the_tier_that_stays_unlimited() {
+    let server = TestGateway::start();
+    let warning = |tier: &str, limit: Option<u64>| {
+        let set = server.put("/quotas", &json!({"workspace": "lab", "tier": tier, "limit": limit}));
+        assert_eq!(set.status, 200, "{set:?}");
+        set.json()["warnings"][0].as_str().map(str::to_owned)
+    };
+    assert!(warning("dedicated", Some(0)).unwrap().contains("`--tier low_priority`"));
+    assert_eq!(warning("low_priority", Some(0)), None);
+    assert_eq!(warning("dedicated", None), None);
+    assert!(warning("low_priority", Some(4)).unwrap().contains("`--tier dedicated`"));
+}

@@ -21,8 +21,10 @@ fn make_things(server: &TestGateway, user: &UserClient<'_>) -> Vec<(String, Valu
         let (status, answer) = user.send(line, &body);
         assert!(status < 300, "{line}: {answer}");
     }
-    let (_, tracked) = models::send(server, (&user.token, ""), "POST runs/create", &json!({"experiment_id": "0"}));
-    let delete_tracked = format!("DELETE /tracked-runs/{}", tracked["run"]["info"]["run_id"].as_str().unwrap());
+    let (_, tracked) =
+        models::send(server, (&user.token, ""), "POST runs/create", &json!({"experiment_id": "0"}));
+    let delete_tracked =
+        format!("DELETE /tracked-runs/{}", tracked["run"]["info"]["run_id"].as_str().unwrap());
     let other_default = defined(json!({"defaults": {"deployment_name": "other"}}));
     let changes = [
         ("POST /runs/a/cancel", json!({})),

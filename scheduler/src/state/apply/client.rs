@@ -38,7 +38,9 @@ impl State {
             ClientCommand::DeletePool { workspace, pool, force } => {
                 self.delete_pool(workspace, pool, *force, context)
             }
-            ClientCommand::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
+            ClientCommand::SetPoolOrigin { workspace, pool, origin } => {
+                self.set_origin(workspace, pool, origin)
+            }
             ClientCommand::AddController { voter, replaces } => {
                 self.add_controller(*voter, *replaces, context)
             }
@@ -96,7 +98,13 @@ impl State {
         self.submit(submit, &before.unwrap_or_default(), context)
     }
 
-    fn set_secret(&mut self, (workspace, name): (&str, &str), key: &[u8], value: &[u8], user: Option<&str>) -> CommandReply {
+    fn set_secret(
+        &mut self,
+        (workspace, name): (&str, &str),
+        key: &[u8],
+        value: &[u8],
+        user: Option<&str>,
+    ) -> CommandReply {
         check_name("workspace", workspace)?;
         check_name("name of a secret", name)?;
         let is_new = self.secrets.get(workspace, name).is_none();

@@ -34,13 +34,16 @@ impl State {
         if self.version < version::OWNERS {
             return Ok(());
         }
-        if let ClientCommand::SetSecret { workspace, name, .. } | ClientCommand::DeleteSecret { workspace, name } =
-            request.command.bare()
+        if let ClientCommand::SetSecret { workspace, name, .. }
+        | ClientCommand::DeleteSecret { workspace, name } = request.command.bare()
             && !self.is_operator(user, workspace)
         {
             return self.secrets.check_owner(user, workspace, name);
         }
-        request.command.asset().map_or(Ok(()), |command| self.check_asset_owner(user, &command.key, &command.change))
+        request
+            .command
+            .asset()
+            .map_or(Ok(()), |command| self.check_asset_owner(user, &command.key, &command.change))
     }
 
     /// Refuses a change that the asset's [ownership](crate::asset::Ownership) does not leave to this user.
@@ -48,7 +51,11 @@ impl State {
     /// # Errors
     /// Who owns the asset, or the version that would change.
     pub fn check_asset_owner(&self, user: &str, key: &AssetKey, change: &AssetChange) -> Result<(), Refusal> {
-        if self.is_operator(user, &key.workspace) { Ok(()) } else { self.assets.check_owner(user, key, change) }
+        if self.is_operator(user, &key.workspace) {
+            Ok(())
+        } else {
+            self.assets.check_owner(user, key, change)
+        }
     }
 
     fn is_operator(&self, user: &str, workspace: &str) -> bool {

@@ -14,7 +14,11 @@ const FORMER: char = '~';
 
 impl State {
     /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
-    pub(super) fn change_user(&mut self, change: &UserChange, context: &mut ApplyContext<'_>) -> Result<Outcome, Refusal> {
+    pub(super) fn change_user(
+        &mut self,
+        change: &UserChange,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<Outcome, Refusal> {
         let name = change.name();
         let before = self.users.clone();
         self.users.change(change, self.wall)?;
@@ -44,7 +48,8 @@ impl State {
         self.usage.rename_owner(name, &former);
         self.rentals.ledger.rename_owner(name, &former);
         self.users.rename_owner(name, &former, unix_user);
-        let with_runs: BTreeSet<&str> = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref()).collect();
+        let with_runs: BTreeSet<&str> =
+            self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref()).collect();
         self.users.retain_unix_users(&|owner| !owner.contains(FORMER) || with_runs.contains(owner));
         context.event(What::OwnerRenamed { from: name.to_owned(), to: former });
     }
@@ -63,7 +68,8 @@ impl State {
     fn revoke_foreign_roles(&mut self, name: &str, context: &mut ApplyContext<'_>) -> Result<(), Refusal> {
         let Some(by) = context.by else { return Ok(()) };
         for workspace in self.users.roles_lost_with_token(&by.user, name) {
-            let revoke = UserChange::SetRole { name: name.to_owned(), workspace: Some(workspace), role: None };
+            let revoke =
+                UserChange::SetRole { name: name.to_owned(), workspace: Some(workspace), role: None };
             self.users.change(&revoke, self.wall)?;
             audit::note(by, self.describe(&ClientCommand::ChangeUser(revoke)), &Outcome::Done, context);
         }

@@ -37,7 +37,8 @@ impl Asset {
     /// Whether a change puts a version that the asset has already, and so does nothing.
     fn already_has(&self, change: &AssetChange) -> bool {
         let AssetChange::Put { version, definition, .. } = change else { return false };
-        self.version(version.as_deref().unwrap_or(LATEST)).is_some_and(|known| known.definition == *definition)
+        self.version(version.as_deref().unwrap_or(LATEST))
+            .is_some_and(|known| known.definition == *definition)
     }
 }
 
@@ -55,7 +56,12 @@ impl Assets {
     }
 
     /// Refuses a contributor's change of what belongs to another user.
-    pub(crate) fn check_owner(&self, user: &str, key: &AssetKey, change: &AssetChange) -> Result<(), Refusal> {
+    pub(crate) fn check_owner(
+        &self,
+        user: &str,
+        key: &AssetKey,
+        change: &AssetChange,
+    ) -> Result<(), Refusal> {
         let asset = self.find(key);
         // What has no owner stays as open as earlier releases had it: to all contributors, except in a registry.
         let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
@@ -123,7 +129,8 @@ impl Assets {
                     asset.labels.insert(label.to_owned(), to.to_owned());
                 }
             }
-            for version in asset.versions.iter_mut().filter(|version| version.author(key.kind) == Some(from)) {
+            for version in asset.versions.iter_mut().filter(|version| version.author(key.kind) == Some(from))
+            {
                 version.labels.insert(AUTHOR.to_owned(), to.to_owned());
             }
         }

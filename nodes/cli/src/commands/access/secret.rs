@@ -107,7 +107,11 @@ fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let page = client.secrets()?;
     format.print(&page, |page| {
         let row = |secret: &SecretView| {
-            [secret.name.clone(), secret.set_at.as_ref().map(|set| set.0.clone()).unwrap_or_default(), secret.owner.clone().unwrap_or_default()]
+            [
+                secret.name.clone(),
+                secret.set_at.as_ref().map(|set| set.0.clone()).unwrap_or_default(),
+                secret.owner.clone().unwrap_or_default(),
+            ]
         };
         table(["NAME", "SET", "OWNER"], page.items.iter().map(row))
     })

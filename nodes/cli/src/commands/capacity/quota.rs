@@ -161,6 +161,9 @@ impl QuotaSetArgs {
         {
             note(format_args!("warning: the limit has replaced {options}"));
         }
+        for warning in &quota.warnings {
+            note(format_args!("warning: {warning}"));
+        }
         ClusterNames::warn(client, |names| names.about_quota(&wanted, &quota));
         Ok(())
     }

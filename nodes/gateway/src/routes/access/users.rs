@@ -46,10 +46,18 @@ pub(crate) struct RoleScope {
     (status = 200, description = "The users, without their tokens", body = Page<UserView>),
 ))]
 #[get("/api/v1/users")]
-pub(crate) async fn list(app: web::Data<App>, caller: Caller, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn list(
+    app: web::Data<App>,
+    caller: Caller,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     let users = app.controller.users();
     if users.role(caller.user(), None).is_none() {
-        return Ok(HttpResponse::Ok().json(Page::whole(members(&users, &caller, scope.workspace.as_deref())?)));
+        return Ok(HttpResponse::Ok().json(Page::whole(members(
+            &users,
+            &caller,
+            scope.workspace.as_deref(),
+        )?)));
     }
     let server_user = (!users.is_revoked(&app.guard.server_token())).then(|| server_user(&users));
     let others = users.iter().filter_map(|(name, _)| view(&users, name));
@@ -62,9 +70,11 @@ fn members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec
     let highest = roles.max_by_key(|(_, role)| **role).map(|(workspace, _)| workspace.as_str());
     users.check_owns(caller.user(), named.or(highest))?;
     let is_listed = |workspace: &String| {
-        named.is_none_or(|named| named == workspace) && users.check_owns(caller.user(), Some(workspace)).is_ok()
+        named.is_none_or(|named| named == workspace)
+            && users.check_owns(caller.user(), Some(workspace)).is_ok()
     };
-    let members = users.iter().filter(|(_, user)| user.roles.workspaces.keys().chain(&user.home()).any(is_listed));
+    let members =
+        users.iter().filter(|(_, user)| user.roles.workspaces.keys().chain(&user.home()).any(is_listed));
     Ok(members.filter_map(|(name, _)| view_for(caller, users, name)).collect())
 }
 
@@ -330,7 +340,14 @@ async fn new_token(
     let expires =
         app.read(move |core| core.state().users().get(&of).filter(|user| user.token == digest)?.expires);
     let expires_at = expires.await?.and_then(Timestamp::of);
-    Ok(UserToken { name: name.to_owned(), token, expires_at, cluster: None, workspaces: BTreeMap::new(), revoked_roles: None })
+    Ok(UserToken {
+        name: name.to_owned(),
+        token,
+        expires_at,
+        cluster: None,
+        workspaces: BTreeMap::new(),
+        revoked_roles: None,
+    })
 }
 
 fn secret(token: UserToken) -> HttpResponse {

@@ -13,7 +13,12 @@ use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::{State, version};
 
 /// Refuses a change of what is another user's.
-pub(crate) async fn permit(app: &App, caller: &Caller, key: &AssetKey, change: &AssetChange) -> ApiResult<()> {
+pub(crate) async fn permit(
+    app: &App,
+    caller: &Caller,
+    key: &AssetKey,
+    change: &AssetChange,
+) -> ApiResult<()> {
     let state = app.read(|core| core.state().fork()).await?;
     state.check_asset_owner(caller.user(), key, change)?;
     // The asset keeps its owner when its first version goes.
@@ -49,7 +54,12 @@ fn labelled_here<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
 }
 
 /// Names a user as the author or owner, with the server's rights.
-pub(crate) async fn label(app: &App, key: &AssetKey, version: Option<String>, (label, user): (&str, &str)) -> ApiResult<()> {
+pub(crate) async fn label(
+    app: &App,
+    key: &AssetKey,
+    version: Option<String>,
+    (label, user): (&str, &str),
+) -> ApiResult<()> {
     let change = AssetChange::Label { version, labels: [(label.to_owned(), Some(user.to_owned()))].into() };
     app.controller.ask_leader(None, command(key.clone(), change)).await?;
     Ok(())

@@ -107,7 +107,11 @@ async fn note_origin(call: &ArmCall, pool: &str) -> ApiResult<Option<String>> {
             "a controller runs an earlier release, so deleting the workspace will not delete cluster {pool}; delete it by its name"
         )));
     }
-    let command = ClientCommand::SetPoolOrigin { workspace: call.workspace.clone(), pool: pool.to_owned(), origin: ORIGIN.to_owned() };
+    let command = ClientCommand::SetPoolOrigin {
+        workspace: call.workspace.clone(),
+        pool: pool.to_owned(),
+        origin: ORIGIN.to_owned(),
+    };
     call.app.controller.ask_leader(None, command).await?;
     Ok(None)
 }
@@ -122,7 +126,8 @@ pub(super) async fn remove_own(call: &ArmCall) -> ApiResult<()> {
     let workspace = call.workspace.clone();
     let own = call.app.read(move |core| {
         let pools = core.state().pools().map(|(_, pool)| pool);
-        let own = pools.filter(|pool| pool.settings.workspace == workspace && pool.origin.as_deref() == Some(ORIGIN));
+        let own = pools
+            .filter(|pool| pool.settings.workspace == workspace && pool.origin.as_deref() == Some(ORIGIN));
         own.map(|pool| pool.settings.name.clone()).collect::<Vec<_>>()
     });
     for name in own.await? {

@@ -12,6 +12,7 @@ use tidegate_api::{
 use tidegate_cloud::CloudAccount;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, QuotaKey};
+use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
@@ -109,8 +110,32 @@ pub(crate) async fn put(
     };
     let granted_to = QuotaKey { region, family, tier, workspace, team };
     app.ask(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted }).await?;
-    let view = app.read(move |core| view(core.state(), &granted_to)).await?;
-    Ok(HttpResponse::Ok().json(view))
+    let answer = app.read(move |core| QuotaView {
+        warnings: unlimited_tier(core.state(), &granted_to).into_iter().collect(),
+        ..view(core.state(), &granted_to)
+    });
+    Ok(HttpResponse::Ok().json(answer.await?))
+}
+
+/// Warns if a workspace or team can escape its limit or budget by using the other tier.
+fn unlimited_tier(state: &State, key: &QuotaKey) -> Option<String> {
+    let is_limited = |key: &QuotaKey| {
+        let allowance = state.quota().allowance(key);
+        allowance.is_some_and(|allowance| allowance.most().is_some() || allowance.budget.is_some())
+    };
+    let workspace = key.workspace.as_ref().filter(|_| is_limited(key))?;
+    let tier = if key.tier == Tier::Dedicated { Tier::LowPriority } else { Tier::Dedicated };
+    let other = QuotaKey { tier, ..key.clone() };
+    if is_limited(&other) || is_limited(&QuotaKey { family: None, ..other }) {
+        return None;
+    }
+    let who =
+        key.team.as_ref().map_or_else(|| format!("workspace {workspace}"), |team| format!("team {team}"));
+    let runs = if tier == Tier::Dedicated { "without" } else { "with" };
+    Some(format!(
+        "{who} has no limit of its own in the tier {tier}, which runs {runs} `--spot` use; to limit that too, set the quota \
+         again with `--tier {tier}`"
+    ))
 }
 
 fn unknown_family(app: &App, family: &str) -> ApiError {
@@ -177,5 +202,6 @@ pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
         borrowed_lately: quota.borrowed_lately_milli(key, now) as f64 / 1000.0,
         spent_vcpu_hours: spending.map(|spending| spending.used as f64 / 3_600_000.0),
         budget_resets_in: spending.map(|spending| spending.resets_in.0 as f64 / 1000.0),
+        warnings: Vec::new(),
     }
 }
