@@ -2,6 +2,7 @@
 
 mod code;
 mod commands;
+mod failures;
 mod looking;
 mod options;
 

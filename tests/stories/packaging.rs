@@ -67,7 +67,7 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
     let logs = read("share/man/man1/tidegate-run-logs.1")?;
     for part in [
         ".SH SYNOPSIS\n\\fBtidegate run logs\\fR [OPTIONS] <NAME>\n",
-        ".SH EXAMPLES\n.TP\ntidegate run logs NAME\nprint the output so far\n",
+        ".SH EXAMPLES\n.TP\ntidegate logs train\nprint the output so far\n",
     ] {
         assert!(logs.contains(part), "no {part:?} in {logs}");
     }

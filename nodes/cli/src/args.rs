@@ -1,5 +1,13 @@
 //! The command line: all commands and how each is started.
 
+mod other_tools;
+mod reading;
+pub(crate) mod tips;
+
+#[cfg(test)]
+pub(crate) use reading::completed;
+pub(crate) use reading::{TypedLine, program, read, short_forms};
+
 use crate::commands::access::{audit, azureml, context, login, secret, token, ui, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
@@ -13,27 +21,12 @@ use crate::commands::{
 };
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
-use crate::other_servers;
-use clap::{CommandFactory, Parser, Subcommand};
-
-const EXAMPLES: &str = "\
-Examples:
-  tidegate up                            start a server with a pool on this machine
-  tidegate submit -- python3 train.py    run a program of the current folder
-  tidegate logs -f last                  follow the output of your newest run
-  tidegate submit job.yml --stream       submit an Azure ML job file and print the output
-  tidegate submit job.yml --count 100    submit an array of 100 elements
-  tidegate run explain NAME              show why a run waits
-  tidegate up --controllers 3            start a server that tolerates the loss of a controller
-
-Exit codes: 0 success, 1 the run failed, 2 wrong usage or a local error, 3 refused by the server,
-4 server not reachable, 5 the run was cancelled. `tidegate run exec` has the code of its command,
-or 255 if the connection broke.
-For scripts, use `-o json`; /openapi.json on the server describes the output.";
+use crate::{help, other_servers};
+use clap::{Parser, Subcommand};
 
 /// Run machine-learning jobs on pools of nodes that grow and shrink with the work.
 #[derive(Debug, Parser)]
-#[command(name = "tidegate", version = env!("BUILD_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "tidegate", version = env!("BUILD_VERSION"), max_term_width = 100)]
 #[command(disable_help_subcommand = true, propagate_version = true)]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -44,34 +37,32 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
-    /// Start a server with a pool of local nodes on this machine
+    /// Start a server that runs jobs on this machine
     Up(up::UpArgs),
-    /// Stop the server that `tidegate up` has started, once its active runs have ended
+    /// Stop the local server once its active runs have ended
     Down(down::DownArgs),
-    /// Convert a job or pool file to the request body of Azure ML's REST API
+    /// Print a job or pool file as an Azure ML REST request
     Spec(spec::SpecArgs),
-    /// Print a file for Slurm, Batch AI or Azure ML as Tidegate's YAML
+    /// Convert a Slurm, Batch AI or Azure ML file to YAML
     Convert(convert::ConvertArgs),
-    /// Submit a run
+    /// Submit a command or a job file as a run
     Submit(Box<submit::SubmitArgs>),
     /// Submit a script with the options of Slurm's sbatch
     Sbatch(submit::SbatchArgs),
-    /// Run a command with many values, and find the best ones
+    /// Search for the best hyperparameters of a command
     Sweep(Box<submit::SweepArgs>),
-    /// Find a good model for a table
+    /// Train and select a model for tabular data
     Automl(Box<submit::AutoMlArgs>),
-    /// Apply files of pools, environments and jobs, or folders of them
+    /// Create or update pools, assets and jobs from YAML files
     Apply(apply::ApplyArgs),
-    /// Answer requests with a model, and print how to send one
+    /// Serve a model at an HTTP endpoint
     Deploy(Box<assets::endpoint::deploy::DeployArgs>),
-    /// List, show, follow, hold, change, cancel and retry runs
+    /// Inspect and manage runs
     #[command(subcommand)]
     Run(run::RunCommand),
-    #[command(flatten)]
-    ShortRun(run::ShortRunCommand),
-    /// Open the portal in a browser, signed in
+    /// Open the web portal in a browser
     Ui(ui::UiArgs),
-    /// Let ssh, scp, rsync and editors into runs
+    /// Set up access to runs for ssh, scp, rsync and editors
     SshConfig(ssh::SshConfigArgs),
     /// Create, change, list, drain and delete pools
     #[command(subcommand)]
@@ -79,18 +70,18 @@ pub(crate) enum CliCommand {
     /// List, show and drain nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Show the CPU, memory and GPUs that runs and nodes use, live
+    /// Show the live CPU, memory and GPU usage of runs and nodes
     Top(TopArgs),
-    /// List the VM sizes that pools and runs can name
+    /// List the available VM sizes
     #[command(subcommand)]
     Size(size::SizeCommand),
     /// List and set vCPU quota
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// List and check the cloud accounts from which pools rent VMs
+    /// List and check cloud accounts
     #[command(subcommand)]
     Provider(provider::ProviderCommand),
-    /// Show what rented VMs have cost, by pool, team, user, run or day
+    /// Show the cost of cloud VMs by pool, team, user, run or day
     Cost(cost::CostArgs),
     /// List workspaces and limit how many runs they have
     #[command(subcommand)]
@@ -100,14 +91,14 @@ pub(crate) enum CliCommand {
     /// Store secrets for the environment variables of runs
     #[command(subcommand)]
     Secret(secret::SecretCommand),
-    /// Create users, and say what each may do
+    /// Manage users and their roles
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Show what the runs of each user and team have used, by month
+    /// Show monthly resource usage by user and team
     Usage(usage::UsageArgs),
     /// List the changes that users have made
     Audit(audit::AuditArgs),
-    /// Create, list and delete the tokens with which machines join
+    /// Manage the tokens that let machines join the cluster
     #[command(subcommand)]
     Token(token::TokenCommand),
     /// Join a cluster with this machine, and run its agents
@@ -116,47 +107,48 @@ pub(crate) enum CliCommand {
     /// Set up and run the controllers of a cluster
     #[command(subcommand)]
     Controller(controller::ControllerCommand),
-    /// Show and change the configuration that all controllers share
+    /// Show and change the cluster's configuration
     #[command(subcommand)]
     Config(config::ConfigSubcommand),
-    /// Let commands use a cluster on other machines
+    /// Log in to a remote cluster
     Login(login::LoginArgs),
-    /// List, select and forget clusters that commands can use
+    /// Switch between the clusters that you are logged in to
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Let Azure ML's Python SDK use this cluster
+    /// Connect Azure ML's Python SDK to this cluster
     #[command(subcommand)]
     Azureml(azureml::AzuremlCommand),
     /// Show the state of the server
     Status,
-    /// Check the controllers, nodes and providers, and say how to mend what is wrong
-    #[command(after_help = doctor::HELP)]
+    /// Diagnose problems in the cluster, and suggest fixes
     Doctor,
-    /// Back up the cluster, check a backup, and make a cluster again
+    /// Back up and restore the cluster
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Start no more runs on the whole server
+    /// Stop starting new runs anywhere in the cluster
     Drain(server_drain::DrainArgs),
     /// Let runs start again after `tidegate drain`
     Resume,
     /// Test how runs survive the loss of nodes
     #[command(subcommand)]
     Drill(drill::DrillCommand),
-    /// Say how many nodes and how much quota to buy, by simulating runs in virtual time
+    /// Estimate how many nodes and how much quota you need
     Plan(Box<plan::PlanArgs>),
     /// Search for bugs with simulated clusters
     #[command(subcommand)]
     Sim(sim::SimCommand),
-    /// Report the progress of a run, from within its command
+    /// Report progress from inside a run
     Progress(progress::ProgressArgs),
-    /// Log metrics, parameters and tags of a run, from within its command
+    /// Log metrics, parameters and tags from inside a run
     Metric(MetricArgs),
-    /// Show runs in TensorBoard, also while they run
+    /// Show runs in TensorBoard
     Tensorboard(TensorBoardArgs),
     /// Print a shell completion script
     Completions(completions::CompletionsArgs),
     /// Write the man pages
     Man(man::ManArgs),
+    /// Show the full help of a command
+    Help(help::HelpArgs),
     /// Run the process that owns the runs of a node; started by the node's agent
     #[command(hide = true)]
     Keeper(keeper::KeeperArgs),
@@ -200,7 +192,6 @@ impl Cli {
             CliCommand::Apply(apply) => apply.run(format, &global),
             CliCommand::Deploy(deploy) => deploy.run(format, &client()?),
             CliCommand::Run(run) => run.run(format, &client()?),
-            CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),
             CliCommand::Ui(ui) => ui.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
@@ -234,8 +225,9 @@ impl Cli {
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Metric(metric) => return metric.run(format),
             CliCommand::Tensorboard(board) => board.run(format, &global),
-            CliCommand::Completions(completions) => completions.run(format, &mut Cli::command()),
-            CliCommand::Man(man) => man.run(format, &mut Cli::command()),
+            CliCommand::Completions(completions) => completions.run(format, &mut help::documented()),
+            CliCommand::Man(man) => man.run(format, &help::documented()),
+            CliCommand::Help(help) => help.run(),
             CliCommand::Keeper(keeper) => keeper.run(),
             CliCommand::SshConfig(config) => config.run(format, &global),
             CliCommand::SshProxy(proxy) => proxy.run(&global),
@@ -250,5 +242,4 @@ impl Cli {
 }
 
 #[cfg(test)]
-#[path = "args_tests.rs"]
 mod tests;

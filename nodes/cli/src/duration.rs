@@ -2,10 +2,21 @@
 
 use std::time::Duration;
 
-/// Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, and a bare number of seconds.
+/// Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, Slurm's `01:30:00` and `2-00:00:00`, and a bare number of seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let seconds = tidegate_spec::parse_duration(text).map(Duration::from_secs);
+    let seconds =
+        tidegate_spec::parse_duration(text).or_else(|| whole_clock_time(text)).map(Duration::from_secs);
     seconds.ok_or("give a duration such as 90s, 45m, 1h30m or 2d")
+}
+
+/// Slurm's shorter forms look like a time of day or a month, so only a run's time limit accepts them.
+fn whole_clock_time(text: &str) -> Option<u64> {
+    tidegate_spec::clock_time(text).filter(|_| text.matches(':').count() == 2)
+}
+
+/// For values that the server reads, which does not know Slurm's form of a duration.
+pub(crate) fn for_server(text: &str) -> String {
+    whole_clock_time(text).map_or_else(|| text.to_owned(), |seconds| format!("{seconds}s"))
 }
 
 #[cfg(test)]
@@ -14,10 +25,12 @@ mod tests {
 
     #[test]
     fn durations_are_read_and_mistakes_are_answered_with_examples() {
-        for (text, seconds) in [("0s", 0), ("90", 90), ("45m", 2700), ("1h30m", 5400), ("2d", 172_800)] {
+        for (text, seconds) in
+            [("0s", 0), ("90", 90), ("45m", 2700), ("1h30m", 5400), ("2d", 172_800), ("1-00:01:00", 86_460)]
+        {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["", "soon", "1,5h", "-1s"] {
+        for text in ["", "soon", "1,5h", "-1s", "12:00", "2027-03"] {
             assert!(duration(text).is_err_and(|error| error.contains("such as 90s")), "{text}");
         }
     }

@@ -9,7 +9,7 @@ pub(crate) struct FileArgument {
     #[arg(required_unless_present = "file_option")]
     file: Option<PathBuf>,
     /// Same as FILE, as in the `az` command line
-    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+    #[arg(short = 'f', long = "file", hide = true, value_name = "FILE", conflicts_with = "file")]
     file_option: Option<PathBuf>,
 }
 

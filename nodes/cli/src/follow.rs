@@ -5,6 +5,7 @@ pub(crate) mod trials;
 
 use crate::error::CliError;
 use crate::failures::{SameFailures, failures_of, part_name};
+use crate::log::failure::last_lines;
 use crate::output::note;
 use std::time::Duration;
 use tidegate_api::{RunState, RunStatus};
@@ -53,8 +54,8 @@ pub(crate) fn report_silent_server(client: &Client) {
     });
 }
 
-/// Reports how a run ended, and turns that into the exit code.
-pub(crate) fn conclude(client: &Client, status: &RunStatus) -> Result<(), CliError> {
+/// Reports how a run ended, and turns that into the exit code. With `quotes_log`, a failure comes with its last lines.
+pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) -> Result<(), CliError> {
     // The result of a run that was not executed to its end is only in its details.
     let details = match status.state {
         RunState::Completed => None,
@@ -98,6 +99,9 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus) -> Result<(), CliErr
             .take(MAX_CAUSES)
             .map(line)
             .for_each(note);
+    }
+    if quotes_log && let Some(lines) = details.and_then(|run| last_lines(client, &run, None)) {
+        note(lines);
     }
     match status.state {
         RunState::Completed => Ok(()),

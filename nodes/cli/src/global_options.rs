@@ -9,8 +9,16 @@ use tidegate_os::env_vars;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GlobalOptions {
-    /// Output format; messages go to standard error
-    #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Global options")]
+    /// Output format
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        value_name = "FORMAT",
+        default_value_t,
+        help_heading = "Global options"
+    )]
     pub(crate) output: OutputFormat,
     /// Server URL, or several separated by commas [default: those of the current context]
     #[arg(
@@ -22,8 +30,7 @@ pub(crate) struct GlobalOptions {
         help_heading = "Global options"
     )]
     pub(crate) server: Option<String>,
-    /// Access token; other users can see it in a command line, so prefer the variable [default: saved
-    /// by `tidegate up` or `tidegate login`]
+    /// Access token; prefer the variable, because other users can see command lines [default: the saved login]
     #[arg(
         long,
         global = true,
@@ -42,7 +49,7 @@ pub(crate) struct GlobalOptions {
         help_heading = "Global options"
     )]
     pub(crate) context: Option<String>,
-    /// Workspace [default: default]
+    /// Workspace to use [default: default]
     #[arg(
         long,
         global = true,

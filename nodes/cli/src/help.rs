@@ -1,27 +1,106 @@
-//! Groups the commands in `tidegate --help`, which clap would print as one list.
+//! The help: `--help` fits a screen, and `tidegate help` leaves nothing out.
 
-use clap::Command;
+pub(crate) mod pages;
+#[cfg(test)]
+mod reference;
 
+use crate::args::{self, TypedLine};
+use crate::error::CliError;
+use crate::output;
+use clap::builder::StyledStr;
+use clap::{Arg, Args, Command};
+use std::io::{self, IsTerminal};
+use tidegate_os::env_vars;
+
+/// What a researcher needs first. `tidegate --help` describes these commands, and only names the others.
+const FIRST: &str = "up submit list show logs download cancel sweep deploy ui";
 const GROUPS: [(&str, &str); 8] = [
-    ("Start", "up down status ui login context"),
+    ("Start", "up down status ui login whoami context"),
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
-    ("Runs", "run list show logs download cancel top tensorboard ssh-config metric progress"),
+    ("Runs", "run list show logs download cancel explain top tensorboard ssh-config metric progress"),
     ("Assets", "environment data datastore component model secret"),
-    ("Serve models", "deploy endpoint deployment batch-endpoint batch-deployment"),
-    ("Capacity and cost", "pool node size quota provider cost usage plan"),
+    ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
+    ("Capacity", "pool node size quota provider cost usage plan"),
     ("Access", "user workspace audit"),
-    ("Operate a cluster", "controller worker token config doctor webhook backup drain resume drill"),
+    ("Cluster", "controller worker token config doctor webhook backup drain resume drill"),
 ];
+const BRIEF_EXAMPLES: usize = 4;
+
+#[derive(Debug, Args)]
+pub(crate) struct HelpArgs {
+    /// Command to describe, such as `submit` or `run logs`
+    #[arg(value_name = "COMMAND")]
+    words: Vec<String>,
+}
+
+impl HelpArgs {
+    pub(crate) fn run(&self) -> Result<(), CliError> {
+        let program = documented();
+        let line = TypedLine::read(&program, &self.words);
+        if line.command.has_subcommands() && !line.rest.is_empty() {
+            let (typed, tip) = (self.words.join(" "), args::tips::for_unknown_command(&line));
+            return Err(CliError::Usage(format!("there is no command `{typed}`; {tip}")));
+        }
+        print(&text(line.command, HelpDetail::Full))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HelpDetail {
+    Brief,
+    Full,
+}
+
+/// The program as the help, the man pages and the completions show it: with examples, and with the short forms.
+pub(crate) fn documented() -> Command {
+    let program = pages::attach(args::program(), "tidegate");
+    let short_forms: Vec<Command> =
+        args::short_forms(&program).map(|(_, verb)| verb.clone().hide(!is_grouped(verb))).collect();
+    let mut program = program.subcommands(short_forms);
+    program.build();
+    program
+}
+
+/// A command of [`documented`] as it is typed, such as `tidegate run logs`.
+pub(crate) fn full_name(command: &Command) -> &str {
+    command.get_bin_name().unwrap_or(command.get_name())
+}
+
+pub(crate) fn listed_commands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|below| !below.is_hide_set())
+}
+
+/// The shown arguments of a command. Those that all commands have belong to the program itself.
+fn own_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    let is_everywhere = |arg: &Arg| arg.is_global_set() || matches!(arg.get_short(), Some('h' | 'V'));
+    command
+        .get_arguments()
+        .filter(move |arg| !arg.is_hide_set() && (is_program(command) || !is_everywhere(arg)))
+}
+
+fn is_program(command: &Command) -> bool {
+    command.get_name() == "tidegate"
+}
+
+fn is_among(names: &str, name: &str) -> bool {
+    names.split(' ').any(|listed| listed == name)
+}
+
+fn is_grouped(command: &Command) -> bool {
+    GROUPS.iter().any(|(_, names)| is_among(names, command.get_name()))
+}
+
+fn named<'a>(program: &'a Command, names: &str) -> Vec<&'a Command> {
+    names.split(' ').filter_map(|name| program.find_subcommand(name)).collect()
+}
 
 /// The visible commands by heading. One that no group names comes last.
 fn groups(program: &Command) -> Vec<(&'static str, Vec<&Command>)> {
-    let named = |names: &str| names.split(' ').filter_map(|name| program.find_subcommand(name)).collect();
-    let is_named = |name| GROUPS.iter().any(|(_, names)| names.split(' ').any(|it| it == name));
-    let others = program.get_subcommands().filter(|it| !it.is_hide_set() && !is_named(it.get_name()));
+    let others = listed_commands(program).filter(|command| !is_grouped(command)).collect();
     GROUPS
         .iter()
-        .map(|(heading, names)| (*heading, named(names)))
-        .chain([("Other", others.collect())])
+        .map(|(heading, names)| (*heading, named(program, names)))
+        .chain([("Other", others)])
         .collect()
 }
 
@@ -29,46 +108,163 @@ fn about(command: &Command) -> String {
     command.get_about().map(ToString::to_string).unwrap_or_default()
 }
 
-pub(crate) fn grouped(program: Command) -> Command {
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
-    let mut template =
-        format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{header}Commands:{header:#}\n");
-    for (heading, commands) in groups(&program) {
-        // All lines are indented, so that a script that reads the list finds its end where clap has it.
-        template += &format!("  \n  {header}{heading}:{header:#}\n");
-        for command in commands {
-            template += &format!("  {literal}{:16}{literal:#}  {}\n", command.get_name(), about(command));
+/// Words separated by commas, in indented lines that fit a terminal of 80 columns.
+fn filled(label: &str, words: &[String]) -> String {
+    let mut lines = vec![format!(" {label}")];
+    for word in words.join(", ").split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < 80 => *line += &format!(" {word}"),
+            _ => lines.push(format!(" {} {word}", " ".repeat(label.len()))),
         }
     }
-    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    program.help_template(template)
+    lines.join("\n") + "\n"
+}
+
+/// The commands of the program, which clap would print as one long list.
+fn command_list(program: &Command, detail: HelpDetail) -> String {
+    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let described = |heading: &str, commands: &[&Command], width: usize| {
+        let line = |command: &&Command| {
+            format!("  {literal}{:width$}{literal:#}  {}\n", command.get_name(), about(command))
+        };
+        format!("{header}{heading}:{header:#}\n{}\n", commands.iter().map(line).collect::<String>())
+    };
+    if detail == HelpDetail::Full {
+        return groups(program).iter().map(|(heading, commands)| described(heading, commands, 16)).collect();
+    }
+    let mut list = described("Commands", &named(program, FIRST), 8);
+    list += &format!("{header}More commands:{header:#}\n");
+    for (heading, commands) in groups(program) {
+        let names = commands.iter().map(|command| command.get_name().to_owned());
+        let names: Vec<String> = names.filter(|name| !is_among(FIRST, name)).collect();
+        list += &filled(&format!(" {:9}", format!("{heading}:")), &names);
+    }
+    list + "\n"
+}
+
+/// The help of a command of [`documented`].
+pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
+    let header = command.get_styles().get_header();
+    let common = pages::common_options(command).filter(|_| detail == HelpDetail::Brief);
+    let (described, others): (Vec<&Arg>, Vec<&Arg>) = own_arguments(command)
+        .partition(|arg| common.zip(arg.get_long()).is_none_or(|(common, long)| is_among(common, long)));
+    let body = match (is_program(command), detail) {
+        (true, HelpDetail::Brief) => command_list(command, detail),
+        (true, HelpDetail::Full) => {
+            format!("{}{header}Global options:{header:#}\n{{options}}", command_list(command, detail))
+        }
+        (false, _) => "{all-args}".to_owned(),
+    };
+    let template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{body}");
+    let mut shown = command.clone().help_template(template).mut_args(|arg| {
+        let is_described = described.contains(&&arg);
+        arg.hide(!is_described)
+    });
+    // The rest is added here, because clap would wrap the examples.
+    let mut text = shown.render_help().ansi().to_string();
+    if !others.is_empty() {
+        let names: Vec<String> =
+            others.iter().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect();
+        let heading = if is_program(command) { "Global options" } else { "More options" };
+        text += &format!("\n{header}{heading}:{header:#}\n{}", filled("", &names));
+    }
+    let (examples, notes) = pages::examples_and_notes(command);
+    let most = if detail == HelpDetail::Brief { BRIEF_EXAMPLES } else { usize::MAX };
+    if !examples.is_empty() {
+        text += &format!("\n{header}Examples:{header:#}\n");
+        text.extend(examples.iter().take(most).map(|example| format!("  {example}\n")));
+    }
+    let has_more = !others.is_empty() || !notes.is_empty() || examples.len() > most;
+    match detail {
+        HelpDetail::Brief if is_program(command) => {
+            text += "\nUse `tidegate help` for all commands, and `tidegate help COMMAND` for details.\n";
+        }
+        HelpDetail::Brief if has_more => {
+            text += &format!("\nUse `{}` for more details.\n", help_command(command))
+        }
+        HelpDetail::Full if !notes.is_empty() => text += &format!("\n{notes}\n"),
+        _ => {}
+    }
+    text.into()
+}
+
+/// Such as `tidegate help run logs`.
+pub(crate) fn help_command(command: &Command) -> String {
+    full_name(command).replacen("tidegate", "tidegate help", 1)
+}
+
+pub(crate) fn print(help: &StyledStr) -> Result<(), CliError> {
+    let is_styled = io::stdout().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
+    let text = if is_styled { help.ansi().to_string() } else { help.to_string() };
+    match output::line(text.trim_end()) {
+        // `--help | head` is no failure.
+        Err(CliError::OutputClosed) => Ok(()),
+        printed => printed,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
-    use clap::CommandFactory;
 
-    fn rows(above: &str, command: &Command) -> String {
-        let name = format!("{above} {}", command.get_name());
-        let below = command.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| rows(&name, it));
-        let own = format!("| `{name}` | {} |\n", about(command).replace('|', "\\|"));
-        (!command.is_subcommand_required_set()).then_some(own).into_iter().chain(below).collect()
+    /// A command and all that the help lists below it.
+    pub(super) fn with_descendants(command: &Command) -> Vec<&Command> {
+        [command].into_iter().chain(listed_commands(command).flat_map(with_descendants)).collect()
+    }
+
+    fn in_80_columns(command: &Command, detail: HelpDetail) -> String {
+        text(&command.clone().term_width(80), detail).to_string()
     }
 
     #[test]
-    fn the_reference_has_every_command() {
-        let program = Cli::command();
-        let mut page = "# Commands\n\n`--help` after a command shows its options. `make reference` generates this page.\n".to_owned();
-        for (heading, commands) in groups(&program) {
-            page += &format!("\n## {heading}\n\n| command | does |\n|---|---|\n");
-            page.extend(commands.into_iter().map(|command| rows("tidegate", command)));
+    fn each_help_fits_a_screen_and_has_an_example() {
+        for command in with_descendants(&documented()) {
+            let help = in_80_columns(command, HelpDetail::Brief);
+            assert!(
+                help.lines().count() <= 40 && help.lines().all(|line| line.chars().count() <= 80),
+                "{help}"
+            );
+            assert!(command.has_subcommands() || help.contains("\nExamples:\n"), "{help}");
+            assert_eq!(help.contains("--server"), is_program(command), "{help}");
+            for common in pages::common_options(command).unwrap_or_default().split_whitespace() {
+                assert!(
+                    own_arguments(command).any(|arg| arg.get_long() == Some(common)),
+                    "--{common}: {help}"
+                );
+            }
         }
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
-        if std::env::var_os("WRITE_REFERENCE").is_some() {
-            std::fs::write(path, &page).unwrap();
+    }
+
+    /// Splits a simple command as a shell does, up to a comment or a redirection.
+    fn shell_words(line: &str) -> Vec<String> {
+        let mut is_quoted = false;
+        let words = line.split(|letter| {
+            is_quoted ^= letter == '\'';
+            letter == ' ' && !is_quoted
+        });
+        let words = words.filter(|word| !word.is_empty()).take_while(|word| !["#", "<", ">"].contains(word));
+        words.map(|word| word.replace('\'', "")).collect()
+    }
+
+    #[test]
+    fn each_example_is_accepted() {
+        let mut parser = args::program();
+        for command in with_descendants(&documented()) {
+            let (examples, _) = pages::examples_and_notes(command);
+            for example in examples.iter().filter(|example| example.starts_with("tidegate ")) {
+                let words =
+                    args::completed(&parser, shell_words(example).into_iter().map(Into::into).collect());
+                parser.try_get_matches_from_mut(words).unwrap_or_else(|error| panic!("{example}: {error}"));
+            }
         }
-        assert!(std::fs::read_to_string(path).unwrap() == page, "{path} is outdated; run `make reference`");
+    }
+
+    #[test]
+    fn the_full_help_describes_what_the_brief_one_only_names() {
+        let program = documented();
+        let submit = program.find_subcommand("submit").unwrap();
+        let [brief, full] = [HelpDetail::Brief, HelpDetail::Full].map(|detail| in_80_columns(submit, detail));
+        assert!(brief.contains("--retries,") && brief.contains("`tidegate help submit`"), "{brief}");
+        assert!(full.contains("--retries <N>") && !full.contains("--detach"), "{full}");
     }
 }

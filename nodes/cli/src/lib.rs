@@ -36,7 +36,6 @@ mod upload;
 mod use_text;
 mod wait_reason;
 
-use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;
 
 /// Executes the command that the arguments of the process name.
@@ -46,19 +45,9 @@ pub fn run() -> ExitCode {
     }
     tidegate_worker::set_version(env!("BUILD_VERSION"));
     tidegate_gateway::set_portal(tidegate_portal::file);
-    let mut program = help::grouped(args::Cli::command());
-    let cli = program
-        .try_get_matches_from_mut(commands::plan::mark_questions(commands::submit::SbatchArgs::mark(
-            std::env::args_os(),
-        )))
-        .and_then(|mut found| {
-            args::Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut program))
-        })
-        .unwrap_or_else(|error| error.exit());
-    // Servers and agents live long, and need it no more.
-    drop(program);
-    let workspace = cli.global.workspace.clone();
-    match cli.run() {
+    let cli = args::read();
+    let workspace = cli.iter().flatten().find_map(|cli| cli.global.workspace.clone());
+    match cli.and_then(|cli| cli.map_or(Ok(()), args::Cli::run)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.print_in(workspace.as_deref());

@@ -6,6 +6,7 @@ use crate::output;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 use tidegate_spec::ArrayIndices;
 
+pub(crate) mod failure;
 mod printer;
 mod rank_filter;
 use printer::LogPrinter;

@@ -1,7 +1,10 @@
 //! Formats tables, times and sizes for people.
 
+mod fit;
+
 use crate::printable;
 use comfy_table::{ContentArrangement, Table};
+use fit::TableColumn;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,7 +19,7 @@ pub(crate) const MIN_CELL: usize = 28;
 /// Spaces between columns.
 const GAP: usize = 2;
 
-/// Columns without lines, which are easy to cut and grep. On a terminal, long cells are cut so that rows fit in.
+/// Columns without lines, which are easy to cut and grep. On a terminal the rows are made to fit; a pipe gets everything.
 pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -41,11 +44,8 @@ pub(crate) fn table_without_empty<const N: usize>(
 ) -> String {
     let is_shown = |at: &usize| !optional.contains(&headings[*at]) || rows.iter().any(|row| row[*at] != "-");
     let shown: Vec<usize> = (0..N).filter(is_shown).collect();
-    // The other columns move to the end, where they are blank.
-    let rows = rows
-        .iter()
-        .map(|row| std::array::from_fn(|at| shown.get(at).map(|at| row[*at].clone()).unwrap_or_default()));
-    table::<N>(std::array::from_fn(|at| shown.get(at).map_or("", |at| headings[*at])), rows)
+    let rows = rows.iter().map(|row| shown.iter().map(|at| row[*at].clone()).collect());
+    wide_table(shown.iter().map(|at| headings[*at].to_owned()).collect(), rows)
 }
 
 fn table_within(
@@ -57,43 +57,39 @@ fn table_within(
     let headings: Vec<String> = headings.into_iter().map(|heading| clean(heading.as_ref())).collect();
     let rows: Vec<Vec<String>> =
         rows.into_iter().map(|row| row.into_iter().map(|cell| clean(&cell)).collect()).collect();
-    let mut widths: Vec<usize> = headings.iter().map(|heading| heading.width()).collect();
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.width());
-        }
-    }
-    if let Some(terminal) = terminal {
-        fit(&mut widths, terminal);
-    }
+    layout(&headings, &rows, terminal)
+}
+
+fn layout(headings: &[String], rows: &[Vec<String>], terminal: Option<usize>) -> String {
+    let cells = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(String::as_str).collect::<Vec<_>>();
+    let columns: Vec<_> =
+        headings.iter().enumerate().map(|(at, heading)| TableColumn::new(heading, &cells(at))).collect();
+    let widths = match terminal {
+        Some(terminal) => fit::widths(&columns, terminal),
+        None => columns.iter().map(|column| Some(column.width)).collect(),
+    };
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    let fitted =
-        |row: &[String]| row.iter().zip(&widths).map(|(cell, width)| cut(cell, *width)).collect::<Vec<_>>();
-    table.set_header(fitted(&headings));
+    let fitted = |row: &[String]| {
+        row.iter().zip(&widths).filter_map(|(cell, width)| Some(cut(cell, (*width)?))).collect::<Vec<_>>()
+    };
+    table.set_header(fitted(headings));
     for row in rows {
-        table.add_row(fitted(&row));
+        table.add_row(fitted(row));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, GAP as u16));
     }
     let lines = table.lines().map(|line| line.trim_end().to_owned());
-    lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Narrows the widest columns until a row fits. The first column, which names the row, is narrowed last.
-fn fit(widths: &mut [usize], most: usize) {
-    for first in [1, 0] {
-        while widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1) > most {
-            let widest = widths.iter_mut().skip(first).max().filter(|width| **width > MIN_CELL);
-            let Some(widest) = widest else { break };
-            *widest -= 1;
-        }
-    }
+    let left_out =
+        columns.iter().zip(&widths).filter(|(column, width)| width.is_none() && !column.is_empty).count();
+    let hint =
+        (left_out > 0).then(|| format!("({} hidden; add `| cat` to see all)", count(left_out, "column")));
+    lines.chain(hint).collect::<Vec<_>>().join("\n")
 }
 
 /// The start of a text that fits into `width` columns, with `…` if something is missing.
-fn cut(text: &str, width: usize) -> String {
+pub(crate) fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
@@ -193,7 +189,7 @@ mod tests {
     #[test]
     fn cells_are_cleaned_and_cut_to_the_terminal() {
         let row = || ["brisk_pelican_0f3k9tq2vx".to_owned(), "x".repeat(10_000), "a\nb\x1b[2J".to_owned()];
-        let shown = table_within(["NAME", "EXPERIMENT", "POOL"], [row()], Some(80));
+        let shown = table_within(["NAME", "COMMAND", "POOL"], [row()], Some(80));
         let lines: Vec<&str> = shown.lines().collect();
         assert!(lines.len() == 2 && lines.iter().all(|line| line.width() <= 80), "{shown}");
         assert!(
@@ -202,9 +198,22 @@ mod tests {
         );
         assert!(lines[1].ends_with("a\\nb\\u{1b}[2J"), "{shown}");
         // Programs get whole names.
-        let shown = table_within(["NAME", "EXPERIMENT", "POOL"], [row()], None);
+        let shown = table_within(["NAME", "COMMAND", "POOL"], [row()], None);
         assert!(shown.lines().all(|line| line.width() < 300), "{shown}");
         assert_eq!([cut("東京都", 6), cut("東京都", 5), cut("abc", 2)], ["東京都", "東京…", "a…"]);
+    }
+
+    #[test]
+    fn columns_are_left_out_and_names_stay_whole() {
+        let (name, experiment) = ("n".repeat(50), "e".repeat(40));
+        let row =
+            [name.as_str(), &experiment, "2030-01-01T00:00:00.000Z", "Running", "small"].map(str::to_owned);
+        let within =
+            |width| table_within(["NAME", "EXPERIMENT", "STARTED", "STATE", "POOL"], [row.clone()], width);
+        let narrow = within(Some(80));
+        assert!(narrow.contains(&format!("\n{name}  Running  small\n(2 columns hidden")), "{narrow}");
+        assert!(within(Some(20)).contains(&name));
+        assert_eq!(within(Some(200)), within(None));
     }
 
     #[test]

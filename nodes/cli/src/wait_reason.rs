@@ -16,11 +16,16 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
     let (client, name) = (client.clone().without_retries(), name.to_owned());
     std::thread::spawn(move || {
         let submitted = Instant::now();
+        let is_sweep = crate::follow::trials::is_sweep(&client, &name);
         let mut reported = ReportedReason::default();
         let (mut state, mut pause, mut is_pipeline) = (RunState::Queued, QUIET_PERIOD, false);
         while !state.is_over() {
+            let is_busy = || is_sweep && has_running_trials(&client, &name);
             if (state == RunState::Queued || is_pipeline)
+                && !is_busy()
                 && let Ok(explanation) = client.explain_run(&name)
+                // Trials may have started meanwhile.
+                && !is_busy()
                 && let Some(text) =
                     reported.next(&explanation, submitted.elapsed(), &client.workspace_option())
             {
@@ -35,6 +40,11 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
             }
         }
     });
+}
+
+/// A sweep that runs some trials makes progress, and the others are expected to wait for them.
+fn has_running_trials(client: &Client, sweep: &str) -> bool {
+    client.run(sweep, None).is_ok_and(|run| run.summary.children.is_some_and(|trials| trials.running > 0))
 }
 
 /// The last reason that was printed, without its numbers: a shorter queue is no new reason.

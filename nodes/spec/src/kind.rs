@@ -228,7 +228,12 @@ fn kind_by_keys(root: &Field<'_>, has: impl Fn(&str) -> bool) -> Result<&'static
     // Files of many other programs have the key `build`.
     let is_built = || root.node.to_json().pointer("/build/path").is_some();
     known.or_else(|| is_built().then_some("environment")).ok_or_else(|| {
-        let what = "unknown kind of document: it has no `type`, no known `$schema` and no `command`; add `type: command` for a job or `type: amlcompute` for a pool";
+        let what = if has("run") {
+            "this looks like a SkyPilot task, which Tidegate cannot read; give its `run` as the command, as in \
+             `tidegate submit --gpus 1 --environment requirements.txt -- python3 train.py`"
+        } else {
+            "unknown kind of document: it has no `type`, no known `$schema` and no `command`; add `type: command` for a job or `type: amlcompute` for a pool"
+        };
         root.error(SpecProblem::UnknownKind { what: what.to_owned() })
     })
 }

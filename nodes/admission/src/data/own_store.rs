@@ -70,7 +70,7 @@ impl Admission {
             .map_err(|error| wrong(format!("`{path}` cannot be used on its own: {error}")))?;
         part.or_else(|| path.is_empty().then_some((whole, false))).ok_or_else(|| {
             AdmissionFault::NoData(format!(
-                "{OWN_DATASTORE} has no file at `{path:.300}`; `tidegate data ls {OWN_DATASTORE}` shows what it has, and \
+                "{OWN_DATASTORE} has no file at `{path:.300}`; `tidegate data files {OWN_DATASTORE}` shows what it has, and \
                  `tidegate data cp` adds files"
             ))
             .into()

@@ -16,29 +16,18 @@ use std::path::PathBuf;
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate apply pool.yml torch.yml train.yml
-  tidegate apply lab/              all files in lab/ that end in .yml or .yaml
-  tidegate apply lab/ --dry-run    say what would change
-
-`$schema`, `type` or the keys of a file tell its kind. All files are checked before anything
-changes. Quotas and pools come first, then environments, then jobs in the order of their `after`.
-To apply again is harmless, except for a job without `name`: it gets a new run each time.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ApplyArgs {
-    /// Files and folders to apply
-    #[arg(value_name = "FILE|FOLDER", required_unless_present = "file")]
+    /// Files and directories to apply
+    #[arg(value_name = "FILE|DIR", required_unless_present = "file")]
     paths: Vec<PathBuf>,
-    /// Same as FILE or FOLDER, as in `kubectl`; can be repeated
-    #[arg(short, long, value_name = "FILE|FOLDER")]
+    /// Same as FILE or DIR, as in `kubectl`; can be repeated
+    #[arg(short, long, value_name = "FILE|DIR", hide = true)]
     file: Vec<PathBuf>,
-    /// Also apply the folders within folders, except hidden ones
+    /// Include subdirectories, except hidden ones
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
-    /// Change nothing; say what would happen
+    /// Show what would change, without changing anything
     #[arg(long)]
     dry_run: bool,
 }

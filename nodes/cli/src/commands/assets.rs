@@ -181,6 +181,11 @@ impl AssetDeleteArgs {
     }
 }
 
+/// The column `LATEST`, which each list of versions has.
+fn latest_cell(asset: &AssetView) -> String {
+    if asset.latest { "yes".to_owned() } else { String::new() }
+}
+
 fn list(
     kind: AssetKind,
     name: Option<String>,
@@ -204,7 +209,7 @@ fn list(
             [
                 asset.name.clone(),
                 asset.version.clone(),
-                if asset.latest { "yes".to_owned() } else { String::new() },
+                latest_cell(asset),
                 asset.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default(),
             ]
         };

@@ -6,3 +6,11 @@ pub(crate) mod pool;
 pub(crate) mod provider;
 pub(crate) mod quota;
 pub(crate) mod size;
+
+use clap::builder::{StringValueParser, TypedValueParser};
+
+/// Reads `--tier`. The REST API calls spot VMs `low_priority`, as Azure ML does.
+fn tier_parser() -> impl TypedValueParser<Value = String> {
+    StringValueParser::new()
+        .map(|tier| if tier.eq_ignore_ascii_case("spot") { "low_priority".to_owned() } else { tier })
+}

@@ -5,14 +5,7 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate completions bash > ~/.local/share/bash-completion/completions/tidegate
-  tidegate completions zsh > \"${fpath[1]}/_tidegate\"
-  tidegate completions fish > ~/.config/fish/completions/tidegate.fish";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct CompletionsArgs {
     /// Shell to print the script for
     #[arg(value_enum)]

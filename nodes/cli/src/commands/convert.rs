@@ -11,19 +11,9 @@ use tidegate_spec::{
     file_kind, read_file, read_keys,
 };
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate convert job.sbatch > job.yml      a script for Slurm
-  tidegate convert job.json > job.yml        a job of Batch AI, or a request to Azure ML
-  tidegate convert cluster.json > pool.yml
-
-What has no counterpart is named on standard error, and in comments above the YAML. `submit` and
-`apply` also take jobs and pools as they are.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ConvertArgs {
-    /// Script with `#SBATCH` lines, or file of Batch AI or Azure ML
+    /// Slurm script, Batch AI file or Azure ML file
     file: PathBuf,
 }
 

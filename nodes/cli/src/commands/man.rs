@@ -10,25 +10,17 @@ use clap::{Args, Command};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate man ~/.cargo/share/man/man1    where `man` looks if the program is in ~/.cargo/bin
-
-`man tidegate` lists the pages. `make install` and the Debian package install them too.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ManArgs {
-    /// Folder for the pages, one for each command; it is created if it does not exist
+    /// Directory for the pages, one for each command; it is created if it does not exist
     folder: PathBuf,
 }
 
 impl ManArgs {
-    pub(crate) fn run(&self, format: OutputFormat, program: &mut Command) -> Result<(), CliError> {
+    pub(crate) fn run(&self, format: OutputFormat, program: &Command) -> Result<(), CliError> {
         format.require_text("a man page has only one form; leave this option out")?;
         fs::create_dir_all(&self.folder)
             .with_context(|| format!("cannot create {}", self.folder.display()))?;
-        program.build();
         write(program, &self.folder)?;
         Ok(())
     }
@@ -38,5 +30,5 @@ impl ManArgs {
 fn write(command: &Command, folder: &Path) -> anyhow::Result<()> {
     let path = folder.join(format!("{}.1", page::name(command)));
     fs::write(&path, page::text(command)?).with_context(|| format!("cannot write {}", path.display()))?;
-    page::listed_commands(command).try_for_each(|below| write(below, folder))
+    crate::help::listed_commands(command).try_for_each(|below| write(below, folder))
 }

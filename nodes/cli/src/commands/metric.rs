@@ -8,16 +8,7 @@ use tidegate_api::MetricValue;
 use tidegate_client::{RunPortError, log_from_run};
 use tidegate_os::env_vars::{TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN};
 
-const EXAMPLES: &str = "\
-Examples, in the command of a job:
-  tidegate metric loss 0.25
-  tidegate metric loss=0.25 accuracy=0.91 --step 4
-  tidegate metric --param lr=0.01 depth=3 --tag data=v2
-
-This needs no login. While no controller answers, the node keeps the values and delivers them later.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct MetricArgs {
     /// Metrics, each as NAME=NUMBER or NAME NUMBER
     #[arg(value_name = "METRIC", allow_negative_numbers = true, required_unless_present_any = ["param", "tag"])]

@@ -38,44 +38,31 @@ use tidegate_planner::question::Question;
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use trace::TraceArgs;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate plan --trace jobs.csv \"what should we buy\" --write pools/
-  tidegate plan --from-cluster 30d \"p90 wait < 1h\"          for the runs and pools of your own cluster
-  tidegate plan --policy new.yml --against 7d                judge a pool file before it is applied
-  tidegate plan --trace jobs.csv --nodes 100 \"p90 wait < 1h\"
-  tidegate plan --trace jobs.csv --nodes 100 \"cost < 500/week\" --report plan.html
-  tidegate plan --trace log.swf.gz --nodes 100 --compare-with easy
-  tidegate plan scenario.yml --report plan.html --report plan.csv
-
-A scenario file describes pools, quotas, evictions and variations; docs/capacity-planner.md has all keys.
-Waits and costs are shown as the middle of all seeds, with the range of nine in ten.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, after_long_help = ask::help(EXAMPLES))]
+#[command(after_help = ask::help())]
 pub(crate) struct PlanArgs {
-    /// Scenario file, whose name ends in .yml, and questions such as "p90 wait < 1h"; --help lists all questions
+    /// Scenario file (.yml), and questions such as `p90 wait < 1h`; `tidegate help plan` lists them all
     #[arg(value_name = "FILE|QUESTION")]
     asked: Vec<String>,
     #[command(flatten)]
     trace: TraceArgs,
     #[command(flatten)]
     nodes: NodeArgs,
-    /// Plan for the runs that this cluster had in the last 30d or 12h, on its pools, quotas and policies of today
+    /// Simulate this much of the cluster's history, such as `30d`, with its current pools, quotas and policies
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["trace", "nodes", "against"])]
     from_cluster: Option<Duration>,
-    /// Pool file to judge before `tidegate pool apply`: waits, cost and stopped runs by team, before and after
+    /// Pool file to evaluate before you apply it; compares waits, cost and interruptions by team
     #[arg(long, value_name = "FILE", requires = "against")]
     policy: Option<PathBuf>,
-    /// Judge the policy by the runs that this cluster had in the last 7d or 12h
+    /// Evaluate the policy against this much of the cluster's history, such as `7d`
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
     against: Option<Duration>,
     /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size, or
     /// `Standard_D4s_v5: {low_priority: 0.02, reserved: 0.12, owned: 0.07}`, in dollars an hour
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
-    /// Write the pools and quotas of the answer to this new folder, for `tidegate apply FOLDER`
-    #[arg(long, value_name = "FOLDER")]
+    /// Write the recommended pools and quotas to this new directory, for `tidegate apply`
+    #[arg(long = "out", alias = "write", value_name = "DIR")]
     write: Option<PathBuf>,
     /// Also simulate the jobs by a reference policy, such as easy or conservative; can be repeated
     #[arg(long, value_name = "POLICY")]
@@ -131,14 +118,15 @@ impl PlanArgs {
         if let Some(path) = scenario {
             let others = [self.trace.trace.is_some(), self.nodes.are_given(), self.span().is_some()];
             if others.contains(&true) {
-                let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --low-priority and --paid";
+                let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
             return Study::of_file(path, sizes);
         }
         if let Some(span) = self.span() {
             if self.nodes.are_given() {
-                let what = "the cluster says itself which pools there are; leave out --size, --low-priority and --paid";
+                let what =
+                    "the cluster says itself which pools there are; leave out --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
             return Study::of_cluster(&global.client()?, span, self.policy.as_deref(), sizes);

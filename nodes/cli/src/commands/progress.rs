@@ -9,18 +9,9 @@ use tidegate_api::ProgressView;
 use tidegate_os::env_vars::TIDEGATE_PROGRESS_FILE;
 use tidegate_worker::progress::{parse, write};
 
-const EXAMPLES: &str = "\
-Example, in the command of a job:
-  tidegate progress 40% epoch 4 of 10
-
-This only writes a small file and needs neither the server nor a token. A program can do the same:
-write a line such as `40% epoch 4 of 10` to a new file, and rename it to the path in the variable
-TIDEGATE_PROGRESS_FILE.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ProgressArgs {
-    /// Completed part, from 0% to 100%
+    /// Progress so far, from 0% to 100%
     #[arg(value_name = "PERCENT")]
     done: String,
     /// Text to show with the progress, up to 200 characters

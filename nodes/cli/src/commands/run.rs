@@ -42,24 +42,19 @@ use crate::output::OutputFormat;
 use clap::Subcommand;
 use tidegate_client::Client;
 
-const NAMES: &str = "\
-In place of a run's name, give its unique beginning, or `last` for your newest run. Commands that
-change a run take these only at a terminal, and ask first.";
-
 #[derive(Debug, Subcommand)]
-#[command(after_help = NAMES)]
 pub(crate) enum RunCommand {
     /// List runs, newest first
     List(RunListArgs),
     /// Show the details of a run
     Show(RunShowArgs),
-    /// Show runs side by side: settings that differ, results, time and cost
+    /// Compare the settings, results, duration and cost of runs
     Compare(RunCompareArgs),
     /// Show the metrics of runs as charts, or export every point
     Metrics(RunMetricsArgs),
-    /// List the trials of a sweep or of AutoML, the best first
+    /// List the trials of a sweep or AutoML run, best first
     Trials(RunTrialsArgs),
-    /// Print the best values of a sweep or of AutoML, and fetch that trial's outputs
+    /// Show the best trial of a sweep, and download its outputs
     Best(RunBestArgs),
     /// Print the output of a run
     Logs(RunLogsArgs),
@@ -71,53 +66,26 @@ pub(crate) enum RunCommand {
     Open(RunOpenArgs),
     /// Cancel runs by name, or all that match a filter
     Cancel(RunCancelArgs),
-    /// Queue the failed and cancelled elements of a run again
+    /// Requeue a failed or cancelled run, or such elements of an array
     Retry(RunRetryArgs),
-    /// Hold runs: they do not start until they are released
+    /// Keep runs in the queue until they are released
     Hold(RunNamesArgs),
     /// Release held runs
     Release(RunNamesArgs),
-    /// Change settings of a run that has not ended, such as its priority
+    /// Change the priority, time limit or other settings of a run
     Set(RunSetArgs),
-    /// Explain why a run waits, and how to start it
+    /// Explain why a run is waiting, and what would let it start
     Explain(RunExplainArgs),
     /// Download the outputs of a run
     Download(RunDownloadArgs),
     /// Wait until a run ends, and exit with its result
     Wait(RunWaitArgs),
-    /// Keep a run with its logs and outputs longer than others
+    /// Keep a run, its logs and its outputs beyond the retention period
     Keep(RunKeepArgs),
-    /// Move what runs have logged to another experiment
+    /// Move the tracked results of runs to another experiment
     Move(RunMoveArgs),
     /// Delete ended runs now, with their logs, outputs and metrics
     Delete(RunNamesArgs),
-}
-
-/// The commands of `tidegate run` that also work without that word.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ShortRunCommand {
-    /// List runs; short for `run list`
-    List(RunListArgs),
-    /// Show the details of a run; short for `run show`
-    Show(RunShowArgs),
-    /// Print the output of a run; short for `run logs`
-    Logs(RunLogsArgs),
-    /// Download the outputs of a run; short for `run download`
-    Download(RunDownloadArgs),
-    /// Cancel runs; short for `run cancel`
-    Cancel(RunCancelArgs),
-}
-
-impl From<ShortRunCommand> for RunCommand {
-    fn from(short: ShortRunCommand) -> RunCommand {
-        match short {
-            ShortRunCommand::List(list) => RunCommand::List(list),
-            ShortRunCommand::Show(show) => RunCommand::Show(show),
-            ShortRunCommand::Logs(logs) => RunCommand::Logs(logs),
-            ShortRunCommand::Download(download) => RunCommand::Download(download),
-            ShortRunCommand::Cancel(cancel) => RunCommand::Cancel(cancel),
-        }
-    }
 }
 
 impl RunCommand {

@@ -6,16 +6,7 @@ use clap::Args;
 use std::path::PathBuf;
 use tidegate_spec::{Converted, Document, FileKind, PipelineDocument, ScheduleFile, read_file, rest_body};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate spec job.yml             print the request body as JSON
-  tidegate spec job.yml -o yaml     print it as YAML
-
-Keys that Tidegate can read but does not support yet are reported on standard error; `submit`
-refuses them.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SpecArgs {
     /// Job, pipeline, component, schedule or pool file
     file: PathBuf,

@@ -20,27 +20,13 @@ use tidegate_client::user_folder;
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::quoted;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate ssh-config                          write the file, and say how ssh finds it
-  ssh tidegate-NAME                            a shell in the run NAME
-  ssh tidegate-NAME+3                          element or instance 3
-  scp tidegate-NAME:outputs/model.pt .
-  rsync -a data tidegate-NAME:
-  ssh -L 6006:localhost:6006 tidegate-NAME     use a port of the run, such as TensorBoard's
-
-Editors that work over ssh, such as VS Code, find the host tidegate-NAME too. The run needs no SSH
-server, and its node no open port. There is no key to make and none to confirm: ssh is started with
-your access to the cluster, and takes the same way as other commands.";
-
 /// Host names with this may be runs.
 const PREFIX: &str = "tidegate-";
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SshConfigArgs {
-    /// File to write [default: ssh_config in the folder of your contexts]
-    #[arg(long, value_name = "FILE")]
+    /// File to write [default: ssh_config in the directory of your contexts]
+    #[arg(long = "out", alias = "path", value_name = "FILE")]
     path: Option<PathBuf>,
 }
 

@@ -52,60 +52,33 @@ use tidegate_spec::{
     unsupported,
 };
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate submit job.yml                        submit a run and print its name
-  tidegate submit job.yml --stream               print its output, and exit with its result
-  tidegate submit job.yml --count 1000           submit an array; each element knows its index
-  tidegate submit job.yml --name n1 --wait       if repeated, no second run is created
-  tidegate submit job.yml --set inputs.rate=0.1 --pool big
-  tidegate submit job.yml --dry-run              show where and when it would start, and its price
-  tidegate submit test.yml --after train         start when the run `train` has completed
-  tidegate submit tell.yml --after train:failed  start when it has failed or was cancelled
-  tidegate submit job.yml --count 100 --max-concurrent 10 --team nlp
-  tidegate submit --like train --set inputs.rate=0.2   repeat the run `train` with one change
-  tidegate submit job.sbatch                     submit a script with `#SBATCH` lines
-  tidegate submit - < job.yml                    read the job from standard input
-
-Without a job file, the words after `--` are the command, and the current folder is its code:
-  tidegate submit -- python3 train.py --lr 0.1
-  tidegate submit --gpus 1 --memory 16Gi --stream -- python3 train.py
-  tidegate submit --environment requirements.txt -- python3 train.py
-  tidegate submit --pool lab --gpus A100:2 --time 12h -- 'make data && python3 train.py'
-  tidegate submit --input data=s3://lab/images -- python3 train.py --data '${{inputs.data}}'
-  tidegate submit --array 1-40 -- python3 train.py --seed '$TIDEGATE_ARRAY_INDEX'
-  tidegate submit --each 0.1,0.01,0.001 -- python3 train.py --lr '$TIDEGATE_ARRAY_VALUE'
-
-Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets a VM size or tier:
-  tidegate submit job.yml --set resources.instance_type=Standard_D4s_v5
-  tidegate submit job.yml --spot
-The instances of a distributed run start together, and know each other's addresses:
-  tidegate submit job.yml --nodes 4 --stream --rank 2
-
-The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except
-for content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
-
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
 #[derive(Debug, Default, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SubmitArgs {
-    /// Job file to submit; `-` reads the job from standard input
+    /// Job file or Slurm script, or `-` for standard input
     #[arg(required_unless_present_any = ["file_option", "like", "words"])]
     file: Option<PathBuf>,
     /// Same as FILE, as in the `az` command line
-    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file", id = "file_option")]
+    #[arg(
+        short = 'f',
+        long = "file",
+        hide = true,
+        value_name = "FILE",
+        conflicts_with = "file",
+        id = "file_option"
+    )]
     file_option: Option<PathBuf>,
     /// Submit the job of this run again, with the same code and inputs
     #[arg(long, value_name = "RUN", conflicts_with_all = ["file", "file_option"])]
     like: Option<String>,
-    /// Begin with the last checkpoint of this run in $TIDEGATE_CHECKPOINT_DIR
+    /// Resume from the last checkpoint of this run
     #[arg(long, value_name = "RUN")]
     from_checkpoint: Option<String>,
-    /// Name of the run; overrides the name in the file [default: a random name]
+    /// Name of the run [default: a random name]
     #[arg(short, long, short_alias = 'J', alias = "job-name")]
     name: Option<String>,
-    /// Make the run an array with this number of elements
+    /// Submit an array with this many elements
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     count: Option<u32>,
     #[command(flatten)]
@@ -113,49 +86,49 @@ pub(crate) struct SubmitArgs {
     /// Label that the run's machine must have, such as `gpu=A100`; can be repeated
     #[arg(long, value_name = "LABEL=VALUE")]
     require: Vec<String>,
-    /// Give the command a file or folder as `${{inputs.NAME}}`: a local path, `azureml:DATA:1`, `s3://BUCKET/PATH` or
+    /// Give the command a file or directory as `${{inputs.NAME}}`: a local path, `azureml:DATA:1`, `s3://BUCKET/PATH` or
     /// another address; can be repeated
     #[arg(long, value_name = "NAME=PATH")]
     input: Vec<String>,
     /// Set a key of the job, such as `inputs.rate=0.1`; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Environment variable of the command, such as `SEED=1`, or `'KEY=${{secrets.NAME}}'` for a secret; a NAME
-    /// alone takes the value of this shell; can be repeated
+    /// Set an environment variable, such as `SEED=1` or `'KEY=${{secrets.NAME}}'`; without a value, it is copied from your
+    /// shell; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Environment of the command: a registered one such as `torch:2`, an image such as `library/python:3.12`, or a file such as
-    /// `requirements.txt`, `pyproject.toml`, a conda file or a Dockerfile; overrides the one in the file
-    #[arg(long, value_name = "FILE|NAME")]
+    /// Requirements file, image or registered environment
+    #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Name of the experiment; overrides the one in the file
+    /// Experiment that the run belongs to
     #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
-    /// Start when this run has completed, or with `:failed` or `:ended`, when it has failed or ended; can be repeated
-    #[arg(long, value_name = "RUN[:failed|:ended]")]
+    /// Start after this run has completed; `RUN:failed` waits for it to fail or be cancelled, and `RUN:ended` for any
+    /// result; can be repeated
+    #[arg(long, value_name = "RUN")]
     after: Vec<AfterArg>,
-    /// Team that the run counts for in fair sharing; overrides the one in the file. Quota depends on the pool's team
+    /// Team to charge for fair share; quota is charged to the pool's team
     #[arg(long)]
     team: Option<String>,
-    /// Maximum number of elements that run at the same time; overrides the value in the file
+    /// Maximum number of array elements that run at the same time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_concurrent: Option<u32>,
     /// Wait until the run ends, and exit with its result
     #[arg(long, conflicts_with = "stream")]
     wait: bool,
     /// Do not wait for the run; this is the default
-    #[arg(long, visible_alias = "detach", conflicts_with_all = ["wait", "stream"])]
+    #[arg(long, alias = "detach", conflicts_with_all = ["wait", "stream"], alias = "detach-run")]
     no_wait: bool,
-    /// Print the output of the run until it ends, and exit with its result
-    #[arg(long)]
+    /// Wait for the run, and print its output meanwhile
+    #[arg(long, alias = "follow")]
     stream: bool,
     /// Rank of the instance whose output is printed [default: 0]
     #[arg(long, value_name = "N", requires = "stream")]
     rank: Option<u32>,
-    /// Submit nothing; show where and when the run would start, and its price
-    #[arg(long, conflicts_with_all = ["wait", "stream"])]
+    /// Show where and when the run would start, and its price, without submitting it
+    #[arg(long, conflicts_with_all = ["wait", "stream"], alias = "dryrun")]
     dry_run: bool,
-    /// Command to run in a copy of the current folder, in place of a job file; or the arguments of a script for Slurm
+    /// Command to run, or the arguments of a Slurm script
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "like")]
     words: Vec<String>,
     /// What is printed before the name of the run.
@@ -164,6 +137,9 @@ pub(crate) struct SubmitArgs {
     /// A failed run gives this process the exit code of its command.
     #[arg(skip)]
     repeats_exit_code: bool,
+    /// The ranges of a sweep were printed as they were typed.
+    #[arg(skip)]
+    has_printed_ranges: bool,
 }
 
 impl SubmitArgs {
@@ -177,6 +153,11 @@ impl SubmitArgs {
                 SbatchCall { options: self.keys.take_for_script(), arguments: self.words.clone() }
                     .convert_file(file)?,
             ),
+            Some(file) if let Some(command) = command_line::mistaken_for_file(file) => {
+                return Err(CliError::Usage(format!(
+                    "there is no job file {command}; to run a command, put `--` before it: `tidegate submit -- {command}`"
+                )));
+            }
             Some(_) if !self.words.is_empty() => {
                 return Err(CliError::Usage(
                     "a job file cannot be used with a command after `--`".to_owned(),
@@ -377,7 +358,7 @@ impl SubmitArgs {
     fn conclude(&self, client: &Client, status: &tidegate_api::RunStatus) -> Result<(), CliError> {
         let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
         let code = code.filter(|code| self.repeats_exit_code && *code > 0);
-        follow::conclude(client, status).map_err(|error| code.map_or(error, CliError::Command))
+        follow::conclude(client, status, !self.stream).map_err(|error| code.map_or(error, CliError::Command))
     }
 }
 

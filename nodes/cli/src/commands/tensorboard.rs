@@ -23,21 +23,11 @@ use tidegate_os::search_path::find_program;
 use tidegate_store::event_files::version_record;
 use tokio::signal::unix::{SignalKind, signal};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate tensorboard last
-  tidegate tensorboard small large --port 6007
-  tidegate tensorboard train -- --bind_all
-
-It shows all metrics, however they were logged, and the images, histograms and graphs of the runs'
-event files. It needs the program `tensorboard` on this machine, and runs until Ctrl-C.";
-
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct TensorBoardArgs {
-    /// Names of runs, or ids of MLflow runs
+    /// Names of runs, or IDs of MLflow runs
     #[arg(value_name = "RUN", required = true)]
     runs: Vec<String>,
     /// Port of TensorBoard [default: the first free one from 6006]

@@ -9,10 +9,10 @@ use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct PartOptions {
-    /// Index of an element of an array, or number of an instance [default: the first]
-    #[arg(long, value_name = "N", visible_alias = "instance")]
+    /// Index of the array element or instance [default: the first]
+    #[arg(long, value_name = "N", alias = "instance")]
     element: Option<u32>,
-    /// The instance that has the process with this rank
+    /// Select the instance that runs this rank
     #[arg(long, value_name = "N", conflicts_with = "element")]
     rank: Option<u32>,
 }

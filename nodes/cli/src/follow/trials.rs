@@ -31,7 +31,7 @@ pub(crate) fn best(client: &Client, name: &str, rows: usize) -> Result<SweepView
     client.trials(name, &TrialsQuery { limit: Some(rows), ..TrialsQuery::default() })
 }
 
-fn in_state(client: &Client, name: &str, state: TrialState, rows: usize) -> Vec<TrialView> {
+pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usize) -> Vec<TrialView> {
     let query = TrialsQuery { state: Some(state), limit: Some(rows), ..TrialsQuery::default() };
     client.trials(name, &query).map(|sweep| sweep.items).unwrap_or_default()
 }

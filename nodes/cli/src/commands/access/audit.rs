@@ -8,16 +8,9 @@ use clap::Args;
 use tidegate_api::AuditEntry;
 use tidegate_client::{AuditSelection, Client};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate audit --action run.cancel    who cancelled runs
-  tidegate audit --user ann --limit 20
-  tidegate audit --workspace vision     changes of that workspace, its nodes and its users";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct AuditArgs {
-    /// Only this action, or all that begin so: `run`, `pool`, `secret`, `user`, …
+    /// Only list this action, or those with this prefix, such as `run` or `pool`
     #[arg(long)]
     action: Option<String>,
     /// Only changes by this user
@@ -26,7 +19,7 @@ pub(crate) struct AuditArgs {
     /// Maximum number of entries to list
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: usize,
-    /// Continue a list after this position, the `next_cursor` of the previous page
+    /// Continue from the `next_cursor` of the previous page
     #[arg(long)]
     cursor: Option<String>,
 }

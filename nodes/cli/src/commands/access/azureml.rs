@@ -13,11 +13,6 @@ use tidegate_os::env_vars::{CURL_CA_BUNDLE, REQUESTS_CA_BUNDLE, XDG_CONFIG_HOME}
 use tidegate_scheduler::forecast::quoted;
 use tidegate_store::Digest;
 
-const EXAMPLE: &str = "\
-Example:
-  eval \"$(tidegate azureml env)\"
-  python train.py        with MLClient(tidegate.AzureCredential(), \"any\", \"any\", \"default\")";
-
 /// Where Debian, Red Hat, SUSE and macOS keep the CAs that they trust.
 const SYSTEM_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -28,8 +23,7 @@ const SYSTEM_BUNDLES: [&str; 4] = [
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AzuremlCommand {
-    /// Print the environment variables that point `azure-ai-ml` at this cluster; they hold no secret
-    #[command(after_help = EXAMPLE)]
+    /// Print the environment variables that point `azure-ai-ml` at this cluster
     Env,
 }
 

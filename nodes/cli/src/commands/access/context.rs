@@ -10,28 +10,19 @@ use tidegate_api::Page;
 use tidegate_client::{Context, Contexts};
 use tidegate_transport::tls::Fingerprint;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate context use lab
-  tidegate run list --context home           for one command
-  TIDEGATE_CONTEXT=home tidegate run list    the same
-
-`tidegate login` and `tidegate up` add clusters. The one that was added last is used.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// List clusters, without their tokens
     List,
-    /// Let commands use this cluster
+    /// Switch to another cluster
     Use(ContextNameArgs),
     /// Forget clusters and their tokens; nothing changes on the servers
     Delete(ContextNamesArgs),
-    /// Print the servers, token and CA that commands use, as JSON for other programs
+    /// Print the current servers, token and CA as JSON
     Export,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ContextNameArgs {
     /// Name or URL, as in `tidegate context list`
     name: String,

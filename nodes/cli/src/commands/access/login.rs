@@ -13,30 +13,14 @@ use tidegate_client::{
 };
 use tidegate_transport::tls::Fingerprint;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate login https://10.0.0.1:8770                   ask for the token
-  tidegate login https://10.0.0.1:8770 --fingerprint HEX < token
-  tidegate login https://10.0.0.1:8770,https://10.0.0.2:8770 --name lab
-
-The token is in the file `token` in the data folder of each controller. It is read from the terminal,
-from standard input or from TIDEGATE_TOKEN.
-
-`tidegate status` on a controller shows the fingerprint of the cluster's authority. Compare it, or
-give it as --fingerprint: it proves that the token goes to this cluster and not to another machine.
-It is not needed if this machine trusts the server's certificate, as a browser would.
-
-The cluster becomes the one that commands use. `tidegate context` lists and selects clusters.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct LoginArgs {
     /// URL of a controller, such as https://10.0.0.1:8770, or several separated by commas
     url: String,
     /// Name of the cluster for `--context` [default: host and port]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Fingerprint of the cluster's authority: 64 hex digits
+    /// Fingerprint of the cluster's CA, as 64 hex digits
     #[arg(long, value_name = "HEX", value_parser = parse_fingerprint)]
     fingerprint: Option<[u8; 32]>,
 }

@@ -12,16 +12,6 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::DatastoreSpec;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate secret set wandb                        ask for the value; the terminal does not show it
-  tidegate secret set wandb < key.txt              read it from standard input
-  tidegate submit --env 'WANDB_API_KEY=${{secrets.wandb}}' -- python3 train.py
-
-The value is no argument, because other users can see the arguments of a command. One line loses the
-line break at its end; several lines stay as they are. In a job file, write the variable under
-`environment_variables`.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
     /// Store a secret, or replace its value
@@ -43,7 +33,6 @@ impl SecretCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SecretSetArgs {
     /// Name of the secret
     name: String,

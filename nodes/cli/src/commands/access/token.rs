@@ -12,24 +12,13 @@ use tidegate_client::Client;
 use tidegate_server::machine_pool::amounts;
 use tidegate_spec::MemorySize;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate token create --for worker --pool lab --uses 6     let six machines join the pool `lab`
-  tidegate token create --for worker --pool gpu --cpus 8 --memory 60Gi --gpus 1
-  tidegate token create --for controller                     let a controller join the cluster
-  tidegate token create --for controller --replaces 2        and take the place of c2
-
-The command prints a line to run on the machine. Keep the line secret until the token has expired.
-The pool is made for the first machine. Each machine is one node with what it has. With --cpus and
---memory all nodes are equal, and a machine that has more is several nodes.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     /// Create a token, and print the command that uses it
     Create(TokenCreateArgs),
     /// List the tokens that can be used
     List,
-    /// Delete tokens; what has joined with them stays
+    /// Delete tokens; machines that joined with them are not affected
     Delete(TokenDeleteArgs),
 }
 
@@ -52,21 +41,20 @@ enum JoinsArg {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct TokenCreateArgs {
-    /// What joins with the token
+    /// Kind of member that can join with the token
     #[arg(long = "for", value_name = "WHAT", value_enum)]
     joins: JoinsArg,
     /// Pool that machines join
     #[arg(short, long, value_name = "NAME", required_if_eq("joins", "worker"))]
     pool: Option<String>,
     /// How long the token can be used, such as 30m or 2d
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1h", visible_alias = "expires")]
+    #[arg(long = "expires", value_name = "TIME", value_parser = duration, default_value = "1h", alias = "ttl")]
     ttl: Duration,
-    /// How often the token can be used
+    /// Number of times that the token can be used
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value_t = 1)]
     uses: u32,
-    /// vCPU of each node, if the pool is new
+    /// vCPUs of each node, if the pool is new
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "memory")]
     cpus: Option<u32>,
     /// Memory of each node, such as `60Gi`, if the pool is new
@@ -78,10 +66,10 @@ pub(crate) struct TokenCreateArgs {
     /// Let a controller replicate the data without a vote
     #[arg(long, conflicts_with = "pool")]
     learner: bool,
-    /// Print a line that also sets up and starts the machine's systemd unit
+    /// Print a command that also installs and starts the systemd unit
     #[arg(long)]
     install: bool,
-    /// Print a line that installs a controller, and then removes this one
+    /// Print a command that installs a controller to replace this one
     #[arg(long, value_name = "ID", value_parser = controller_number, conflicts_with_all = ["pool", "learner"])]
     replaces: Option<u64>,
     /// URL at which machines reach a controller, such as https://HOST:PORT; can be repeated [default: those of
@@ -167,7 +155,7 @@ pub(crate) fn download_command(created: &CreatedToken) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenDeleteArgs {
-    /// Ids of the tokens, as `tidegate token list` shows them
+    /// IDs of the tokens, as `tidegate token list` shows them
     #[arg(value_name = "ID", required = true)]
     ids: Vec<String>,
 }

@@ -15,21 +15,11 @@ use tidegate_client::{Client, user_folder};
 use tidegate_os::env_vars;
 use tidegate_os::search_path::find_program;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate ui                  open the portal
-  tidegate ui last             open the page of your newest run
-  tidegate ui --read-only --print
-
-The link signs one browser in, within five minutes. The session has your roles, and lasts 12 hours
-or until your token is replaced. BROWSER names the program that opens it.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct UiArgs {
     /// Open the page of this run
     run: Option<String>,
-    /// Sign in with a session that can change nothing, for a shared screen
+    /// Sign in with a read-only session, for example on a shared screen
     #[arg(long)]
     read_only: bool,
     /// Only print the link

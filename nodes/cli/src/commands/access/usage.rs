@@ -7,20 +7,10 @@ use clap::Args;
 use tidegate_api::UsageView;
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate usage                        all months that are remembered, in all workspaces that you may see
-  tidegate usage --month 2027-03 --workspace vision
-  tidegate usage --user ann -o json
-
-An attempt counts from when it was placed on its node until it ended, with the vCPU and GPUs that it
-reserved: those of the whole node if it asked for no part. Months are in UTC.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct UsageArgs {
-    /// Only this month
-    #[arg(long, value_name = "YYYY-MM")]
+    /// Only show this month
+    #[arg(long = "period", alias = "month", value_name = "YYYY-MM")]
     month: Option<String>,
     /// Only runs of this user
     #[arg(long, value_name = "NAME", alias = "owner")]

@@ -13,53 +13,25 @@ use tidegate_api::{
 use tidegate_client::{Client, RunSelection};
 use tidegate_scheduler::access::AccessRole;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate user create ann                            a contributor in all workspaces
-  tidegate user create ci --role contributor --in vision --requests-per-second 20 --expires 90d
-  tidegate user create ben --role owner               may do everything
-
-The token is printed once. Its user gives it to `tidegate login`, or to programs in TIDEGATE_TOKEN.
-A user belongs to no team: a pool does. See the manual, Users, \"A team with quota\".";
-
-const ROLES: &str = "\
-Roles, each with the rights of those before it:
-  reader         reads everything but secrets
-  contributor    submits runs, changes its own runs, and stores secrets
-  operator       changes all runs, pools and nodes; for the whole cluster also quotas
-  owner          gives and takes roles; for the whole cluster also adds and removes controllers";
-
-const MAP_EXAMPLES: &str = "\
-Examples:
-  tidegate user map ann ann                           as the Unix user ann of each machine
-  tidegate user map ann none                          as the user of the node's agent
-
-The agents must run as root: see the manual, Users.";
-
-const GRANT_EXAMPLES: &str = "\
-Examples:
-  tidegate user grant ann operator --in vision
-  tidegate user grant ann reader                      in all workspaces";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Create a user: a person or a program
     Create(UserCreateArgs),
     /// List users with their roles
     List,
-    /// Show which user commands act as
+    /// Show who you are logged in as
     Whoami,
-    /// Give a user a role, in place of the one before
+    /// Grant a role to a user, replacing the previous one
     Grant(UserGrantArgs),
-    /// Take a role from a user
+    /// Revoke a user's role
     Revoke(UserRevokeArgs),
-    /// Make a new token for a user; the one before is refused from then on
+    /// Replace a user's token
     Token(UserTokenArgs),
-    /// Limit how many requests a user sends
+    /// Set a user's rate limit
     Limit(UserLimitArgs),
-    /// Name the Unix user under which a user's runs execute
+    /// Set the Unix account for a user's runs
     Map(UserMapArgs),
-    /// Delete users; their runs and endpoints stay, without their rights
+    /// Delete users; their runs and endpoints remain, but lose their rights
     Delete(UserDeleteArgs),
 }
 
@@ -84,37 +56,35 @@ impl From<RoleArg> for RoleName {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, after_long_help = format!("{ROLES}\n\n{EXAMPLES}"))]
 pub(crate) struct UserCreateArgs {
     /// Name of the user
     name: String,
-    /// What the user may do
+    /// Role of the user
     #[arg(long, value_enum, default_value_t = RoleArg::Contributor)]
     role: RoleArg,
-    /// Workspace in which the role holds; can be repeated [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
+    /// Workspace that the role applies to; can be repeated [default: `--workspace`, or else the whole cluster]
+    #[arg(long = "for-workspace", alias = "in", value_name = "WORKSPACE")]
     workspaces: Vec<String>,
-    /// Refuse more requests than this
+    /// Rate limit for the user
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     requests_per_second: Option<u32>,
     /// Unix user under which the user's runs execute [default: that of the node's agent]
     #[arg(long, value_name = "NAME")]
     unix_user: Option<String>,
-    /// How long the token is valid, such as 12h or 90d [default: for ever]
+    /// How long the token is valid, such as 12h or 90d [default: forever]
     #[arg(long, value_name = "TIME", value_parser = duration, alias = "ttl")]
     expires: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = GRANT_EXAMPLES, after_long_help = format!("{ROLES}\n\n{GRANT_EXAMPLES}"))]
 pub(crate) struct UserGrantArgs {
     /// Name of the user
     name: String,
-    /// What the user may do
+    /// Role of the user
     #[arg(value_enum)]
     role: RoleArg,
-    /// Workspace in which the role holds [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
+    /// Workspace that the role applies to [default: `--workspace`, or else the whole cluster]
+    #[arg(long = "for-workspace", alias = "in", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
 
@@ -122,8 +92,8 @@ pub(crate) struct UserGrantArgs {
 pub(crate) struct UserRevokeArgs {
     /// Name of the user
     name: String,
-    /// Workspace in which the role was given [default: that of --workspace; else all, and the cluster itself]
-    #[arg(long = "in", alias = "for-workspace", value_name = "WORKSPACE")]
+    /// Workspace that the role applies to [default: `--workspace`, or else the whole cluster]
+    #[arg(long = "for-workspace", alias = "in", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
 
@@ -131,7 +101,7 @@ pub(crate) struct UserRevokeArgs {
 pub(crate) struct UserTokenArgs {
     /// Name of the user
     name: String,
-    /// How long the token is valid, such as 12h or 90d, or `never` [default: until the one before would expire]
+    /// How long the token is valid, such as `90d` or `never` [default: as long as the previous token]
     #[arg(long, value_name = "TIME", value_parser = lifetime, alias = "ttl")]
     expires: Option<UserTokenCreate>,
 }
@@ -151,18 +121,17 @@ pub(crate) struct UserLimitArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = MAP_EXAMPLES)]
 pub(crate) struct UserMapArgs {
     /// Name of the user
     name: String,
-    /// User of the machines, or `none`
+    /// Unix account on the nodes, or `none`
     #[arg(value_name = "UNIX_USER|none")]
     unix_user: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UserDeleteArgs {
-    /// Names of the users; `admin` is the one of the first token
+    /// Names of the users; the cluster's first token belongs to `admin`
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -267,7 +236,7 @@ fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) 
     format.print(&user, |user| format!("{}: {}", user.name, roles(user)))?;
     if let (None, None, Some(workspace)) = (change.role, &change.workspace, user.workspaces.keys().next()) {
         note(format_args!(
-            "{name} keeps its roles in single workspaces; `tidegate user revoke {name} --in {workspace}` takes one away"
+            "{name} keeps its roles in single workspaces; `tidegate user revoke {name} --for-workspace {workspace}` takes one away"
         ));
     }
     if let (None, Some(workspace), Some(role)) = (change.role, &change.workspace, user.cluster) {

@@ -9,15 +9,6 @@ use std::str::FromStr;
 use tidegate_api::{Page, WorkspaceLimits, WorkspaceView};
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate workspace set lab --max-running 200    run at most 200 elements at once; others wait
-  tidegate workspace set lab --max-open 5000      refuse new runs while 5000 have not ended
-  tidegate workspace set lab --max-running none   no limit
-  tidegate workspace list
-
-A limit without an option stays as it is. To limit vCPU, use `tidegate quota set`.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkspaceCommand {
     /// List workspaces with their runs and limits
@@ -36,7 +27,6 @@ impl WorkspaceCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct WorkspaceSetArgs {
     /// Name of the workspace; it is created if it does not exist
     name: String,

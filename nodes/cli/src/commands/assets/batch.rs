@@ -19,44 +19,31 @@ use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SpecError, SpecProble
 const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
 const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
 
-const EXAMPLE: &str = "\
-A file:
-  endpoint_name: churn
-  name: v1
-  type: model
-  model: azureml:churn@champion       # pinned now
-  code_configuration: {code: src, scoring_script: score.py}
-  resources: {instance_count: 4}
-  settings: {mini_batch_size: 10, error_threshold: 0}
-
-The first deployment of an endpoint becomes its default.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum BatchEndpointSubcommand {
-    /// Create or change a batch endpoint
-    #[command(aliases = ["create", "update"])]
+    /// Create or update a batch endpoint
     Apply {
         /// YAML file with the endpoint
         #[arg(required_unless_present_any = ["file_option", "name"])]
         file: Option<PathBuf>,
         /// Same as FILE, as in the `az` command line
-        #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+        #[arg(short = 'f', long = "file", hide = true, value_name = "FILE", conflicts_with = "file")]
         file_option: Option<PathBuf>,
         /// Name of the endpoint; overrides the name in the file
         #[arg(short, long)]
         name: Option<String>,
     },
-    /// Score data by a deployment of an endpoint, as a run of your own
+    /// Submit a run that scores data with a batch endpoint
     Invoke {
         /// Name of the endpoint
         name: String,
-        /// Deployment that scores [default: that of the endpoint]
+        /// Deployment to use [default: the endpoint's default]
         #[arg(short, long, alias = "deployment-name")]
         deployment: Option<String>,
         #[command(flatten)]
         options: Box<BatchInvokeOptions>,
     },
-    /// Choose the deployment that an invocation gets unless it names another
+    /// Set the default deployment of a batch endpoint
     Default {
         /// Name of the endpoint
         name: String,
@@ -65,12 +52,12 @@ pub(crate) enum BatchEndpointSubcommand {
     },
     /// List batch endpoints with their deployments
     List,
-    /// Show what a batch endpoint is
+    /// Show the definition of a batch endpoint
     Show {
         /// Name of the endpoint
         name: String,
     },
-    /// Delete batch endpoints with their deployments; their runs stay
+    /// Delete batch endpoints with their deployments; their runs are kept
     Delete {
         /// Names of the endpoints
         #[arg(value_name = "NAME", required = true)]
@@ -80,8 +67,7 @@ pub(crate) enum BatchEndpointSubcommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BatchDeploymentSubcommand {
-    /// Create or change a batch deployment from a file
-    #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
+    /// Create or update a batch deployment from a file
     Apply {
         #[command(flatten)]
         file: FileArgument,
@@ -106,7 +92,7 @@ pub(crate) enum BatchDeploymentSubcommand {
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
-    /// Delete batch deployments; their runs stay
+    /// Delete batch deployments; their runs are kept
     Delete {
         /// Names of the deployments
         #[arg(value_name = "ENDPOINT.NAME", required = true)]
@@ -117,10 +103,10 @@ pub(crate) enum BatchDeploymentSubcommand {
 pub(super) fn command(kind: AssetKind) -> Command {
     let command = if kind == ENDPOINT {
         BatchEndpointSubcommand::augment_subcommands(Command::new(kind.name))
-            .about("Score files and tables by name")
+            .about("Manage batch endpoints, which score files and tables")
     } else {
         BatchDeploymentSubcommand::augment_subcommands(Command::new(kind.name))
-            .about("Give a batch endpoint a model or a pipeline")
+            .about("Manage the deployments behind batch endpoints")
     };
     command.subcommand_required(true).arg_required_else_help(true)
 }

@@ -17,29 +17,6 @@ use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{DataAddress, DatastoreSpec, RemotePath};
 use tidegate_store::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate data register iris ./iris.csv                  a local file or folder
-  tidegate data register images s3://lab/images           files that stay in their datastore
-  tidegate data register clean azureml://jobs/prepare/outputs/clean
-  tidegate data ls lab/images                             the path `images` of the datastore `lab`
-  tidegate data cp ./samples azureml://datastores/lab/paths/samples
-  tidegate data cp azureml:iris:1 .
-
-Jobs name a version as the `path` of an input: `azureml:iris:1` or `azureml:iris@latest`.";
-
-const DATASTORE_EXAMPLE: &str = "\
-A file for `apply`; other types are folder, nfs, gcs, sftp, azure_blob, azure_file and azure_data_lake_gen2:
-  name: lab
-  type: s3
-  bucket: lab
-  endpoint: https://s3.example.org
-  credentials:
-    access_key_id: ${{secrets.lab-id}}
-    secret_access_key: ${{secrets.lab-key}}
-
-Jobs name its files as `azureml://datastores/lab/paths/PATH`. `tidegate data ls lab` lists them.";
-
 /// `show` names so many runs.
 const NAMED_RUNS: usize = 10;
 
@@ -49,34 +26,35 @@ pub(crate) enum DataSubcommand {
     Register {
         /// Name of the data asset
         name: String,
-        /// Local file or folder, or an address
+        /// Local file or directory, or an address
         path: String,
-        /// Type of the data [default: a file or a folder, as found]
+        /// Type of the data [default: a file or a directory, as found]
         #[arg(long = "type", value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
         kind: Option<String>,
-        /// What the version is for
+        /// Description of the version
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
     },
     /// List the files in a datastore, a data asset or the output of a run
-    Ls {
+    #[command(alias = "ls")]
+    Files {
         /// An address, or DATASTORE[/PATH]
         path: String,
-        /// Also list what is in its folders
+        /// Include the contents of subdirectories
         #[arg(short, long, short_alias = 'R')]
         recursive: bool,
-        /// The most lines
+        /// Maximum number of entries to list
         #[arg(long, value_name = "N", default_value_t = 1000)]
         limit: usize,
     },
-    /// Copy a file, or the content of a folder, into a datastore or out of one
+    /// Copy a file, or the content of a directory, into a datastore or out of one
     Cp {
-        /// Local file or folder, or an address
+        /// Local file or directory, or an address
         from: String,
         /// Local path, `-` for standard output, or a path in a datastore. A file keeps its name if this ends with `/`
         to: String,
     },
-    /// Remove a file or folder of workspaceblobstore; no file of another datastore is ever deleted
+    /// Delete a file or directory in the built-in datastore, `workspaceblobstore`
     Rm {
         /// An address, or workspaceblobstore/PATH
         path: String,
@@ -85,27 +63,27 @@ pub(crate) enum DataSubcommand {
 
 pub(super) fn explain(command: Command) -> Command {
     DataSubcommand::augment_subcommands(command)
-        .about("Keep data by name and version, and look into datastores")
-        .after_help(EXAMPLES)
+        .about("Manage versioned data assets, and browse datastores")
         .mut_subcommand("list", |list| {
             list.about("List data assets with their versions")
                 .arg(Arg::new("name").value_name("NAME").help("Only the versions of this data asset"))
         })
-        .mut_subcommand("delete", |it| it.about("Delete versions of data assets; files in datastores stay"))
+        .mut_subcommand("delete", |it| {
+            it.about("Delete versions of data assets; files in datastores are kept")
+        })
 }
 
 pub(super) fn explain_datastore(command: Command) -> Command {
     let name = |arg: Arg| arg.value_name("NAME").help("Name of the datastore");
     command
-        .about("Register buckets, servers and folders, so that jobs can name their files")
-        .after_help(DATASTORE_EXAMPLE)
+        .about("Connect buckets, file servers and directories")
         .mut_subcommand("apply", |it| {
             it.about("Add or change a datastore from a file").mut_arg("version", |arg| arg.hide(true))
         })
         .mut_subcommand("list", |it| it.about("List datastores"))
         .mut_subcommand("show", |it| it.mut_arg("asset", name))
         .mut_subcommand("delete", |it| {
-            it.about("Delete datastores; their files stay").mut_arg("assets", name)
+            it.about("Delete datastores; their files are kept").mut_arg("assets", name)
         })
 }
 
@@ -134,7 +112,7 @@ impl DataSubcommand {
                 note_use(AssetKind::DATA, &view);
                 format.print(&view, |view| format!("{}:{}", view.name, view.version))
             }
-            DataSubcommand::Ls { path, recursive, limit } => {
+            DataSubcommand::Files { path, recursive, limit } => {
                 let listing = client.data_files(&in_datastore(&path), recursive, limit)?;
                 let row = |it: &DataEntry| {
                     let (slash, size) = if it.is_folder { ("/", String::new()) } else { ("", size(it.size)) };
@@ -195,7 +173,7 @@ pub(super) fn set_local_type(definition: &mut Value, path: &Path) -> Result<(), 
 pub(super) fn note_use(kind: AssetKind, AssetView { name, version, definition, .. }: &AssetView) {
     if kind == AssetKind::DATASTORE {
         note(format_args!(
-            "jobs name its files as `azureml://datastores/{name}/paths/PATH`; `tidegate data ls {name}` tries it"
+            "jobs name its files as `azureml://datastores/{name}/paths/PATH`; `tidegate data files {name}` tries it"
         ));
     } else if kind == AssetKind::DATA {
         if let Some(why) = definition.as_ref().and_then(|it| it["origin"]["not_listed"].as_str()) {
@@ -277,7 +255,8 @@ pub(super) fn list(kind: AssetKind, versions: &[AssetView]) -> String {
             .map_or_else(|| if is_stored { "upload".to_owned() } else { text(&keys["path"]) }, str::to_owned);
         [
             view.name.clone(),
-            format!("{}{}", view.version, if view.latest { " (latest)" } else { "" }),
+            view.version.clone(),
+            super::latest_cell(view),
             text(&keys["type"]),
             origin["files"].as_u64().map(|files| files.to_string()).unwrap_or_default(),
             origin["bytes"].as_u64().map(size).unwrap_or_default(),
@@ -285,7 +264,7 @@ pub(super) fn list(kind: AssetKind, versions: &[AssetView]) -> String {
             from,
         ]
     };
-    table(["NAME", "VERSION", "TYPE", "FILES", "SIZE", "ADDED", "FROM"], rows.map(row))
+    table(["NAME", "VERSION", "LATEST", "TYPE", "FILES", "SIZE", "ADDED", "FROM"], rows.map(row))
 }
 
 /// What a run reads from data assets and datastores, and what it writes there.

@@ -20,18 +20,9 @@ use tidegate_api::{EndpointStatus, Problem, TrafficChange};
 use tidegate_client::{Client, ClientError, LogAttempts};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate deploy churn@champion                    an endpoint with one deployment, in one line
-  tidegate apply endpoint.yml blue.yml              the same from Azure ML's files
-  tidegate endpoint invoke churn --data '{\"input_data\": [[1, 2]]}'
-  tidegate endpoint traffic churn blue=90 green=10
-  tidegate endpoint logs churn -d green";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum EndpointSubcommand {
-    /// Create or change an endpoint from a file; its keys stay, and so does traffic that the file does not name
-    #[command(aliases = ["create", "update"])]
+    /// Create or update an endpoint from a file
     Apply {
         #[command(flatten)]
         file: FileArgument,
@@ -41,27 +32,27 @@ pub(crate) enum EndpointSubcommand {
     },
     /// List endpoints with their deployments
     List,
-    /// Show the address, deployments and instances of an endpoint, and what they wait for
+    /// Show the URL, deployments and instances of an endpoint
     Show {
         /// Name of the endpoint
         name: String,
     },
-    /// Send a request, and print the answer as it arrives
+    /// Send a request, and print the response
     Invoke(InvokeArgs),
-    /// Print what the instances have printed
+    /// Print the logs of an endpoint's instances
     Logs(EndpointLogsArgs),
-    /// Divide the requests among deployments
+    /// Split the traffic between deployments
     Traffic {
         /// Name of the endpoint
         name: String,
-        /// Percent of the requests; together 100, or 0. Deployments that are not named get none
+        /// Share of the traffic, adding up to 100 or 0; other deployments get none
         #[arg(value_name = "DEPLOYMENT=PERCENT", value_parser = share, required_unless_present = "mirror")]
         shares: Vec<(String, u32)>,
-        /// Send copies of this percent of the requests, and drop their answers; 0 ends that
+        /// Mirror this share of the traffic to a deployment, and discard its responses; 0 turns mirroring off
         #[arg(long, value_name = "DEPLOYMENT=PERCENT", value_parser = share)]
         mirror: Vec<(String, u32)>,
     },
-    /// Make a key and print it; earlier keys go on working
+    /// Create and print an API key; existing keys remain valid
     Key {
         /// Name of the endpoint
         name: String,
@@ -70,17 +61,17 @@ pub(crate) enum EndpointSubcommand {
     Revoke {
         /// Name of the endpoint
         name: String,
-        /// Id of the key, as `show` lists it
+        /// ID of the key, as `show` lists it
         id: String,
     },
-    /// Print the certificate of the cluster's CA, with which callers check HTTPS
+    /// Print the CA certificate that clients need to verify HTTPS
     Ca,
     /// Delete endpoints with their keys and deployments
     Delete {
         /// Names of the endpoints
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Do not ask at a terminal
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
@@ -91,7 +82,7 @@ pub(crate) struct InvokeArgs {
     /// Name of the endpoint
     name: String,
     /// The body of the request, or @FILE
-    #[arg(long, value_name = "TEXT", required_unless_present_any = ["request_file", "input", "file"])]
+    #[arg(long = "body", alias = "data", value_name = "TEXT", required_unless_present_any = ["request_file", "input", "file"])]
     data: Option<String>,
     /// A file with the body; - for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "data")]
@@ -99,7 +90,7 @@ pub(crate) struct InvokeArgs {
     /// The type of the body
     #[arg(long, value_name = "TYPE", default_value = "application/json")]
     content_type: String,
-    /// Ask this deployment, whatever its traffic
+    /// Send the request to this deployment, ignoring the traffic split
     #[arg(short, long, alias = "deployment-name")]
     deployment: Option<String>,
     #[command(flatten, next_help_heading = "For a batch endpoint")]
@@ -130,8 +121,7 @@ fn share(text: &str) -> Result<(String, u32), &'static str> {
 pub(super) fn command() -> Command {
     let command = EndpointSubcommand::augment_subcommands(Command::new(AssetKind::ENDPOINT.name));
     command
-        .about("Answer requests with models")
-        .after_help(EXAMPLES)
+        .about("Manage online endpoints, which serve models")
         .subcommand_required(true)
         .arg_required_else_help(true)
 }
@@ -156,7 +146,7 @@ impl EndpointSubcommand {
                 it.batch.run((&it.name, it.deployment), format, global)
             }
             EndpointSubcommand::Invoke(it) if *it.batch != BatchInvokeOptions::default() => Err(CliError::Usage(
-                "--data and --request-file are for an online endpoint, and the other options for a batch endpoint".to_owned(),
+                "--body and --request-file are for an online endpoint, and the other options for a batch endpoint".to_owned(),
             )),
             EndpointSubcommand::Invoke(invoke) => invoke.run(client),
             EndpointSubcommand::Logs(logs) => logs.run(format, client),

@@ -17,30 +17,21 @@ use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_store::tracking::job_of_run_id;
 use tidegate_store::{DOWNLOAD_MARK, FolderTree, MissingEntries};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate model register churn ./model                        a folder or a file
-  tidegate model register churn outputs/model --run first      what a run wrote, or logged with MLflow
-  tidegate model register churn --run first --output-name best
-  tidegate model set churn:2 --alias champion
-  tidegate model download churn@champion
-
-Jobs name a model as the `path` of an input: `azureml:churn:2` or `models:/churn@champion`.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModelSubcommand {
-    /// Add a version from a folder, a file or the outputs of a run
+    /// Add a version from a directory, a file or the outputs of a run
     Register(ModelRegisterArgs),
     /// Change the aliases, stage, tags or description of a version
     #[command(group(ArgGroup::new("change").required(true).multiple(true)
         .args(["alias", "stage", "tag", "description", "remove_alias", "remove_tag"])))]
+    #[command(override_usage = "tidegate model set <OPTIONS> <NAME:VERSION>")]
     Set {
         /// Name of the model, and its version or an alias
         #[arg(value_name = "NAME:VERSION")]
         model: NamedVersion,
         #[command(flatten)]
         labels: ModelLabelArgs,
-        /// Take this alias from the version
+        /// Remove this alias from the version
         #[arg(long, value_name = "ALIAS")]
         remove_alias: Vec<String>,
         /// Remove the tag with this key
@@ -52,8 +43,8 @@ pub(crate) enum ModelSubcommand {
         /// Name of the model, and its version or an alias if not the latest
         #[arg(value_name = "NAME[:VERSION]")]
         model: NamedVersion,
-        /// Folder to write to [default: ./NAME-VERSION]
-        #[arg(short, long, value_name = "FOLDER")]
+        /// Directory to write to [default: ./NAME-VERSION]
+        #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
         path: Option<PathBuf>,
     },
 }
@@ -62,13 +53,13 @@ pub(crate) enum ModelSubcommand {
 pub(crate) struct ModelRegisterArgs {
     /// Name of the model
     name: String,
-    /// Local folder or file; with --run, its path in that run
+    /// Local directory or file; with `--run`, its path in that run
     #[arg(required_unless_present = "output_name")]
     path: Option<String>,
     /// Take the files from this run, element of an array, or MLflow run
     #[arg(long)]
     run: Option<String>,
-    /// Take them from this named output of the run
+    /// Take the files from this named output of the run
     #[arg(long, value_name = "OUTPUT", requires = "run")]
     output_name: Option<String>,
     #[command(flatten)]
@@ -77,16 +68,16 @@ pub(crate) struct ModelRegisterArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ModelLabelArgs {
-    /// Let this alias mean the version, and no other
+    /// Point this alias at the version
     #[arg(long)]
     alias: Vec<String>,
-    /// None, Staging, Production or Archived
+    /// Stage of the version: None, Staging, Production or Archived
     #[arg(long)]
     stage: Option<String>,
     /// Set a tag of the version
     #[arg(long, value_name = "KEY=VALUE")]
     tag: Vec<String>,
-    /// What the version is for
+    /// Description of the version
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }
@@ -107,8 +98,7 @@ pub(super) fn explain(command: Command) -> Command {
         })
     };
     ModelSubcommand::augment_subcommands(command)
-        .about("Keep trained models by name and version, so that jobs and MLflow can name them")
-        .after_help(EXAMPLES)
+        .about("Manage the model registry")
         .mut_subcommand("show", show)
         .mut_subcommand("list", |list| {
             list.arg(Arg::new("name").value_name("NAME").help("Only the versions of this model"))
@@ -234,14 +224,24 @@ fn download(
 
 pub(super) fn list(versions: &[AssetView]) -> String {
     let row = |it: &AssetView| {
-        let aliases: Vec<&str> =
-            it.aliases.iter().map(String::as_str).chain(it.latest.then_some(LATEST)).collect();
         let added = it.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
         let (stage, author) = (it.stage.clone().unwrap_or_default(), it.author.clone().unwrap_or_default());
         let remark = if it.lacks_files { "no files" } else { "" };
-        [it.name.clone(), it.version.clone(), aliases.join(", "), stage, added, author, remark.to_owned()]
+        [
+            it.name.clone(),
+            it.version.clone(),
+            super::latest_cell(it),
+            it.aliases.join(", "),
+            stage,
+            added,
+            author,
+            remark.to_owned(),
+        ]
     };
-    table(["NAME", "VERSION", "ALIASES", "STAGE", "ADDED", "AUTHOR", "NOTE"], versions.iter().map(row))
+    table(
+        ["NAME", "VERSION", "LATEST", "ALIASES", "STAGE", "ADDED", "AUTHOR", "NOTE"],
+        versions.iter().map(row),
+    )
 }
 
 /// The registered models among the inputs of a run, for people.

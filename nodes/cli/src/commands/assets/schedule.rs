@@ -11,18 +11,9 @@ use tidegate_api::{AssetPut, AssetView, ScheduleStatus, ScheduledTime};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
-const EXAMPLE: &str = "\
-A file:
-  name: nightly
-  trigger: {type: cron, expression: 30 2 * * mon-fri, time_zone: Europe/Berlin}
-  create_job: train.yml        # or the job itself, or azureml:RUN
-
-The job's code is stored now. Its runs are yours. A time is skipped while the last run has not ended.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScheduleSubcommand {
-    /// Create or change a schedule from a file
-    #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
+    /// Create or update a schedule from a file
     Apply {
         #[command(flatten)]
         file: FileArgument,
@@ -30,9 +21,9 @@ pub(crate) enum ScheduleSubcommand {
         #[arg(short, long)]
         name: Option<String>,
     },
-    /// List schedules with their next times, and what they did last
+    /// List schedules with their next and last runs
     List,
-    /// Show the coming and the last times of a schedule, and its job
+    /// Show a schedule's job and its upcoming and recent runs
     Show {
         /// Name of the schedule
         name: String,
@@ -43,19 +34,19 @@ pub(crate) enum ScheduleSubcommand {
         /// Name of the schedule
         name: String,
     },
-    /// Submit no runs until `resume`; those that exist go on
+    /// Pause a schedule; its existing runs continue
     #[command(alias = "disable")]
     Pause {
         /// Name of the schedule
         name: String,
     },
-    /// End a pause; the times in it get no runs
+    /// Resume a schedule, skipping the runs that it missed
     #[command(alias = "enable")]
     Resume {
         /// Name of the schedule
         name: String,
     },
-    /// Delete schedules; their runs stay
+    /// Delete schedules; their runs are kept
     Delete {
         /// Names of the schedules
         #[arg(required = true, value_name = "NAME")]
@@ -65,7 +56,7 @@ pub(crate) enum ScheduleSubcommand {
 
 pub(super) fn command() -> Command {
     let command = ScheduleSubcommand::augment_subcommands(Command::new(AssetKind::SCHEDULE.name));
-    command.about("Submit a job at given times").subcommand_required(true).arg_required_else_help(true)
+    command.about("Submit a job on a schedule").subcommand_required(true).arg_required_else_help(true)
 }
 
 impl ScheduleSubcommand {
@@ -103,7 +94,11 @@ impl ScheduleSubcommand {
                 OutputFormat::Yaml.print(&keys, |_| String::new())
             }
             ScheduleSubcommand::Run { name } => {
-                format.print(&client.trigger_schedule(&name)?, |it| it.run.clone())
+                let triggered = client.trigger_schedule(&name)?;
+                // Each command that submits prints `name`; programs for earlier releases read `run`.
+                let mut answer = json!(triggered);
+                answer["name"] = json!(triggered.run);
+                format.print(&answer, |_| triggered.run)
             }
             ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
             ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),

@@ -70,8 +70,7 @@ fn command_of(kind: AssetKind) -> Command {
         return deployment::command();
     }
     let (one, all) = (kind.with_article(), kind.plural);
-    // `create` is the verb of the `az` command line.
-    let apply = AssetApplyArgs::augment_args(Command::new("apply").alias("create"))
+    let apply = AssetApplyArgs::augment_args(Command::new("apply"))
         .about(format!("Register {one} from a file"))
         .mut_arg("name", |arg| arg.help(format!("Name of the {kind}; overrides the name in the file")))
         .mut_arg("version", |arg| {
@@ -79,12 +78,12 @@ fn command_of(kind: AssetKind) -> Command {
         });
     let list = Command::new("list").about(format!("List {all} with their versions"));
     let show = AssetShowArgs::augment_args(Command::new("show"))
-        .about(format!("Show what {one} is"))
+        .about(format!("Show the definition of {one}"))
         .mut_arg("asset", |arg| arg.help(format!("Name of the {kind}, and its version if not the latest")));
     let delete = AssetDeleteArgs::augment_args(Command::new("delete"))
-        .about(format!("Delete versions of {all}; runs that were submitted with them keep them"));
+        .about(format!("Delete versions of {all}; existing runs are not affected"));
     let command = Command::new(kind.name)
-        .about(format!("Register {all}, so that jobs can name them"))
+        .about(format!("Manage versioned {all} for jobs"))
         .subcommand_required(true)
         .arg_required_else_help(true);
     let command = if kind == AssetKind::ENVIRONMENT {

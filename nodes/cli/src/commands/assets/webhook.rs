@@ -8,24 +8,14 @@ use tidegate_api::{Page, WebhookStatus};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 
-const EXAMPLE: &str = "\
-A file for Slack, after `tidegate secret set slack` with the channel's address:
-  name: team
-  format: slack                  # or teams; or json, with signing_key: ${{secrets.NAME}}
-  url: ${{secrets.slack}}
-  events: [run.failed, pool]     # without the key: run, pool, node and budget
-
-The version that was added last is used. Its host must be in `webhooks.allow` of the controllers' files.";
-
 pub(super) fn explain(command: Command) -> Command {
     let name = || Arg::new("name").value_name("NAME").help("Name of the webhook");
     command
-        .about("Tell Slack, Teams or a program when runs end, or pools or nodes are in trouble")
-        .mut_subcommand("apply", |apply| apply.after_help(EXAMPLE))
+        .about("Send notifications to Slack, Teams or another service")
         .mut_subcommand("delete", |delete| {
             let names =
                 |arg: Arg| arg.value_name("NAME[:VERSION]").help("Names; without a version, all versions");
-            delete.about("Delete webhooks with the messages that wait for them").mut_arg("assets", names)
+            delete.about("Delete webhooks and their pending messages").mut_arg("assets", names)
         })
         .subcommand(Command::new("test").about("Send a test message now").arg(name().required(true)))
         .subcommand(Command::new("status").about("Show waiting messages and the last failure").arg(name()))

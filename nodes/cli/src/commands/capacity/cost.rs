@@ -8,26 +8,15 @@ use tidegate_api::{CostReport, CostRow, CostView, SpendingView};
 use tidegate_client::Client;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate cost                            this month, by pool
-  tidegate cost --by user --period 2027-03
-  tidegate cost --by run
-
-WORK is what runs had, and LOST what they did after their last checkpoint before an eviction. BOOT
-lasts until a VM is ready, and IDLE is capacity that no run had. Prices include disk and address,
-but no traffic, tax or discount. Days are in UTC.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct CostArgs {
-    /// What each row is
+    /// How to group the costs
     #[arg(long, default_value = "pool", value_parser = ["pool", "provider", "team", "user", "run", "day", "experiment"])]
     by: String,
     /// A year, month or day, such as 2027-03; days such as 2027-03-01..2027-03-07; or `all` [default: this month]
     #[arg(long, alias = "month")]
     period: Option<String>,
-    /// Show at most this many rows, the dearest first
+    /// Maximum number of rows, most expensive first
     #[arg(long, default_value_t = 100, value_name = "N")]
     limit: usize,
 }

@@ -16,11 +16,11 @@ pub(crate) enum NodeCommand {
     List(NodeListArgs),
     /// Show the details of a node
     Show(NodeShowArgs),
-    /// Let no new run start on a node, and keep the node
+    /// Stop starting new runs on a node, but keep the node
     Drain(NodeDrainArgs),
     /// Let runs start on a drained node again
     Resume(NodeShowArgs),
-    /// End the membership of a machine at once, with all its nodes
+    /// Remove a machine and its nodes from the cluster immediately
     Revoke(NodeRevokeArgs),
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct NodeListArgs {
     /// Maximum number of nodes to list
     #[arg(long, value_name = "N", default_value_t = 1000)]
     limit: usize,
-    /// Continue a list after this position, the `next_cursor` of the previous page
+    /// Continue from the `next_cursor` of the previous page
     #[arg(long)]
     cursor: Option<String>,
 }
@@ -104,7 +104,7 @@ pub(crate) struct NodeDrainArgs {
     /// Reason for the drain; lists and `tidegate run explain` show it
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// Time that its runs have to finish, such as 30m; then they get a notice, and are queued again without losing a try
+    /// Time for active runs to finish, such as `30m`; after that they are evicted and requeued without using up a retry
     #[arg(long, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,
 }

@@ -15,38 +15,15 @@ use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{Converted, Document, PoolSpec, read_file, unsupported_pool};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate pool apply pool.yml
-  tidegate pool apply --file pool.yml --name small
-  tidegate pool apply pool.yml --set max_instances=8
-  tidegate pool apply --name small --set max_instances=8    change one key of an existing pool
-
-A pool file has the format of an Azure ML `amlcompute`:
-  type: amlcompute
-  name: small
-  size: Standard_DS3_v2
-  min_instances: 0
-  max_instances: 4
-  idle_time_before_scale_down: 120
-  tidegate:
-    team: nlp          # its quota counts the nodes; without a team, that of the workspace
-    order: fair        # fair share between teams; `strict`: by priority, then by submission
-    preemption: bands  # a run can preempt runs of a lower band; `shares`: see the examples
-    fallbacks: [big]   # pools for its runs when it cannot get a node
-
-There are more examples in examples/pools/.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {
-    /// Create or change a pool
-    #[command(aliases = ["create", "update"])]
+    /// Create or update a pool
     Apply(PoolApplyArgs),
     /// List all pools
     List,
     /// Show the details of a pool
     Show(PoolShowArgs),
-    /// Let no new run start in a pool, and keep its nodes
+    /// Stop starting new runs in a pool, but keep its nodes
     Drain(PoolDrainArgs),
     /// Let runs start in a drained pool again
     Resume(PoolShowArgs),
@@ -68,13 +45,19 @@ impl PoolCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct PoolApplyArgs {
-    /// Pool file; without a file, --name selects an existing pool to change
+    /// Pool file; without a file, `--name` selects an existing pool to change
     #[arg(required_unless_present_any = ["file_option", "name"])]
     file: Option<PathBuf>,
     /// Same as FILE, as in the `az` command line
-    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file", id = "file_option")]
+    #[arg(
+        short = 'f',
+        long = "file",
+        hide = true,
+        value_name = "FILE",
+        conflicts_with = "file",
+        id = "file_option"
+    )]
     file_option: Option<PathBuf>,
     /// Name of the pool; overrides the name in the file
     #[arg(short, long)]

@@ -11,28 +11,19 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ForeignVms, ProviderFinding, ProviderView, RunState, SubmitRequest};
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate provider check aws                   create nothing
-  tidegate provider check aws --vm m7i.large    also rent one VM for a few minutes
-
-An account is a table [providers.NAME] in the controller's file: see docs/clouds.md. The exit code
-is 1 if a check fails.";
-
 const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderCommand {
     /// List the accounts, with their VMs and what they spend
     List,
-    /// Try the credentials, permissions, quota, image and network of an account
+    /// Check the credentials, permissions, quota, image and network of an account
     Check(ProviderCheckArgs),
-    /// Delete the VMs that a cluster which no longer exists has left in an account
+    /// Delete the VMs that a former cluster left behind
     DeleteVms(DeleteVmsArgs),
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ProviderCheckArgs {
     /// Name of the account
     name: String,

@@ -15,23 +15,6 @@ use tidegate_api::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut};
 use tidegate_client::Client;
 use tidegate_os::env_vars;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate quota set standardDSv2Family 16                        at most 16 vCPU, dedicated tier
-  tidegate quota set standardDSv2Family 64 --tier low_priority
-  tidegate quota set all 100 --tier low_priority                  at most 100 for all families
-  tidegate quota set standardDSv2Family 8 --for-workspace lab     at most 8 for one workspace
-  tidegate quota set standardDSv2Family none                      no limit
-
-  Quota that a workspace or team owns, and lends to others while it does not need it:
-  tidegate quota set standardDSv2Family --for-workspace lab --nominal 8
-  tidegate quota set standardDSv2Family --for-workspace lab --for-team nlp --nominal 4
-  tidegate quota set standardDSv2Family --for-workspace lab --weight 3 --budget 500/week
-
-A region contains workspaces, and a workspace contains teams. An option changes only its own
-setting; LIMIT replaces all settings. Unused quota goes to the workspace or team that has borrowed
-least for its weight, now and in the last weeks.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List quota and its use, by region, workspace and team
@@ -53,18 +36,17 @@ impl QuotaCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct QuotaSetArgs {
     /// VM family, as shown by `tidegate pool show`, or `all` for the total of all families
     family: String,
-    /// Maximum number of vCPU; `none` removes the quota
+    /// Maximum number of vCPUs; `none` removes the quota
     #[arg(required_unless_present_any = ["nominal", "borrowing_limit", "lending_limit", "weight", "budget"])]
     limit: Option<VcpuLimit>,
-    /// VM tier: `dedicated` or `low_priority`
-    #[arg(long, default_value = "dedicated")]
+    /// VM tier: `dedicated` or `spot`
+    #[arg(long, default_value = "dedicated", value_parser = super::tier_parser())]
     tier: String,
     /// Region of the pools, or the provider from which they rent [default: the region of local pools]
-    #[arg(long, visible_alias = "provider", alias = "location")]
+    #[arg(long, alias = "provider", alias = "location")]
     region: Option<String>,
     /// Set the quota of this workspace, not of the whole region
     #[arg(long, value_name = "WORKSPACE", alias = "in")]
@@ -72,13 +54,13 @@ pub(crate) struct QuotaSetArgs {
     /// Set the quota of this team, which counts nodes of pools with `tidegate: {team: TEAM}`
     #[arg(long, value_name = "TEAM", requires = "for_workspace", alias = "team")]
     for_team: Option<String>,
-    /// vCPU that the workspace or team owns, and gets before any borrower
+    /// vCPUs that the workspace or team owns, and has first claim to
     #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
     nominal: Option<u64>,
-    /// Maximum vCPU to borrow beyond the nominal quota; `none` for no limit [default: none]
+    /// Maximum vCPUs to borrow beyond the nominal quota; `none` for no limit [default: none]
     #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
     borrowing_limit: Option<VcpuLimit>,
-    /// Maximum vCPU of the nominal quota to lend to others; `none` for no limit [default: none]
+    /// Maximum vCPUs of the nominal quota to lend to others; `none` for no limit [default: none]
     #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
     lending_limit: Option<VcpuLimit>,
     /// Weight in sharing unused quota with other workspaces, or other teams [default: 1]

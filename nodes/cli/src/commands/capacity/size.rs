@@ -7,14 +7,6 @@ use clap::{Args, Subcommand};
 use tidegate_api::SizeView;
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate size list
-  tidegate size list --family standardDSv2Family
-
-A pool file names one as `size`, and a job without a pool as `resources.instance_type`. The server's
-configuration can add sizes.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum SizeCommand {
     /// List VM sizes with their family, capacity and price
@@ -22,7 +14,6 @@ pub(crate) enum SizeCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SizeListArgs {
     /// Only list sizes of this family, by which quota is counted
     #[arg(long, value_name = "NAME")]
@@ -30,8 +21,8 @@ pub(crate) struct SizeListArgs {
     /// List the sizes of this cloud account
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
-    /// Show the provider's prices for this tier: `dedicated` or `low_priority`
-    #[arg(long, requires = "provider")]
+    /// Show the provider's prices for this tier: `dedicated` or `spot`
+    #[arg(long, requires = "provider", value_parser = super::tier_parser())]
     tier: Option<String>,
 }
 

@@ -19,54 +19,34 @@ use tidegate_server::token;
 use tidegate_store::{BackupError, BackupReceiver, BackupSubject, StoredBackup};
 use tidegate_transport::tls::Fingerprint;
 
-const CREATE_NOTES: &str = "\
-The backup has all that was acknowledged before it began: runs with their code, logs and outputs,
-pools, users, secrets, and the cluster's keys. So it is a secret. It needs the role owner for the
-cluster. The controllers' configuration files are not in it.
-
-A folder holds one backup. The next `create` copies only what is new, and replaces the backup once
-the new one is whole.";
-
-const RESTORE_NOTES: &str = "\
-Examples:
-  tidegate backup restore nightly --data new    from a backup
-  tidegate backup restore c2 --data new         from the data folder of a controller that is stopped
-  tidegate up --data new                        start it, and look at it
-  tidegate backup restore --take-over           let it use the workers and VMs
-
-The new folder is that of a cluster with one controller. Until it takes over, it starts and stops no
-run, and creates and deletes no VM. Stop all former controllers before that.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Copy the running cluster into a folder on this machine
-    #[command(after_help = CREATE_NOTES)]
+    /// Back up the running cluster to a directory on this machine
     Create(BackupFolderArgs),
     /// Check every file of a backup, and show what it holds
     Inspect(BackupFolderArgs),
-    /// Make a cluster again, from a backup or from the folder of one controller
+    /// Restore a cluster from a backup or from a controller's data directory
     Restore(BackupRestoreArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupFolderArgs {
-    /// Folder of the backup
+    /// Directory of the backup
     folder: PathBuf,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = RESTORE_NOTES)]
 pub(crate) struct BackupRestoreArgs {
-    /// Folder of a backup, or data folder of a controller
+    /// Directory of a backup, or data directory of a controller
     #[arg(requires = "data", required_unless_present = "take_over")]
     source: Option<PathBuf>,
-    /// Data folder of the new controller; it must be empty or not exist
-    #[arg(long, value_name = "FOLDER", requires = "source")]
+    /// Data directory of the new controller; it must be empty or not exist
+    #[arg(long, value_name = "DIR", requires = "source")]
     data: Option<PathBuf>,
-    /// Refuse a source of another cluster than that with this authority
+    /// Require the source to have this CA fingerprint
     #[arg(long, value_name = "HEX", requires = "source", value_parser = parse_fingerprint)]
     fingerprint: Option<[u8; 32]>,
-    /// Use the workers and VMs from the first start on; without SOURCE, let the running cluster do so now
+    /// Take over the workers and VMs at the first start; without SOURCE, make the running cluster take over now
     #[arg(long)]
     take_over: bool,
 }

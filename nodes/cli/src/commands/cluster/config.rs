@@ -9,29 +9,18 @@ use serde_json::Value;
 use tidegate_api::{ConfigItem, ConfigPut, ConfigSource, ConfigView};
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate config set retention.days 90
-  tidegate config set workers.lost_after 300
-  tidegate config set environments.sklearn '{ packages = [\"scikit-learn\"] }'
-  tidegate config set sizes.Big '{ family = \"own\", vcpu = 64, memory_mib = 262144 }'
-
-A change holds on all controllers and nodes without a restart. Addresses, programs, credentials and
-lists of what is allowed stand in each controller's file.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigSubcommand {
-    /// Show the values, where each comes from, and the files that disagree
+    /// Show each setting, its source, and any configuration files that disagree
     Show {
         /// One key, or a table such as `retention` [default: all]
         key: Option<String>,
     },
     /// Set a key for the whole cluster
-    #[command(after_help = EXAMPLES)]
     Set {
         /// Key as in the server's file, such as `retention.days`
         key: String,
-        /// Value as in that file, which is TOML, or as JSON
+        /// Value in TOML or JSON syntax
         #[arg(allow_negative_numbers = true)]
         value: String,
     },

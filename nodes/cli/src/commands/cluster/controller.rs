@@ -42,7 +42,7 @@ pub(crate) enum ControllerCommand {
     List,
     /// Make a controller the leader
     Lead(ControllerLeadArgs),
-    /// Replace the key of the cluster's certificate authority
+    /// Rotate the key of the cluster's certificate authority
     RenewAuthority(ControllerRenewAuthorityArgs),
 }
 

@@ -10,10 +10,6 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, VitalsView};
 use tidegate_client::{Client, ClientError};
 
-pub(crate) const HELP: &str = "\
-It changes nothing, works without a leader, and needs the role `reader` for the whole cluster.
-The exit code is 1 if a check fails; warnings alone give 0.";
-
 /// A controller waits for its leader for one second.
 const PATIENCE: Duration = Duration::from_secs(8);
 

@@ -18,7 +18,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct DownArgs {
-    /// Stop active runs now; they are queued again at the next start
+    /// Stop active runs now; they are requeued at the next start
     #[arg(long)]
     force: bool,
 }

@@ -21,19 +21,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The page size for node lists; no pool has more nodes.
 const MAX_NODES: usize = 10_000;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate drill evict --pool cheap --rate 20%/h              for an hour, or until Ctrl-C
-  tidegate drill evict --pool cheap --rate 5%/min --for 10m --notice 0s
-  tidegate drill evict --pool cheap --rate 20%/h --dry-run    list the nodes and times only
-
-This works like an eviction of low-priority VMs by a cloud provider: runs are told to stop, have
-the notice to save their work, and are queued again. A run with a checkpoint continues from it.
-At the end, a summary lists the stopped runs and their states.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum DrillCommand {
-    /// Evict random nodes of a pool, as a cloud provider does with low-priority VMs
+    /// Evict random nodes of a pool, as a cloud provider does with spot VMs
     Evict(DrillEvictArgs),
 }
 
@@ -46,7 +36,6 @@ impl DrillCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct DrillEvictArgs {
     /// Pool whose nodes are evicted
     #[arg(short, long, value_name = "NAME")]
@@ -55,7 +44,7 @@ pub(crate) struct DrillEvictArgs {
     #[arg(long, value_name = "20%/h")]
     rate: DrillRate,
     /// Duration of the drill
-    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = duration)]
+    #[arg(long = "max-time", alias = "for", value_name = "TIME", default_value = "1h", value_parser = duration)]
     lasts: Duration,
     /// Time that runs have to save their work before they are killed; 0s acts like a power failure
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]

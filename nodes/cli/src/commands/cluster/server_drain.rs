@@ -7,17 +7,9 @@ use clap::Args;
 use tidegate_api::Drain;
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-No run starts until `tidegate resume`. Running runs end by themselves, and each node is released
-when its runs have ended; runs can still be submitted, and wait. The drain also ends when the
-server restarts or another controller begins to lead.
-
-To keep the nodes, or to drain only a part: `tidegate pool drain`, `tidegate node drain`.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct DrainArgs {
-    /// Stop running runs now; they are queued again
+    /// Stop active runs now, and requeue them
     #[arg(long)]
     force: bool,
 }

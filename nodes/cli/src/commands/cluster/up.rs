@@ -16,54 +16,10 @@ use tidegate_os::{env_vars, program};
 use tidegate_server::{DEFAULT_HTTP, ServerConfig, StandaloneOptions};
 use tidegate_worker::Machine;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate up                     start a server with a pool of local nodes
-  tidegate up --data /srv/tidegate --http 127.0.0.1:9000
-  tidegate up --config server.toml
-  tidegate up --controllers 3     start three controllers, and tolerate the loss of one
-
-Runs that name `cpus`, `memory` or `gpus` get them from what this machine has, in the pool
-`this-machine`. Up to four other runs start at once, in the pool `default`.
-
-The data folder contains the whole state. A server that is started on it again continues where it
-stopped, even after a crash, and runs that were active are still active. The file `token` in it has
-the token for clients. Other commands on this machine find the server and its token by themselves.
-
-At an address that other machines can reach, the server speaks HTTPS: see `tidegate login --help`.
-
-With --controllers 3 or 5, this process starts that many controllers. Each has its own data folder
-(c1, c2, ...) and log (c1.log, ...). A controller that ends is started again. One that has lost its
-data is replaced, and its damaged folder is renamed. To run controllers on several machines, see
-`tidegate controller --help`.
-
-Ways to stop the server:
-  Ctrl-C            start no more runs, and wait for active ones (drain)
-  tidegate down     the same from another terminal
-  Ctrl-C twice      stop all runs; they are queued again at the next start
-  Ctrl-C 3 times    end without waiting until all runs have stopped
-  SIGTERM           as --on-sigterm says; a drain then ends after a minute by default
-
-The configuration file is TOML; all keys are optional:
-  environments.NAME = { packages = [\"numpy\"], python = \"3.11\" }    built with uv when needed
-  environments.NAME = { venv = \"/path\" }                           an existing environment
-  sizes = [{ name = \"Big\", family = \"own\", vcpu = 64, memory_mib = 262144, gpus = 0 }]
-  retention = { days = 30, runs = 1000000, outputs_days = 30 }
-  logs.limit_mib = 256
-  http = { listen = \"0.0.0.0:8770\", names = [\"host.example\"], tls = false }
-  http = { certificate = \"web.pem\", key = \"web.key\" }            in place of the cluster's own
-  workers = { leave_after = 600, lost_after = 60, pass_environment = [\"LANG\"], uv = \"/usr/bin/uv\" }
-  workers.launcher = [\"ip\", \"netns\", \"exec\", \"w{node}\"]    command that starts a node's agent
-  preparation = { conda = true, containers = true, limit_mib = 50000 }    make what jobs name
-  mirrors.\"https://host/datasets/\" = \"/srv/datasets/\"               local copies of addresses
-  outside = false                               refuse addresses without a local copy
-  webhooks.allow = [\"hooks.slack.com\"]          hosts that webhooks may call";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct UpArgs {
-    /// Data folder [default: `tidegate` in $XDG_DATA_HOME]
-    #[arg(long, value_name = "FOLDER", env = env_vars::TIDEGATE_DATA, hide_env_values = true)]
+    /// Data directory [default: `tidegate` in $XDG_DATA_HOME]
+    #[arg(long, value_name = "DIR", env = env_vars::TIDEGATE_DATA, hide_env_values = true)]
     data: Option<PathBuf>,
     /// HTTP address for clients; port 0 selects a free port [default: 127.0.0.1:8770]
     #[arg(long, value_name = "ADDRESS")]
@@ -77,8 +33,8 @@ pub(crate) struct UpArgs {
     /// What SIGTERM does to runs. Ctrl-C always drains
     #[arg(long, value_name = "ACTION", value_enum, default_value_t)]
     on_sigterm: OnSigterm,
-    /// Leave runs running that are still active after this time of a drain, such as 10m [default: 1m after SIGTERM, no
-    /// limit after Ctrl-C]
+    /// Stop waiting for a drain after this time, and leave the remaining runs running [default: 1m after SIGTERM, no limit
+    /// after Ctrl-C]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain_timeout: Option<Duration>,
     /// Save no context, so that commands keep their cluster; for `tidegate.up()` in Python

@@ -14,12 +14,6 @@ use tidegate_machine::{self as machine, MachineFolder, SystemdUnit};
 use tidegate_os::env_vars;
 use tidegate_worker::WorkerConfig;
 
-const RUN_NOTES: &str = "\
-Runs belong to other processes. When this command ends, however it ends, they go on, and the next
-start takes them over. So it can be restarted and upgraded at any time.
-
-Exit codes: 0 ended by a signal, 6 the machine has left its cluster, 2 any other error.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkerCommand {
     /// Join a cluster with a token from `tidegate token create`
@@ -52,9 +46,9 @@ impl WorkerCommand {
 /// The option for the machine's data folder.
 #[derive(Debug, Args)]
 pub(crate) struct MachineDataArgs {
-    /// Data folder of this machine [default: /var/lib/tidegate-worker for root, otherwise `tidegate-worker` in
+    /// Data directory of this machine [default: /var/lib/tidegate-worker for root, otherwise `tidegate-worker` in
     /// $XDG_DATA_HOME]
-    #[arg(long, value_name = "FOLDER", env = env_vars::TIDEGATE_WORKER_DATA, hide_env_values = true)]
+    #[arg(long, value_name = "DIR", env = env_vars::TIDEGATE_WORKER_DATA, hide_env_values = true)]
     data: Option<PathBuf>,
 }
 
@@ -67,7 +61,6 @@ impl MachineDataArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = RUN_NOTES)]
 pub(crate) struct WorkerRunArgs {
     /// Run a single agent with this configuration file, in TOML
     #[arg(long, value_name = "FILE")]

@@ -2,14 +2,6 @@
 
 use clap_mangen::roff::{Roff, roman};
 
-/// Separates the examples, which come first and are indented, from the rest.
-pub(super) fn split(text: &str) -> (&str, &str) {
-    let Some(examples) = text.strip_prefix("Examples:\n") else { return ("", text) };
-    let mut lines = examples.match_indices('\n').map(|(at, _)| at + 1);
-    let end = lines.find(|at| examples[*at..].starts_with(|first: char| !first.is_whitespace()));
-    examples.split_at(end.unwrap_or(examples.len()))
-}
-
 #[derive(PartialEq)]
 enum Kind {
     Blank,
@@ -48,7 +40,7 @@ fn add_item(page: &mut Roff, line: &str) {
     let (item, meaning) = line.split_once("  ").unwrap_or((line, ""));
     page.control("TP", []).text([roman(item)]);
     if !meaning.is_empty() {
-        page.text([roman(meaning.trim_start())]);
+        page.text([roman(meaning.trim_start_matches([' ', '#']))]);
     }
 }
 
@@ -56,30 +48,10 @@ fn add_item(page: &mut Roff, line: &str) {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "\
-Examples:
-  tidegate up            start a server
-  tidegate up --data d
-
-  tidegate status
-
-Two lines of
-a paragraph:
-  tidegate:
-    team: nlp  # a comment";
-
-    #[test]
-    fn examples_are_separated_from_the_rest() {
-        let (examples, rest) = split(TEXT);
-        assert!(examples.starts_with("  tidegate up  ") && examples.ends_with("  tidegate status\n\n"));
-        assert!(rest.starts_with("Two lines"));
-        assert_eq!(split("Examples:\n  tidegate up"), ("  tidegate up", ""));
-        assert_eq!(split("A sentence."), ("", "A sentence."));
-    }
-
     #[test]
     fn files_keep_their_lines_and_items_are_separated_from_their_meaning() {
-        let (examples, rest) = split(TEXT);
+        let examples = "  tidegate up    # start a server\n  tidegate up --data d\n\n  tidegate status";
+        let rest = "Two lines of\na paragraph:\n  tidegate:\n    team: nlp  # a comment";
         assert_eq!(
             add(&mut Roff::new(), examples).to_roff(),
             ".TP\ntidegate up\nstart a server\n.TP\ntidegate up \\-\\-data d\n.TP\ntidegate status\n"

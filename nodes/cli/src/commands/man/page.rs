@@ -1,6 +1,7 @@
 //! The man page of one command.
 
 use super::after_help;
+use crate::help::{listed_commands, pages};
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::Roff;
@@ -10,13 +11,8 @@ pub(super) fn name(command: &Command) -> &str {
     command.get_display_name().unwrap_or_else(|| command.get_name())
 }
 
-pub(super) fn listed_commands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|below| !below.is_hide_set())
-}
-
 pub(super) fn text(command: &Command) -> anyhow::Result<String> {
-    let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let (examples, notes) = after_help::split(&after_help);
+    let (examples, notes) = pages::examples_and_notes(command);
     let usage = command.clone().render_usage().to_string();
     let usage = usage.strip_prefix("Usage: ").unwrap_or(&usage).to_owned();
     let man = Man::new(command.clone().override_usage(usage))
@@ -31,13 +27,14 @@ pub(super) fn text(command: &Command) -> anyhow::Result<String> {
     man.render_name_section(&mut page)?;
     man.render_synopsis_section(&mut page)?;
     man.render_description_section(&mut page)?;
-    after_help::add(&mut Roff::new(), notes).to_writer(&mut page)?;
+    after_help::add(&mut Roff::new(), &notes).to_writer(&mut page)?;
     man.render_options_section(&mut page)?;
     if listed_commands(command).next().is_some() {
         man.render_subcommands_section(&mut page)?;
     }
     if !examples.is_empty() {
-        after_help::add(Roff::new().control("SH", ["EXAMPLES"]), examples).to_writer(&mut page)?;
+        let examples = format!("  {}", examples.join("\n  "));
+        after_help::add(Roff::new().control("SH", ["EXAMPLES"]), &examples).to_writer(&mut page)?;
     }
 
     // Some versions of `man` print these characters as typographic ones, which a shell does not understand.

@@ -11,7 +11,7 @@ use tidegate_planner::question::Answer;
 
 /// Refuses before the search what could not be written after it.
 pub(super) fn check(folder: &Path, questions: usize) -> Result<(), CliError> {
-    let refuse = |what: &str| Err(CliError::Usage(format!("--write {}: {what}", folder.display())));
+    let refuse = |what: &str| Err(CliError::Usage(format!("--out {}: {what}", folder.display())));
     if questions != 1 {
         return refuse("it takes the answer to one question; ask one, such as \"what should we buy\"");
     }

@@ -49,9 +49,9 @@ impl Asked {
     }
 }
 
-/// The long help text: examples, and every form of question.
-pub(super) fn help(examples: &str) -> String {
-    format!("{examples}\n\nQuestions:\n{}", list_of_forms())
+/// The part of the help that lists every form of question.
+pub(super) fn help() -> String {
+    format!("You can ask these questions:\n{}", list_of_forms())
 }
 
 /// What the questions may choose from.
@@ -174,7 +174,10 @@ fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec
     if inquiry.is_new && !rented.is_empty() {
         notes.push("The commands set whole pools and quotas, for a cluster that has no others. A pool rents VMs once its file has `tidegate: {provider: ACCOUNT}`.".to_owned());
     } else if !rented.is_empty() {
-        notes.push("The commands give new pools no provider; the files of `--write FOLDER` have that of today's pools.".to_owned());
+        notes.push(
+            "The commands give new pools no provider; the files of `--out DIR` have that of today's pools."
+                .to_owned(),
+        );
     }
     if inquiry.is_new && rented.iter().any(|pool| pool.boot == Spread::default()) {
         notes.push(

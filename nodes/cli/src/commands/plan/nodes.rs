@@ -14,19 +14,19 @@ pub(super) const SHAKE: Millis = Millis::seconds(60);
 
 #[derive(Debug, Args)]
 pub(super) struct NodeArgs {
-    /// The most nodes of the pool; a question about what to buy does without
+    /// Maximum number of nodes in the pool; not needed when you ask what to buy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) nodes: Option<u32>,
-    /// VM size of the nodes, from `tidegate size list` [default: the cheapest that can hold each job; a question chooses]
+    /// VM size of the nodes [default: the cheapest that fits every job, unless a question chooses one]
     #[arg(long, value_name = "NAME")]
     pub(super) size: Option<String>,
     /// VM sizes that an answer may choose from [default: all that suit any program]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "size")]
     pub(super) sizes: Vec<String>,
-    /// The nodes are low-priority VMs
-    #[arg(long, alias = "spot")]
+    /// Simulate spot VMs
+    #[arg(long = "spot", alias = "low-priority")]
     pub(super) low_priority: bool,
-    /// The nodes are machines that exist already: they are always ready, and cost nothing more
+    /// Simulate machines that you already own, which are always ready and cost nothing extra
     #[arg(long, conflicts_with = "low_priority")]
     pub(super) paid: bool,
 }

@@ -12,8 +12,7 @@ use tidegate_planner::report::{PlanReport, page, rows};
 
 #[derive(Debug, Args)]
 pub(super) struct ReportArgs {
-    /// Also write the report to this file, whose name ends in .html, .csv or .json; jobs.csv and NAME-jobs.csv get each
-    /// job's wait with its reason; can be repeated
+    /// Also write a .html, .csv or .json report; jobs.csv or NAME-jobs.csv lists each job's wait; can be repeated
     #[arg(long = "report", value_name = "FILE")]
     files: Vec<PathBuf>,
 }

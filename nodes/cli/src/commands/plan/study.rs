@@ -27,10 +27,10 @@ use tidegate_scheduler::time::Millis;
 
 #[derive(Debug, Args)]
 pub(super) struct StudyArgs {
-    /// How many seeds to simulate; each has other boots, evictions and coincidences [default: 20]
+    /// Number of simulations, each with different random boot times and evictions [default: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     seeds: Option<u32>,
-    /// First of the seeds; the same seeds give the same figures [default: 1]
+    /// First random seed; the same seeds give the same results [default: 1]
     #[arg(long, value_name = "SEED")]
     first_seed: Option<u64>,
     /// Number of simulations at the same time [default: one for each CPU core]

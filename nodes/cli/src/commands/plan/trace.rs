@@ -14,21 +14,21 @@ use tidegate_scheduler::time::WallMicros;
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
-    /// Jobs to simulate: those of Azure ML, Slurm, PBS, LSF, Grid Engine, Kubernetes or Tidegate, a log in the Standard
-    /// Workload Format, or a table with a job in each row; also gzipped
+    /// Job history from Slurm, Azure ML, PBS, LSF, Grid Engine, Kubernetes or Tidegate, an SWF log, or a table of jobs; it
+    /// may be gzipped
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
     /// Format of the trace: azureml, sacct, pbs, lsf, sge, kubernetes, swf, table or json [default: found from its first lines]
     #[arg(long, value_name = "FORMAT", requires = "trace")]
     pub(super) format: Option<TraceFormat>,
-    /// What the trace's columns mean, such as submit=when,duration=took:min,gpus=cards; or, if it has no line of names,
-    /// all of them in their order
+    /// Column mapping, such as `submit=when,duration=took:min,gpus=cards`; for a trace without a header, list all columns
+    /// in order
     #[arg(long, value_name = "LIST", requires = "trace")]
     pub(super) columns: Option<ColumnNames>,
     /// How to read dates such as 03/04/2017: day-first or month-first
     #[arg(long, value_name = "ORDER")]
     pub(super) dates: Option<DateOrder>,
-    /// GPUs of a node; a job with more is divided over several nodes, if the trace does not say how many it had
+    /// GPUs per node, used to split larger jobs if the trace has no node counts
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(super) node_gpus: u32,
 }

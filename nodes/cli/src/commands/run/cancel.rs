@@ -12,31 +12,24 @@ use serde::Serialize;
 use tidegate_api::{RunState, Touched};
 use tidegate_client::{Client, RunSelection};
 
+/// The options that select runs in place of their names.
+const FILTERS: [&str; 7] = ["state", "pool", "experiment", "tag", "mine", "user", "all"];
 /// How many names a question lists.
 const NAMED: usize = 10;
 /// Runs per request.
 const PAGE: usize = 1000;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run cancel train evaluate
-  tidegate run cancel sweep --element 7                one element of an array
-  tidegate run cancel --state Queued --pool small      asks first
-  tidegate run cancel --experiment mnist --yes         does not ask, for scripts
-  tidegate run cancel --all";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunCancelArgs {
     /// Names of the runs; without names, a filter selects them
     #[arg(
         value_name = "NAME",
-        required_unless_present_any = ["state", "pool", "experiment", "tag", "all"],
-        conflicts_with_all = ["state", "pool", "experiment", "tag", "all"]
+        required_unless_present_any = FILTERS,
+        conflicts_with_all = FILTERS
     )]
     pub(super) names: Vec<String>,
     /// Index of one element of an array [default: all elements]
-    #[arg(long, value_name = "N", conflicts_with_all = ["state", "pool", "experiment", "tag", "all"])]
+    #[arg(long, value_name = "N", conflicts_with_all = FILTERS)]
     element: Option<u32>,
     /// Cancel runs in this state, such as Queued or Running; can be repeated
     #[arg(long)]
@@ -50,10 +43,16 @@ pub(crate) struct RunCancelArgs {
     /// Cancel runs with this tag, given as KEY or KEY=VALUE
     #[arg(long)]
     tag: Option<String>,
+    /// Cancel your own runs
+    #[arg(long, alias = "me", conflicts_with = "user")]
+    mine: bool,
+    /// Cancel the runs of this user
+    #[arg(long, short_alias = 'u', alias = "owner")]
+    user: Option<String>,
     /// Cancel all runs of the workspace that have not ended
-    #[arg(long)]
+    #[arg(long, short_alias = 'a')]
     all: bool,
-    /// Do not ask before runs are cancelled by a filter
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -116,7 +115,15 @@ impl RunCancelArgs {
             states => states.to_vec(),
         };
         let (pool, experiment, tag) = (self.pool.clone(), self.experiment.clone(), self.tag.clone());
-        let open = RunSelection { states, pool, experiment, tag, ..RunSelection::default() };
+        let open = RunSelection {
+            states,
+            pool,
+            experiment,
+            tag,
+            owner: self.user.clone(),
+            mine: self.mine,
+            ..RunSelection::default()
+        };
         // A list covers all workspaces unless one is named, and a cancellation only one.
         let client = client.in_workspace(client.workspace().or_else(|| Some("default".to_owned())));
         let mut names = Vec::new();

@@ -30,16 +30,9 @@ const LEFT_OUT: [&str; 9] = [
 /// Of a beginning that all values share, a table shows only the last characters.
 const SHARED: usize = 16;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run compare small large
-  tidegate run compare rates                    the elements of an array
-  tidegate run compare 'rates[2]' 3f9c01ab      an element, and a run of a notebook";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunCompareArgs {
-    /// Names of jobs, `NAME[INDEX]` for an element, or names or ids of MLflow runs
+    /// Names of jobs, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
     /// Also show the settings that are equal

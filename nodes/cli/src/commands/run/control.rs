@@ -13,16 +13,7 @@ use tidegate_client::Client;
 use tidegate_spec::clock_time;
 
 /// What `tidegate run set` can change.
-const SETTINGS: &str = "priority, team, timeout, expected_time and max_concurrent";
-
-const SET_EXAMPLES: &str = "\
-Examples:
-  tidegate run set train priority=80
-  tidegate run set train expected_time=2h max_concurrent=4
-  tidegate run set train timeout=48h  while it waits or runs, or before `tidegate run retry`
-  tidegate run set train team=none    no team; `none` also removes a time or limit
-
-Other settings are part of the submission. To change them, cancel the run and submit it again.";
+const SETTINGS: &str = "priority, team, time, expected_time and max_concurrent";
 
 #[derive(Debug, Args)]
 pub(crate) struct RunNamesArgs {
@@ -116,7 +107,7 @@ impl RunNamesArgs {
 pub(crate) struct RunMoveArgs {
     #[command(flatten)]
     pub(super) runs: RunNamesArgs,
-    /// Name of the experiment; it is made if it does not exist
+    /// Name of the experiment, which is created if needed
     #[arg(long, value_name = "NAME")]
     experiment: String,
 }
@@ -166,11 +157,10 @@ fn for_each_with(
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = SET_EXAMPLES)]
 pub(crate) struct RunSetArgs {
     /// Name of the run
     pub(super) name: String,
-    /// New values of `priority`, `team`, `timeout`, `expected_time` or `max_concurrent`
+    /// New values of `priority`, `team`, `time`, `expected_time` or `max_concurrent`
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }

@@ -13,20 +13,9 @@ use std::thread;
 use tidegate_api::ExecStart;
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run cp NAME:outputs/model.pt .
-  tidegate run cp NAME:/var/log/syslog syslog
-  tidegate run cp data NAME:                   the folder `data` into the working folder of the run
-  tidegate run cp NAME:checkpoint saved --rank 2
-
-Paths in the run begin at its working folder. If the target is a folder, the copy goes into it. The
-run must be running; `tidegate run download` fetches the outputs of one that has ended.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunCopyArgs {
-    /// File or folder to copy; in a run: NAME:PATH
+    /// File or directory to copy; in a run: NAME:PATH
     source: String,
     /// Where to copy it; in a run: NAME:PATH
     target: String,

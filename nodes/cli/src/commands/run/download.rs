@@ -20,36 +20,24 @@ use tidegate_client::{Client, ClientError, ServerBlobs};
 use tidegate_spec::{ArrayIndices, PipelineDocument};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run download NAME                         its folders `outputs` and `logs`, to ./NAME
-  tidegate run download NAME --all --path results    its named outputs too, to named/OUTPUT
-  tidegate run download NAME --output-name model
-  tidegate run download NAME --checkpoint            its last checkpoint, to ./NAME/checkpoint
-
-What a run has logged by MLflow goes to `artifacts` and `models/MODEL`.
-Each element of an array gets a folder with its index, such as NAME/0. To continue an interrupted
-download, repeat the command. Existing files with different content are never replaced.";
-
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunDownloadArgs {
-    /// Name of the run, or name or id of an MLflow run
+    /// Name of the run, or name or ID of an MLflow run
     pub(super) name: String,
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
     output_name: Option<String>,
-    /// Download all outputs, including those that the job names; of a pipeline also its steps', to steps/STEP
+    /// Also download named outputs, and those of pipeline steps
     #[arg(long)]
     all: bool,
-    /// Download the last checkpoint of a run that has not completed; with --all, beside its outputs
+    /// Download the last checkpoint of a run that has not completed; with `--all`, beside its outputs
     #[arg(long, conflicts_with = "output_name")]
     checkpoint: bool,
-    /// Folder to write to [default: a new folder with the name of the run]
-    #[arg(short, long, value_name = "FOLDER")]
+    /// Directory to write to [default: a new directory with the name of the run]
+    #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
-    /// Index of an element of an array, or rank of an instance
-    #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
+    /// Index of the array element or instance
+    #[arg(long, value_name = "N", aliases = ["rank", "instance"])]
     element: Option<u32>,
     /// Download the outputs of this attempt, to ./NAME-attempt-N [default: the last attempt]
     #[arg(long, value_name = "N", conflicts_with = "checkpoint")]

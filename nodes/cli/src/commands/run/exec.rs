@@ -8,28 +8,13 @@ use std::io::{self, IsTerminal};
 use tidegate_api::ExecStart;
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run exec NAME                       a shell
-  tidegate run exec NAME -- nvidia-smi
-  tidegate run exec NAME --rank 2 -- py-spy dump --pid 1234
-  tidegate run exec NAME -t -- htop            with a terminal
-  tidegate run exec NAME -- sh < script.sh
-
-The command gets the working folder, environment variables, GPUs and limits of the run. It ends with
-the run, and with this connection.
-
-The exit code is that of the command, or 255 if the connection broke: then the command was ended, and
-how far it got is not known. If the command was never started, the codes of other commands apply.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunExecArgs {
     /// Name of the run
     pub(super) name: String,
     #[command(flatten)]
     part: PartOptions,
-    /// Give the command a terminal, as a shell gets it
+    /// Allocate a terminal for the command
     #[arg(short, long)]
     tty: bool,
     /// For hands that are used to `-it`: input is always passed on

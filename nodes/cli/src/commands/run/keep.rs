@@ -13,7 +13,7 @@ pub(crate) struct RunKeepArgs {
     /// Date such as 2027-03-31, or time such as 2027-03-31T18:00:00Z [default: forever]
     #[arg(long, value_name = "DATE")]
     until: Option<String>,
-    /// Undo an earlier `keep`: the run is kept as long as others
+    /// Return the run to the normal retention period
     #[arg(long, conflicts_with = "until")]
     no_longer: bool,
 }

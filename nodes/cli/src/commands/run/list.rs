@@ -17,30 +17,19 @@ const PAGE: usize = 1000;
 /// More runs than this are not counted.
 const COUNTED: usize = 5000;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run list --state Queued --state Running
-  tidegate run list --mine --since 2d
-  tidegate run list --experiment mnist --tag team=vision --limit 20
-  tidegate run list -o json
-  tidegate run list --sort metrics.loss --where 'params.lr < 0.1'
-  tidegate run list --job rates --sort 'max(metrics.accuracy) DESC' --limit 5
-  tidegate run list --experiment mnist --csv > runs.csv";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunListArgs {
     /// Only list runs in this state: Queued, Running, Completed, Failed, Canceled, …; can be repeated
-    #[arg(long)]
+    #[arg(long, aliases = ["status", "states"])]
     state: Vec<String>,
-    /// Only list runs submitted in the last 2d or 1h30m, or since a date such as 2027-03-31
+    /// Only list runs submitted within this time, such as `2d`, or since a date, such as `2027-03-31`
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Only list runs of this experiment
     #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
     /// Only list runs of this pool
-    #[arg(short, long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME", alias = "partition")]
     pool: Option<String>,
     /// Only list runs whose name or display name contains this text
     #[arg(long, value_name = "TEXT")]
@@ -49,21 +38,21 @@ pub(crate) struct RunListArgs {
     #[arg(long)]
     tag: Option<String>,
     /// Only list your own runs
-    #[arg(long, conflicts_with = "owner")]
+    #[arg(long, conflicts_with = "owner", alias = "me")]
     mine: bool,
     /// Only list runs of this user
-    #[arg(long, value_name = "USER", visible_alias = "user")]
+    #[arg(long = "user", value_name = "USER", alias = "owner", short_alias = 'u')]
     owner: Option<String>,
-    /// Also list the steps of pipelines, and other children; --name, --pool, --tag and --where always find them
-    #[arg(long, visible_alias = "steps")]
+    /// Include pipeline steps and other child runs; `--name`, `--pool`, `--tag` and `--where` always include them
+    #[arg(long, alias = "steps")]
     children: bool,
-    /// Maximum number of runs to list [default: 50; with --csv, all]
+    /// Maximum number of runs to list [default: 50; with `--csv`, all]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Print only the names
     #[arg(short, long)]
     quiet: bool,
-    /// Continue a list after this position, the `next_cursor` of the previous page
+    /// Continue from the `next_cursor` of the previous page
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]
@@ -82,7 +71,7 @@ impl RunListArgs {
         }
         let filters = RunSelection {
             states: self.state.clone(),
-            since: self.since.clone(),
+            since: self.since.as_deref().map(crate::duration::for_server),
             experiment: self.experiment.clone(),
             pool: self.pool.clone(),
             text: self.name.clone(),

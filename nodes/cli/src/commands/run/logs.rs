@@ -11,34 +11,18 @@ use clap::{Args, ValueEnum};
 use tidegate_api::ChildView;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run logs NAME                 print the output so far
-  tidegate run logs -f NAME              keep printing until the run ends
-  tidegate run logs NAME --tail 100      print the last 100 lines; with -f, new ones too
-  tidegate run logs NAME --element 7     an element of an array
-  tidegate run logs NAME --all --prefix  all elements, each line with the index of its element
-  tidegate run logs NAME --rank 2        a process of a distributed run
-  tidegate run logs NAME --attempt 1     an earlier attempt
-  tidegate run logs NAME --only stderr
-
-A pipeline prints the logs of its steps, each line with the name of its step.
-The standard error of the run is printed on standard error. A terminal gets both streams in the
-order of printing, and only the last state of a progress bar.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunLogsArgs {
     /// Name of the run
     pub(super) name: String,
     /// Keep printing new output until the run ends
-    #[arg(short, long)]
+    #[arg(short, long, alias = "stream")]
     follow: bool,
-    /// Index of an element of an array, or number of an instance [default: the first]
-    #[arg(long, value_name = "N", visible_alias = "instance")]
+    /// Index of the array element or instance [default: the first]
+    #[arg(long, value_name = "N", alias = "instance")]
     element: Option<u32>,
     /// Print the logs of all elements or instances, one after the other
-    #[arg(short, long, visible_alias = "all-elements", conflicts_with_all = ["element", "rank", "attempt"])]
+    #[arg(short, long, alias = "all-elements", conflicts_with_all = ["element", "rank", "attempt"])]
     all: bool,
     /// Begin each line with the index of its element
     #[arg(long, requires = "all")]
@@ -50,10 +34,10 @@ pub(crate) struct RunLogsArgs {
     #[arg(long, value_name = "N", conflicts_with = "follow")]
     attempt: Option<u32>,
     /// Only print the last lines of each output stream
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", short_alias = 'n')]
     tail: Option<usize>,
     /// Only print this output stream
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, value_name = "STREAM")]
     only: Option<StreamArg>,
 }
 

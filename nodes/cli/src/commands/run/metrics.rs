@@ -16,17 +16,9 @@ const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█
 /// `run show` has this many metrics, and this many parameters.
 const SHOWN: usize = 20;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run metrics train                          a chart of each metric
-  tidegate run metrics rates --key loss --csv         every point, of all elements of an array
-
-In a chart, `?` is NaN, and `↑` and `↓` are infinities. `-o json` has every point too.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunMetricsArgs {
-    /// Names of jobs, `NAME[INDEX]` for an element, or names or ids of MLflow runs
+    /// Names of jobs, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
     /// Only this metric; can be repeated
@@ -35,7 +27,7 @@ pub(crate) struct RunMetricsArgs {
     /// Print every point as CSV
     #[arg(long)]
     csv: bool,
-    /// With --csv: also the points that a later attempt has replaced
+    /// With `--csv`, include points that a later attempt replaced
     #[arg(long, requires = "csv")]
     all_attempts: bool,
 }

@@ -17,22 +17,10 @@ use tidegate_launch::enter::service::{ServiceAddress, WebService};
 use tidegate_os::search_path::find_program;
 use tidegate_spec::{CommandJob, Service, ServiceKind};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate run open NAME jupyter
-  tidegate run open NAME tensorboard --port 6006
-  tidegate run open NAME vscode
-  tidegate run open NAME 8000                  a port at which the run's command listens
-  tidegate run open NAME my_board              one of the job's `services`
-
-Jupyter and TensorBoard are started in the run, from its environment. They end with this command,
-which runs until Ctrl-C or the end of the run. Only programs on this machine reach the port.";
-
 /// The most bytes of the line in which the run gives the service's address.
 const ADDRESS_BYTES: u64 = 4096;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct RunOpenArgs {
     /// Name of the run
     pub(super) name: String,

@@ -10,7 +10,7 @@ use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunRetryArgs {
-    /// Names of the runs; one that waits for another comes after it
+    /// Names of the runs, each after the runs that it depends on
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
     /// Index of one element of an array [default: all elements]

@@ -9,6 +9,7 @@ use crate::commands::submit::commit_of;
 use crate::error::CliError;
 use crate::failures::{SameFailures, failure_table, failures_of, part_name};
 use crate::follow::trials;
+use crate::log::failure::last_lines;
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
@@ -26,10 +27,10 @@ use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, Pipelin
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
-    /// Name of the run, or name or id of an MLflow run
+    /// Name of the run, or name or ID of an MLflow run
     pub(super) name: String,
-    /// Show attempts and outputs of this element of an array, or instance of this rank [default: the first]
-    #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
+    /// Index of the array element or instance to show [default: the first]
+    #[arg(long, value_name = "N", aliases = ["rank", "instance"])]
     element: Option<u32>,
 }
 
@@ -77,6 +78,7 @@ impl RunShowArgs {
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
+        let cause = is_table.then(|| last_lines(client, &details, Some(details.element))).flatten();
         format.print(&ShownRun { details, failures, tracked, tree, trials }, |run| {
             let failures = run.failures.as_ref().map(|failures| {
                 let groups: Vec<_> = failures.iter().map(|group| group.by_index(&run.details)).collect();
@@ -92,6 +94,7 @@ impl RunShowArgs {
                 + &measured
                 + &waits
                 + &failures.unwrap_or_default()
+                + &cause.map(|lines| format!("\n\n{lines}")).unwrap_or_default()
         })
     }
 }
@@ -253,7 +256,7 @@ fn page(details: &RunDetails) -> String {
         ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::of_run)),
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
-        ("limits", last.and_then(|attempt| attempt.confinement.clone())),
+        ("limits", limits(details)),
         ("usage", last.and_then(|attempt| attempt.usage.as_ref()).map(attempt_lines)),
         ("outputs", Some(details.outputs.join(", "))),
         ("notes", Some(details.notes.join("\n"))),
@@ -268,6 +271,14 @@ fn page(details: &RunDetails) -> String {
         "attempts".to_owned()
     };
     format!("{head}\n\n{of}\n{}", attempts(&details.attempts))
+}
+
+/// Whether the limits that the run has asked for are enforced. `tidegate doctor` and the JSON have the mechanism and the reasons.
+fn limits(details: &RunDetails) -> Option<String> {
+    let need = &details.need;
+    let has_limits = !need.whole_node && (need.vcpu > 0 || need.memory_mib > 0);
+    let sentence = details.attempts.last()?.confinement.as_ref().filter(|_| has_limits)?;
+    sentence.split(" (").next().map(str::to_owned)
 }
 
 /// The inputs of a pipeline, each with its value or address.

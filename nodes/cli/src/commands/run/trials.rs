@@ -34,12 +34,11 @@ impl RunTrialsArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "A trial counts by the best value that it has logged, not by its last one.")]
 pub(crate) struct RunBestArgs {
     /// Name of the sweep or AutoML run
     pub(super) name: String,
-    /// Folder for the trial's outputs [default: a new folder with the name of the trial]
-    #[arg(short, long, value_name = "FOLDER")]
+    /// Directory for the trial's outputs [default: a new directory with the name of the trial]
+    #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
     /// Only print the values
     #[arg(long, conflicts_with = "path")]

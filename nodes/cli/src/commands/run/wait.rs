@@ -21,7 +21,8 @@ impl RunWaitArgs {
         if run.as_ref().is_some_and(|run| run.summary.held && !run.summary.state.is_over()) {
             note(format_args!("run {name} is held until `tidegate run release {name}{workspace}`"));
         }
-        let status = if run.is_some_and(|run| PipelineDocument::is_sweep(&run.job)) {
+        let is_sweep = run.is_some_and(|run| PipelineDocument::is_sweep(&run.job));
+        let status = if is_sweep {
             follow::trials::wait(client, &self.name)?
         } else if follow::steps::is_pipeline(client, &self.name) {
             follow::steps::wait(client, &self.name, None)?
@@ -29,6 +30,7 @@ impl RunWaitArgs {
             follow::wait(client, &self.name)?
         };
         format.print(&status, |_| String::new())?;
-        follow::conclude(client, &status)
+        // A sweep has quoted its first failed trial already.
+        follow::conclude(client, &status, !is_sweep)
     }
 }

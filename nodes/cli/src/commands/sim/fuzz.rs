@@ -20,22 +20,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// A sweep of this many seeds with default options must have seen every required situation.
 const FULL_SWEEP: u64 = 250;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate sim fuzz --seeds 1000                    seeds 0 to 999, on all cores
-  tidegate sim fuzz --seeds 1000 --first 5000000    1000 other seeds
-  tidegate sim fuzz --minutes 60 --first 1000000    as many seeds as fit into an hour
-  tidegate sim fuzz --seeds 200 --without disk.bit-rot,disk.lost
-
-Each seed simulates a whole cluster with random faults, in virtual time. A failure is printed with
-its seed and the command that repeats it.
-
-Exit codes: 0 no failure. Otherwise that of the first seed that failed: 127 crashed, 128 stuck,
-129 wrong. Also 128 if a sweep of 250 seeds or more, with default options, missed a situation that
-it must cover.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SimFuzzArgs {
     /// Number of seeds
     #[arg(
@@ -45,7 +30,7 @@ pub(crate) struct SimFuzzArgs {
         required_unless_present = "minutes"
     )]
     seeds: Option<u64>,
-    /// Minutes after which no new seed is started; without --seeds, their number is not limited
+    /// Minutes after which no new seed is started; without `--seeds`, their number is not limited
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..))]
     minutes: Option<u64>,
     /// Seed to start with

@@ -15,19 +15,7 @@ use tidegate_sim::{RecordError, replay, replay_record};
 /// The exit code if the core does not repeat what is in the record.
 const WRONG: i32 = 129;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate sim replay --seed 4711                    print all events of this simulation
-  tidegate sim replay --seed 4711 --skip-faults 3-7
-  tidegate sim replay --record FILE                  repeat what a real controller did
-
-The last line has a hash of all events, which is the same on every machine. A record is written by
-`tidegate controller run --record FILE`; the core must repeat all effects in it.
-
-Exit codes: 0 no failure, 127 crashed, 128 stuck, 129 wrong.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SimReplayArgs {
     /// Seed of the simulation
     #[arg(long, value_name = "SEED", required_unless_present = "record")]

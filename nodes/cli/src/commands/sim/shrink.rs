@@ -8,18 +8,7 @@ use clap::Args;
 use serde::Serialize;
 use tidegate_sim::shrink;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate sim shrink --seed 4711
-  tidegate sim shrink --seed 4711 --tries 1000
-
-Leaves out kinds of faults, then single faults, then single requests, as long as the simulation
-still fails in the same way. The smallest one is printed with the command that repeats it.
-
-Exit codes: 0 the seed does not fail; otherwise 127 crashed, 128 stuck, 129 wrong.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SimShrinkArgs {
     /// Seed of the failing simulation
     #[arg(long, value_name = "SEED")]

@@ -14,37 +14,27 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_spec::nearest;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate automl --target churn customers.csv
-  tidegate automl --target price --task regression --budget 1h --test new.parquet houses.parquet
-  tidegate automl --target sold --time-column day --series shop --horizon 14 sales.csv
-  tidegate run best last                 fetch the best model, which MLflow loads
-
-Each trial tunes one learner with FLAML. Nodes install its packages if the server has
-`preparation.conda = true`. Ctrl-C does not stop the run.";
-
 /// So much of a file is read to tell the task.
 const HEAD_BYTES: u64 = 4 << 20;
 /// Whole numbers with more values than this are amounts.
 const MOST_CLASSES: usize = 20;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args = without_arrays)]
+#[command(mut_args = without_arrays)]
 pub(crate) struct AutoMlArgs {
-    /// Rows to learn from: a CSV or Parquet file, a folder of them, a folder with an MLTable file, or `azureml:NAME@latest`
+    /// Training data: a CSV or Parquet file, a directory of them, an MLTable directory, or `azureml:NAME@latest`
     data: PathBuf,
     /// Column to predict
     #[arg(long, value_name = "COLUMN")]
     target: String,
-    /// What to learn [default: for a CSV file, what the target's values suggest]
+    /// Type of task [default: inferred from a CSV file]
     #[arg(long, value_parser = ["classification", "regression", "forecasting"])]
     task: Option<String>,
-    /// Metric by which models are judged [default: accuracy, or normalized_root_mean_squared_error]
+    /// Metric to rank models by [default: accuracy, or normalized_root_mean_squared_error]
     #[arg(long)]
     metric: Option<String>,
-    /// Most time that all trials together search for
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
+    /// Total search time of all trials
+    #[arg(long = "max-time", alias = "budget", value_name = "TIME", value_parser = duration, default_value = "10m")]
     budget: Duration,
     /// Only try these learners, such as `light_gbm,random_forest`
     #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
@@ -52,16 +42,16 @@ pub(crate) struct AutoMlArgs {
     /// Columns that the model must not use
     #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// Rows by which models are judged [default: cross-validation]
+    /// Validation data to rank models on [default: cross-validation]
     #[arg(long, value_name = "DATA")]
     validation: Option<PathBuf>,
-    /// Rows on which each learner's last model is scored too; they decide nothing
+    /// Test data to score the final models on; it does not affect their ranking
     #[arg(long, value_name = "DATA")]
     test: Option<PathBuf>,
     /// Forecast the target over the times in this column
     #[arg(long, value_name = "COLUMN", required_if_eq("task", "forecasting"))]
     time_column: Option<String>,
-    /// Columns that tell series apart
+    /// Columns that identify each time series
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', requires = "time_column")]
     series: Vec<String>,
     /// Number of steps that forecasts look ahead [default: 1]

@@ -9,28 +9,18 @@ use tidegate_api::friendly_name;
 use tidegate_spec::EnvironmentRef;
 use tidegate_worker::HOST_PROGRAMS;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate environment build train                         the latest version, on one node
-  tidegate environment build train:2 --pool lab --nodes 6  on six nodes, once all are free
-  tidegate environment build requirements.txt              check that the packages install
-  tidegate environment build train --again                 take newer versions of packages that are not pinned
-
-The build is a run of the experiment `environments`. The exit code is 0 if the environment is ready.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct EnvironmentBuildArgs {
     /// Registered environment, or a file such as `requirements.txt`, `pyproject.toml` or a conda file
     #[arg(value_name = "NAME[:VERSION]|FILE")]
     environment: String,
-    /// Pool whose nodes make it [default: that of runs without `compute`]
+    /// Pool to build in [default: the default pool]
     #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
-    /// Number of nodes that make it at the same time
+    /// Number of nodes to build on
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     nodes: u32,
-    /// Install the packages anew, in the versions that their indexes have now; runs that have started keep theirs
+    /// Rebuild with the newest matching package versions; active runs are not affected
     #[arg(long)]
     again: bool,
     /// Wait until the environment is ready; this is the default

@@ -25,6 +25,12 @@ pub(super) fn is_shell_line(words: &[String]) -> bool {
     })
 }
 
+/// The argument as it is typed, if it names no file but begins with a program.
+pub(super) fn mistaken_for_file(file: &Path) -> Option<String> {
+    let typed = file.to_str().filter(|_| !file.exists())?;
+    find_program(&[typed.split_whitespace().next()?]).map(|_| shell_word(typed))
+}
+
 /// How a shell starts a script of the current folder that lacks `./`, or the permission to be executed.
 fn script(word: &str) -> Option<String> {
     let (path, is_bare) = (Path::new(word), !word.contains('/'));

@@ -16,14 +16,14 @@ const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];
 /// The options of an invocation of a batch endpoint.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct BatchInvokeOptions {
-    /// File, folder or address to score; for a pipeline also NAME=VALUE, which can be repeated
+    /// File, directory or address to score; for a pipeline also NAME=VALUE, which can be repeated
     #[arg(long, value_name = "[NAME=]PATH")]
     input: Vec<String>,
-    /// Type of the data, if it is not a local file or folder [default: uri_folder]
+    /// Type of the data, if it is not a local file or directory [default: uri_folder]
     #[arg(long, value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
     input_type: Option<String>,
     /// YAML file with `inputs` and `outputs`, as a job has them
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short_alias = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Name of the run [default: a random name]
     #[arg(long, value_name = "NAME", alias = "job-name")]
@@ -31,8 +31,8 @@ pub(crate) struct BatchInvokeOptions {
     /// Files in a mini-batch, or a part of a table such as `500 rows`
     #[arg(long, value_name = "SIZE")]
     mini_batch_size: Option<String>,
-    /// Number of shards
-    #[arg(long, value_name = "N")]
+    /// Number of shards that score in parallel (`resources.instance_count`)
+    #[arg(long = "nodes", alias = "instance-count", value_name = "N", alias = "instances")]
     instance_count: Option<u32>,
     /// Set a key of the deployment's job, such as `compute=big` or `error_threshold=0`; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
@@ -41,12 +41,12 @@ pub(crate) struct BatchInvokeOptions {
     #[arg(long, conflicts_with = "stream")]
     wait: bool,
     /// Do not wait for the run; this is the default
-    #[arg(long, visible_alias = "detach", conflicts_with_all = ["wait", "stream"])]
+    #[arg(long, alias = "detach", conflicts_with_all = ["wait", "stream"])]
     no_wait: bool,
-    /// Print the output of the run until it ends, and exit with its result
+    /// Wait for the run, and print its output meanwhile
     #[arg(long)]
     stream: bool,
-    /// Submit nothing; show where and when the run would start, and its price
+    /// Show where and when the run would start, and its price, without submitting it
     #[arg(long, conflicts_with_all = ["wait", "stream"])]
     dry_run: bool,
 }

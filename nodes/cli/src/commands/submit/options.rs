@@ -9,48 +9,53 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_spec::{CommandJob, FILE_LIMIT, MemorySize, SlurmOption, clock_time, parse_duration};
+use tidegate_spec::{
+    CommandJob, FILE_LIMIT, MemorySize, PipelineDocument, SlurmOption, clock_time, parse_duration,
+};
 
 #[derive(Debug, Default, Args)]
 pub(super) struct JobKeyOptions {
-    /// Pool that runs it; overrides `compute` in the file
+    /// Pool to run in
     #[arg(short, long, value_name = "NAME", alias = "partition")]
     pool: Option<String>,
-    /// vCPU of each node that the run gets; overrides the number in the file
+    /// vCPUs per node
     #[arg(long, short_alias = 'c', alias = "cpus-per-task", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
-    /// Memory on each node, such as `16Gi`; overrides the amount in the file
+    /// Memory per node, such as `16Gi`
     #[arg(long, value_name = "AMOUNT", alias = "mem")]
     memory: Option<MemorySize>,
-    /// GPUs of each node, or a part of one, such as 0.5; `A100:2` also requires the label `gpu=A100`
-    #[arg(long, value_name = "[MODEL:]N", alias = "gres")]
+    /// GPUs per node, such as `2`, `0.5` or `A100:2`
+    #[arg(long, value_name = "[MODEL:]N", short_alias = 'G', aliases = ["gres", "gpu", "gpus-per-node"])]
     gpus: Option<String>,
-    /// Number of nodes that start the command together
-    #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Number of nodes for a distributed run
+    #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), aliases = ["num-nodes", "instances", "instance-count"])]
     nodes: Option<u32>,
-    /// Time limit of an attempt, such as `90m`, `2d`, `01:30:00` or `2-00:00:00`
-    #[arg(short, long, value_name = "TIME")]
+    /// Time limit per attempt, such as `90m` or `01:30:00`
+    #[arg(short, long, value_name = "TIME", aliases = ["timeout", "time-limit"])]
     time: Option<String>,
-    /// How often a command that fails is started again
+    /// Number of times to retry a failed command
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// Priority from 0 to 100, or `low`, `medium` or `high`
     #[arg(long)]
     priority: Option<String>,
-    /// Use low-priority VMs, in place of a pool
-    #[arg(long, conflicts_with = "pool", alias = "low-priority")]
+    /// Run on spot VMs instead of in a named pool
+    #[arg(long, conflicts_with = "pool", alias = "low-priority", alias = "use-spot")]
     spot: bool,
-    /// Do not start the run before `tidegate run release`
+    /// Keep the run in the queue until `tidegate release`
     #[arg(long)]
     hold: bool,
-    /// Make the run an array with these indices, such as `1-100` or `1,5,10-50:10`; `1-100%8` runs 8 at once
-    #[arg(long, value_name = "INDICES", conflicts_with_all = ["count", "each", "each_line"])]
+    /// Tag by which `tidegate list --tag` finds the run; can be repeated
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = tag)]
+    tag: Vec<(String, Option<String>)>,
+    /// Submit an array with these indices, such as `1-100` or `1,5,10-50:10`; `1-100%8` runs 8 at a time
+    #[arg(long, value_name = "INDICES", conflicts_with_all = ["count", "each", "each_line"], short_alias = 'a')]
     array: Option<String>,
-    /// Make the run an array with an element for each value, which it finds in TIDEGATE_ARRAY_VALUE
+    /// Submit an array with one element per value, passed in `TIDEGATE_ARRAY_VALUE`
     #[arg(long, value_name = "A,B,...", value_delimiter = ',', conflicts_with_all = ["count", "each_line"])]
     each: Vec<String>,
-    /// The same for each line of a file that is not empty
+    /// Submit an array with one element per non-empty line of this file
     #[arg(long, value_name = "FILE", conflicts_with = "count")]
     each_line: Option<PathBuf>,
 }
@@ -75,7 +80,18 @@ impl JobKeyOptions {
             job = CommandJob::from_json(&value)
                 .map_err(|error| CliError::Usage(format!("{option}: {error}")))?;
         }
+        job.tags.extend(self.tag.iter().cloned());
         Ok(job)
+    }
+
+    /// Adds the tags to a pipeline or a sweep. Unlike with `--set`, their keys may contain dots.
+    pub(super) fn add_tags(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
+        if !self.tag.is_empty() {
+            let mut tags = document.head()?.tags;
+            tags.extend(self.tag.iter().cloned());
+            document.json["tags"] = json!(tags);
+        }
+        Ok(())
     }
 
     pub(super) fn changes(&self) -> Result<Vec<KeyChange>, CliError> {
@@ -109,6 +125,13 @@ impl JobKeyOptions {
 /// The text before a separator, and that after it if there is one.
 fn cut_at(text: &str, separator: char) -> (&str, Option<&str>) {
     text.split_once(separator).map_or((text, None), |(before, after)| (before, Some(after)))
+}
+
+fn tag(text: &str) -> Result<(String, Option<String>), InvalidArgument> {
+    match cut_at(text, '=') {
+        ("", _) => Err(InvalidArgument::Expected("KEY or KEY=VALUE")),
+        (key, value) => Ok((key.to_owned(), value.map(str::to_owned))),
+    }
 }
 
 /// Splits `2`, `A100:2` or `A100`. Slurm writes `gpu:` before them.

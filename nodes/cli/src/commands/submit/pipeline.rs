@@ -29,6 +29,7 @@ impl SubmitArgs {
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
+        self.keys.add_tags(&mut document)?;
         let is_sweep = PipelineDocument::is_sweep(&document.json);
         let changed =
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
@@ -51,7 +52,7 @@ impl SubmitArgs {
         }
         plan.steps
             .iter()
-            .filter_map(|step| step.sweep.as_ref())
+            .filter_map(|step| step.sweep.as_ref().filter(|_| !self.has_printed_ranges))
             .flat_map(|sweep| sweep.log_ranges())
             .for_each(note);
         let name = self.name.clone().or_else(|| head.name.clone()).unwrap_or_else(friendly_name);

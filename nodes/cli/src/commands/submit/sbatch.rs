@@ -12,18 +12,8 @@ use tidegate_client::Client;
 use tidegate_spec::{CommandJob, SbatchCall, slurm_options};
 
 const NAME: &str = "sbatch";
-const EXAMPLES: &str = "\
-Examples:
-  tidegate sbatch job.sbatch
-  tidegate sbatch --array=1-10 --time=30 job.sbatch data.csv
-  tidegate sbatch --parsable --dependency=afterok:train test.sbatch
-  tidegate sbatch --wait --gres=gpu:1 --wrap nvidia-smi
-
-All words after `sbatch` have Slurm's meaning, so put Tidegate's own options before it.
-A link named `sbatch` to this program is the same command.";
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct SbatchArgs {
     /// Options of sbatch, the script [default: standard input], and its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

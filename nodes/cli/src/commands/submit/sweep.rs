@@ -19,66 +19,49 @@ use std::time::Duration;
 use tidegate_client::Client;
 use tidegate_spec::{Document, PipelineDocument, read_str};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate sweep --minimize loss --trials 40 -- python3 train.py --lr '{log:1e-5..1e-1}'
-  tidegate sweep --maximize accuracy -- python3 train.py --depth '{2..8}' --norm '{batch,layer}'
-  tidegate sweep --minimize loss --trials 100 --stop median --spot -- ./train '{lr=0.01..0.5}'
-  tidegate run best last                 print the best values, and fetch that trial's model
-
-Parameters stand in braces, and in quotes so that your shell leaves them alone:
-  {adam,sgd}         one of these
-  {1..8}             a whole number; both bounds count
-  {0.1..0.9}         any number between the bounds
-  {0..100..10}       0, 10, ... 100
-  {log:1e-5..1e-1}   each power of ten is as likely; the bounds are values, not exponents
-  {lr=0.1,0.01}      has this name, not that of the option before it; {lr} repeats its value
-
-The command logs its metric by MLflow, TensorBoard or `tidegate metric`. Ctrl-C does not stop the sweep.";
-
 /// The options of commands that submit trials.
 #[derive(Debug, Args)]
 pub(super) struct TrialOptions {
     /// Name of the run [default: a random name]
     #[arg(short, long)]
     name: Option<String>,
-    /// Most trials in all
+    /// Maximum number of trials
     #[arg(long = "trials", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) count: Option<u32>,
-    /// Most trials at the same time
+    /// Maximum number of trials that run at once
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_concurrent: Option<u32>,
     /// Stop when the trials have cost this much on rented VMs
     #[arg(long, value_name = "DOLLARS")]
     pub(super) max_cost: Option<f64>,
-    /// Run all trials, also those that have completed before with the same code and values
+    /// Run every trial, instead of reusing earlier results for the same code and values
     #[arg(long)]
     rerun: bool,
     /// Print the name of the run, and do not wait for it
-    #[arg(long, visible_alias = "no-wait")]
+    #[arg(long = "no-wait", alias = "detach")]
     detach: bool,
     /// Wait until the run ends; this is the default
     #[arg(long, conflicts_with_all = ["detach", "dry_run"])]
     wait: bool,
-    /// Submit nothing; show where and when the trials would start
+    /// Show where and when the trials would start, without submitting them
     #[arg(long)]
     dry_run: bool,
-    /// Environment of the trials: a registered one, an image, or a file such as `requirements.txt`
-    #[arg(long, value_name = "FILE|NAME")]
+    /// Requirements file, image or registered environment
+    #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Environment variable of the trials; a NAME alone takes the value of this shell; can be repeated
+    /// Set an environment variable; without a value, it is copied from your shell; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
     /// Label that a trial's machine must have, such as `gpu=A100`; can be repeated
     #[arg(long, value_name = "LABEL=VALUE")]
     require: Vec<String>,
-    /// Name of the experiment [default: that of the current folder]
+    /// Experiment that the run belongs to [default: the name of the current directory]
     #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
-    /// Team that the trials count for in fair sharing
+    /// Team to charge for fair share
     #[arg(long)]
     team: Option<String>,
-    /// Set any key that the job's file could have; can be repeated
+    /// Set any key of the job file; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     #[command(flatten)]
@@ -120,7 +103,8 @@ impl TrialOptions {
         let stream = !self.detach && format == OutputFormat::Table;
         let wait = !self.detach && !stream;
         let rest = SubmitArgs { name, max_concurrent, dry_run, stream, wait, keys, ..SubmitArgs::default() };
-        let submit = SubmitArgs { environment, env, require, experiment, team, set, ..rest };
+        let submit =
+            SubmitArgs { environment, env, require, experiment, team, set, has_printed_ranges: true, ..rest };
         // Lines of a text that nobody has written would only confuse.
         submit.submit_pipeline(PipelineDocument::from_json(document.json), Path::new("."), format, global)
     }
@@ -150,7 +134,7 @@ impl SubmitArgs {
                 client.workspace_option()
             ));
         }
-        follow::conclude(client, &status)
+        follow::conclude(client, &status, false)
     }
 }
 
@@ -174,35 +158,35 @@ enum SamplingOption {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args = without_arrays)]
+#[command(mut_args = without_arrays)]
 pub(crate) struct SweepArgs {
-    /// Metric that is to be low
+    /// Metric to minimize
     #[arg(long, value_name = "METRIC", conflicts_with = "maximize")]
     minimize: Option<String>,
-    /// Metric that is to be high
+    /// Metric to maximize
     #[arg(long, value_name = "METRIC")]
     maximize: Option<String>,
-    /// How values are chosen [default: grid if the trials suffice for it, else bayesian]
+    /// Sampling method [default: grid if there are enough trials for it, otherwise bayesian]
     #[arg(long, value_name = "HOW")]
     sampling: Option<SamplingOption>,
-    /// Seed of the sampling
+    /// Random seed for sampling
     #[arg(long, value_name = "N")]
     seed: Option<u32>,
     /// Stop poor trials early: `median`, `bandit:SLACK` such as `bandit:0.2`, or `truncation:PERCENT`
     #[arg(long, value_name = "POLICY", value_parser = policy)]
     stop: Option<Value>,
-    /// Stop no trial before it has logged the metric so many times
+    /// Number of values that a trial must log before it can be stopped early
     #[arg(long, value_name = "N", default_value_t = 5, requires = "stop")]
     stop_after: u32,
-    /// End the sweep when a trial has completed with a value that is this good
+    /// End the sweep as soon as a completed trial reaches this value
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     good_enough: Option<f64>,
     /// End the sweep after this time, such as `8h`
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long = "max-time", alias = "timeout", value_name = "TIME", value_parser = duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
     options: TrialOptions,
-    /// Command of a trial, with its parameters in braces; it runs in a copy of the current folder
+    /// Command to run for each trial, with its parameters in braces
     #[arg(last = true, required = true, value_name = "COMMAND")]
     words: Vec<String>,
 }
@@ -264,7 +248,7 @@ impl SweepArgs {
         } else if space.size().is_none() && sampling == SamplingOption::Grid {
             "a grid needs a finite number of values; give each range a step, such as '{0.1..0.9..0.2}', or leave --sampling out"
         } else if space.size().is_none() && trials.is_none() && self.timeout.is_none() {
-            "a range has more values than can be tried, so the sweep would not end; add --trials N or --timeout TIME"
+            "a range has more values than can be tried, so the sweep would not end; add --trials N or --max-time TIME"
         } else if judges && !has_metric {
             "these options judge trials by a metric; add --minimize METRIC or --maximize METRIC"
         } else {

@@ -15,22 +15,9 @@ use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{DeploymentSpec, ModelReference, read_conda_text};
 use tidegate_store::FolderTree;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate deploy churn@champion                 a registered MLflow model
-  tidegate deploy ./model --name churn           a folder with one
-  tidegate deploy churn:3 --script score.py      any model, with `init()` and `run()`
-  tidegate deploy churn --instances 2-8 --cpus 4
-
-In a script, `init()` loads the model from the folder $AZUREML_MODEL_DIR. `run(text)` gets the body of a request, and
-returns the answer: see docs/scoring-scripts.md.
-
-To deploy again replaces the instances, and loses no request.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct DeployArgs {
-    /// A registered model as NAME, NAME:VERSION or NAME@ALIAS; or a local folder or file
+    /// A registered model as NAME, NAME:VERSION or NAME@ALIAS; or a local directory or file
     model: String,
     /// Name of the endpoint [default: that of the model]
     #[arg(short, long)]
@@ -38,22 +25,22 @@ pub(crate) struct DeployArgs {
     /// Name of the deployment, which gets all requests
     #[arg(short, long, default_value = "default")]
     deployment: String,
-    /// Scoring script; its folder is uploaded. An MLflow model needs none
+    /// Scoring script; its directory is uploaded. An MLflow model needs none
     #[arg(long, value_name = "FILE")]
     script: Option<PathBuf>,
     /// Environment, as for `submit` [default: that of an MLflow model]
-    #[arg(long, value_name = "FILE|NAME|IMAGE")]
+    #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Number of instances, or their range
-    #[arg(long, value_name = "N|MIN-MAX", default_value = "0-1", value_parser = range)]
+    /// Number of replicas, or a range for autoscaling
+    #[arg(long, value_name = "N|MIN-MAX", default_value = "0-1", value_parser = range, aliases = ["replicas", "instance-count"])]
     instances: (u32, u32),
-    /// Requests that an instance computes at once [default: 1]
+    /// Number of requests that each instance handles at once [default: 1]
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
-    /// An instance stops when it was not needed for this time [default: 5m]
+    /// Stop an instance after it has been idle for this long [default: 5m]
     #[arg(long, value_name = "TIME")]
     idle_time: Option<String>,
-    /// vCPU of each instance
+    /// vCPUs of each instance
     #[arg(long, value_name = "N", default_value_t = 1)]
     cpus: u32,
     /// Memory of each instance, such as 4Gi
@@ -65,7 +52,7 @@ pub(crate) struct DeployArgs {
     /// Pool of the instances
     #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
-    /// Stop an old instance before the new one starts, as when it holds the only GPU; requests wait meanwhile
+    /// Stop each old instance before starting its replacement, for example to free the only GPU; requests wait meanwhile
     #[arg(long)]
     in_place: bool,
     /// Wait until the deployment serves; this is the default
@@ -110,7 +97,7 @@ impl DeployArgs {
         set(&["resources", "memory"], json!(self.memory));
         set(&["resources", "gpus"], json!(self.gpus));
         set(&["compute"], json!(self.pool));
-        set(&["tidegate", "idle_time"], json!(self.idle_time));
+        set(&["tidegate", "idle_time"], json!(self.idle_time.as_deref().map(crate::duration::for_server)));
         set(&["tidegate", "max_surge"], json!(self.in_place.then_some(0)));
         set(&["request_settings", "max_concurrent_requests_per_instance"], json!(self.concurrency));
         set(&["environment"], json!(self.environment.as_deref().map(named_environment).transpose()?));

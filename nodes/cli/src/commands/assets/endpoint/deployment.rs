@@ -16,20 +16,9 @@ use tidegate_client::{Client, LogAttempts};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::DeploymentSpec;
 
-const EXAMPLE: &str = "\
-A file:
-  name: blue
-  endpoint_name: churn
-  model: azureml:churn:3
-  code_configuration: {code: ., scoring_script: score.py}
-  scale_settings: {min_instances: 0, max_instances: 4}
-
-Commands name a deployment as ENDPOINT.NAME.";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeploymentSubcommand {
-    /// Create or change a deployment from a file, and wait until it serves
-    #[command(aliases = ["create", "update"])]
+    /// Create or update a deployment from a file, and wait until it serves
     Apply {
         #[command(flatten)]
         file: FileArgument,
@@ -42,11 +31,11 @@ pub(crate) enum DeploymentSubcommand {
         /// Set a key of the deployment, such as `instance_count=3`; can be repeated
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
-        /// Give it all requests, once it is ready
+        /// Send all traffic to the deployment once it is ready
         #[arg(long, conflicts_with = "no_wait")]
         all_traffic: bool,
         /// Do not wait for its instances
-        #[arg(long, visible_alias = "detach")]
+        #[arg(long, alias = "detach")]
         no_wait: bool,
         /// Wait until it serves; this is the default
         #[arg(long, conflicts_with = "no_wait")]
@@ -54,13 +43,13 @@ pub(crate) enum DeploymentSubcommand {
     },
     /// List deployments with their endpoints
     List,
-    /// Wait until a deployment serves what was applied last; fail if that does not start
+    /// Wait until the latest rollout of a deployment succeeds or fails
     Wait {
         /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
         name: String,
     },
-    /// Show the state of a deployment; `-o yaml` has its keys, and the job of its instances
+    /// Show the state of a deployment
     Show {
         /// Name of the deployment
         #[arg(value_name = "ENDPOINT.NAME")]
@@ -80,8 +69,7 @@ pub(crate) enum DeploymentSubcommand {
 pub(crate) fn command() -> Command {
     let command = DeploymentSubcommand::augment_subcommands(Command::new(AssetKind::DEPLOYMENT.name));
     command
-        .about("Run a model behind an endpoint")
-        .after_help(EXAMPLE)
+        .about("Manage the deployments behind online endpoints")
         .subcommand_required(true)
         .arg_required_else_help(true)
 }

@@ -12,21 +12,9 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{Page, QuotaPut, QuotaView};
 use tidegate_client::Client;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate quota import --provider aws      now, and whenever the cloud changes a limit
-  az vm list-usage --location eastus -o json > usage.json
-  tidegate quota import usage.json --region eastus
-  az vm list-usage --location eastus -o json | tidegate quota import - --region eastus --dry-run
-
-A file's limits are for pools in that region. Pools are in region `local` unless their file sets
-`location`. `cores` sets the total limit of dedicated VMs, `lowPriorityCores` that of low-priority
-VMs. Entries for other resources, and for VM families that the server does not have, are skipped.";
-
 const FILE_MAX_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct QuotaImportArgs {
     /// JSON output of `az vm list-usage`; `-` reads standard input
     #[arg(required_unless_present = "provider", requires = "region")]
@@ -34,7 +22,7 @@ pub(crate) struct QuotaImportArgs {
     /// Region to set the limits for; the file does not contain it
     #[arg(long, alias = "location")]
     region: Option<String>,
-    /// Read the limits of this cloud account, and keep them fresh
+    /// Import the limits of this cloud account, and keep them up to date
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "region"])]
     provider: Option<String>,
     /// Only show what would be set

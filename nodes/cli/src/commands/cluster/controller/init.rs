@@ -11,17 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use tidegate_controller::{BundleFile, found};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate controller init --out bundles 10.0.0.1:8771 10.0.0.2:8771 10.0.0.3:8771
-  tidegate controller init --cluster sea --out bundles 127.0.0.1:8771
-
-Move each bundle, with the token file beside it, to the machine with its address, and use it there
-with `tidegate controller run --join`. A bundle contains the cluster's private key: protect it, and
-keep no other copy. The token is for clients, and is the same for all controllers.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ControllerInitArgs {
     /// UDP address of each controller, for other controllers and agents; give one, three or five
     #[arg(value_name = "ADDRESS", required = true)]
@@ -29,8 +19,8 @@ pub(crate) struct ControllerInitArgs {
     /// Name of the cluster, used in its certificates
     #[arg(long, value_name = "NAME", default_value = "tidegate")]
     cluster: String,
-    /// Folder for the bundles; it is created if needed
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for the bundles; it is created if needed
+    #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
 

@@ -13,24 +13,12 @@ use tidegate_client::{Client, Context, Contexts};
 use tidegate_controller::found;
 use tidegate_server::{default_pool, token};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate controller install
-  tidegate controller install --listen 10.0.0.1:8771 --cluster lab --pool gpu
-
-Run it as root. It makes the user `tidegate`, the folder /var/lib/tidegate/controller with keys and
-configuration, and the unit `tidegate-controller`. It starts the unit, logs root in, and prints the
-lines with which clients log in and other machines join. All three lines are secret.
-
-Repeat it for new lines: an installed controller stays as it is.";
-
 const TOKEN_SECONDS: u64 = 3600;
 /// How many machines and controllers can join with the printed lines.
 const WORKERS: u32 = 100;
 const CONTROLLERS: u32 = 2;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ControllerInstallArgs {
     /// UDP address for other controllers and agents [default: port 8771 of this machine's only address]
     #[arg(long, value_name = "ADDRESS")]
@@ -41,7 +29,7 @@ pub(crate) struct ControllerInstallArgs {
     /// Name of the cluster, used in its certificates [default: tidegate]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Pool that machines join with the printed line
+    /// Pool that machines join with the printed command
     #[arg(short, long, value_name = "NAME", default_value = default_pool::NAME)]
     pool: String,
 }

@@ -17,36 +17,25 @@ use tidegate_machine::ask_to_join;
 use tidegate_server::DEFAULT_HTTP;
 use tidegate_worker::own_address;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate controller join tdg1.k5Ox... --install
-  tidegate controller join tdg1.k5Ox... --install --replaces 2
-  tidegate controller join - --data /srv/tidegate --listen 10.0.0.4:8771 < token.txt
-
-The token is from `tidegate token create --for controller`. The command writes the data folder with
-a configuration file, and starts the controller or says how to. The folder contains the cluster's
-private key and the clients' token: protect it.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ControllerJoinArgs {
     /// Token that `tidegate token create` has printed; `-` reads it from standard input
     #[arg(value_name = "TOKEN")]
     join_token: String,
-    /// Data folder of the new controller; it must be empty or not exist
-    #[arg(long, value_name = "FOLDER", required_unless_present = "install")]
+    /// Data directory of the new controller; it must be empty or not exist
+    #[arg(long, value_name = "DIR", required_unless_present = "install")]
     data: Option<PathBuf>,
     /// UDP address for other controllers and agents [default: port 8771 of the address at which this machine reaches the
     /// others]
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
-    /// Address for clients [default: 127.0.0.1:8770; with --install, port 8770 of all addresses]
+    /// Address for clients [default: 127.0.0.1:8770; with `--install`, port 8770 of all addresses]
     #[arg(long, value_name = "ADDRESS")]
     http: Option<SocketAddr>,
     /// Use /var/lib/tidegate/controller, and set up and start the systemd unit `tidegate-controller`; needs root
     #[arg(long)]
     install: bool,
-    /// Then remove this controller. If its files are on this machine, they are moved aside
+    /// Remove this controller after joining; if its files are on this machine, they are moved aside
     #[arg(long, value_name = "ID", value_parser = number, requires = "install")]
     replaces: Option<u64>,
 }

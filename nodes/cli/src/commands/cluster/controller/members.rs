@@ -14,35 +14,12 @@ use tidegate_client::{Client, new_key};
 use tidegate_controller::{BundleFile, JoinBundle};
 use tidegate_scheduler::controllers::Missing;
 
-const ADD_EXAMPLES: &str = "\
-Examples:
-  tidegate controller add --out c4.join                  add a controller that votes
-  tidegate controller add --learner --out c5.join        add one that only replicates the data
-  tidegate controller add --replaces 2 --out c4.join     replace one whose disk was lost
-
-Move the bundle, with the token file beside it, to the machine of the new controller, and use it
-there with `tidegate controller run --join`. Protect it: it contains the cluster's private key. The
-new controller votes as soon as it has copied all data; then the replaced one is removed.";
-
-const REMOVE_NOTES: &str = "\
-The controller no longer votes, the others refuse its connections, and its process ends.
-
-Its data folder still contains the clients' token and, like every join bundle, the cluster's private
-key. Anyone with a copy can make certificates that the cluster trusts. So delete the folder, its
-backups and the bundle:
-  rm -r DATA-FOLDER
-
-If there may be a stolen copy:
-  token   write a new one to the file `token` of every data folder, and restart all controllers
-  key     tidegate controller renew-authority, and again with --now";
-
 #[derive(Debug, Args)]
-#[command(after_help = ADD_EXAMPLES)]
 pub(crate) struct ControllerAddArgs {
     /// Add a learner, which replicates the data but never votes
     #[arg(long)]
     learner: bool,
-    /// Replace this controller; its data folder must never be used again
+    /// Replace this controller; its data directory must never be used again
     #[arg(long, value_name = "ID", value_parser = number)]
     replaces: Option<u64>,
     /// File to write the join bundle to; it must not exist
@@ -51,7 +28,6 @@ pub(crate) struct ControllerAddArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = REMOVE_NOTES)]
 pub(crate) struct ControllerRemoveArgs {
     /// Number of the controller, as in `tidegate controller list`
     #[arg(value_parser = number)]
@@ -105,6 +81,8 @@ impl ControllerAddArgs {
 struct RemovedController {
     id: u64,
     removing: bool,
+    /// As each command that deletes prints it.
+    deleted: [String; 1],
 }
 
 /// The result of a request to change the leader.
@@ -134,7 +112,10 @@ impl ControllerRemoveArgs {
              Keep its folder until then: `tidegate controller list` says what the removal waits for",
             self.id
         ));
-        format.print(&RemovedController { id: self.id, removing: true }, |_| String::new())
+        format
+            .print(&RemovedController { id: self.id, removing: true, deleted: [self.id.to_string()] }, |_| {
+                String::new()
+            })
     }
 }
 

@@ -9,27 +9,13 @@ use std::time::{Duration, Instant};
 use tidegate_api::{AuthorityView, MemberView, RenewalView};
 use tidegate_client::Client;
 
-const NOTES: &str = "\
-All controllers, nodes and machines get new certificates while everything runs. Until then the former
-authority is trusted too, at least for a week: each client that runs a command in that time learns the
-new one. The renewal ends when no member is missing any more. `tidegate status` shows them.
-
-If the former key may have been stolen, end the renewal with --now. It first waits until all members
-that are connected have new certificates. Those that are away must join again, with a new token:
-  machine      tidegate worker join TOKEN --new
-  controller   tidegate controller remove ID, and tidegate controller join TOKEN with an empty folder
-  client       tidegate login URL, as for a new cluster
-
-A backup from before the renewal has the former key: make a new one.";
-
 /// How long members that are connected may take to get new certificates.
 const CONNECTED_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
-#[command(after_help = NOTES)]
 pub(crate) struct ControllerRenewAuthorityArgs {
-    /// End the renewal in progress, without members that are away
+    /// Finish the current rotation without waiting for offline members
     #[arg(long)]
     now: bool,
 }

@@ -11,42 +11,15 @@ use tidegate_controller::membership;
 use tidegate_os::program;
 use tidegate_server::{ControllerFile, MemberOptions};
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate controller run --config controller.toml --join c1.join    first start
-  tidegate controller run --config controller.toml                   later starts
-
-On SIGTERM or Ctrl-C, the controller hands over leadership and stops; nodes and runs continue. A
-join bundle is removed after its use. A controller that has lost its data folder must not start
-again with its old number: replace it with `tidegate token create --for controller --replaces ID`.
-
-Exit codes: 0 stopped by a signal, or removed from the cluster; 1 the data folder has lost data and
-must not be used again; 2 any other error.
-
-The configuration file is TOML; `data` and `listen` are required:
-  data = \"/srv/tidegate\"               data folder
-  listen = \"10.0.0.1:8771\"             UDP address for other controllers and agents
-  advertise = \"192.0.2.1:8771\"         address that others use, if it is not `listen`
-  http = \"127.0.0.1:8770\"              address for clients; beyond loopback with HTTPS
-  http_url = \"http://127.0.0.1:8770\"   URL that `tidegate controller list` shows
-  http_names = [\"host.example\"]        other host names that clients may use
-  http_tls = false                     HTTPS on loopback too
-  http_certificate = \"web.pem\"         certificate for HTTPS in place of the cluster's own
-  http_key = \"web.key\"                 its key
-  token = \"token\"                      file with the clients' token [default: `token` in `data`]
-  nodes = \"/srv/nodes\"                 folder of local nodes; controllers on one machine share it
-The keys environments, sizes, retention, logs and workers are those of `tidegate up --help`.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct ControllerRunArgs {
     /// Configuration file of the controller
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Join bundle for the first start with an empty data folder, or the folder that has it
+    /// Join bundle for the first start with an empty data directory, or the directory that has it
     #[arg(long, value_name = "BUNDLE")]
     join: Option<PathBuf>,
-    /// File for a record of all inputs of the core, for `tidegate sim replay --record`
+    /// Record all scheduler inputs in this file, for `tidegate sim replay --record`
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
     /// Stop when standard input ends

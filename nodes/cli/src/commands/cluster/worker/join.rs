@@ -13,18 +13,7 @@ use std::process::Command;
 use tidegate_machine::{self as machine, JoinOptions, MachineFolder, SystemdUnit};
 use tidegate_os::program::program;
 
-const EXAMPLES: &str = "\
-Examples:
-  tidegate worker join tdg1.k5Ox...                  join with a token from `tidegate token create`
-  tidegate worker join tdg1.k5Ox... --install        and run the agents, now and at each boot
-  tidegate worker join - < token.txt                 read the token from standard input
-  tidegate worker join tdg1.k5Ox... --label room=b12
-
-The machine connects to the controllers, and needs no open port. It has the GPU model as the label
-`gpu`. The token can be used again here: it is the same machine then, and stays the same node.";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct WorkerJoinArgs {
     /// Token that `tidegate token create` has printed; `-` reads it from standard input
     #[arg(value_name = "TOKEN")]
@@ -35,10 +24,10 @@ pub(crate) struct WorkerJoinArgs {
     /// Label that runs can require, such as `disk=fast`; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
-    /// Address at which the nodes of distributed runs reach this machine [default: the one that it shows the controllers]
+    /// Address that other nodes of a distributed run use to reach this machine [default: the one that the controllers see]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
-    /// Become another machine than before, with a new key; needed on a copy of a machine that has joined
+    /// Join with a new identity and key; needed on a clone of a machine that has already joined
     #[arg(long)]
     new: bool,
     /// Also set up and start the systemd unit `tidegate-worker`; needs root

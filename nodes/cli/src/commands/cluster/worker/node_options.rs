@@ -9,7 +9,7 @@ use tidegate_worker::HealthCheckSettings;
 
 #[derive(Debug, Args)]
 pub(super) struct NodeOptionArgs {
-    /// vCPU that this machine offers to runs [default: all its cores]
+    /// vCPUs that this machine offers to runs [default: all its cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
     /// Memory that this machine offers to runs, such as `60Gi` [default: all]
@@ -18,7 +18,7 @@ pub(super) struct NodeOptionArgs {
     /// Shell command that checks this machine before and after each run; while it fails, no run starts here
     #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     health_check: Option<String>,
-    /// Time after which the health check is killed and has failed [default: 60s]
+    /// Time limit for the health check, after which it counts as failed [default: 60s]
     #[arg(long, value_name = "TIME", value_parser = time_limit, requires = "health_check")]
     health_check_timeout: Option<NonZeroU32>,
 }

@@ -21,7 +21,7 @@ const UNASKED: usize = 3;
 #[derive(Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Metrics and parameters")]
 pub(super) struct MeasuredArgs {
-    /// List tracked runs: also elements, nested runs and runs of notebooks; the options below imply it
+    /// List MLflow runs, including array elements, nested runs and notebook runs; the options below imply this
     #[arg(long)]
     tracked: bool,
     /// Sort by keys such as `metrics.loss`, `min(metrics.loss)` or `params.lr DESC`; can be repeated
@@ -165,7 +165,7 @@ impl RunListArgs {
         let since = self.since.as_deref().map(|text| {
             let ago =
                 |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
-            let found = tidegate_spec::parse_duration(text).map(|seconds| ago(seconds).unwrap_or(0));
+            let found = crate::duration::duration(text).ok().map(|span| ago(span.as_secs()).unwrap_or(0));
             found.or_else(|| tidegate_spec::parse_start(text)).ok_or_else(|| {
                 CliError::Usage(format!(
                     "--since {text}: give a span such as 2d, or a date such as 2027-03-31"

@@ -1,14 +1,17 @@
-//! Tests which command lines are accepted, and the help texts.
+//! Tests which command lines are accepted.
 
 use super::*;
+use clap::FromArgMatches;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(line.split_whitespace())
+    let parser = program();
+    let words = completed(&parser, line.split_whitespace().map(Into::into).collect());
+    Cli::from_arg_matches(&parser.try_get_matches_from(words)?)
 }
 
 #[test]
 fn the_command_line_is_consistent() {
-    Cli::command().debug_assert();
+    program().debug_assert();
 }
 
 #[test]
@@ -268,7 +271,7 @@ fn a_job_file_takes_no_command() {
 
 #[test]
 fn the_same_thing_has_the_same_flag_everywhere() {
-    for noun in Cli::command().get_subcommands() {
+    for noun in program().get_subcommands() {
         for verb in noun.get_subcommands().chain([noun]) {
             let place = format!("{} {}", noun.get_name(), verb.get_name());
             let option = |long| verb.get_arguments().find(|it| it.get_long() == Some(long));
@@ -294,28 +297,37 @@ fn the_same_thing_has_the_same_flag_everywhere() {
 }
 
 #[test]
-fn help_texts() {
-    let mut command = crate::help::grouped(Cli::command()).term_width(100);
-    command.build();
-    let mut text = command.render_help().to_string();
-    for path in [
-        &["submit"][..],
-        &["run"],
-        &["run", "logs"],
-        &["up"],
-        &["pool", "apply"],
-        &["drill", "evict"],
-        &["quota", "set"],
-        &["quota", "import"],
-        &["workspace", "set"],
-        &["controller"],
-        &["controller", "run"],
-        &["controller", "remove"],
-        &["sim", "fuzz"],
-    ] {
-        let found =
-            path.iter().fold(&mut command, |command, name| command.find_subcommand_mut(name).unwrap());
-        text.push_str(&format!("\n===== {}\n{}", path.join(" "), found.render_help()));
+fn a_verb_works_without_its_noun_unless_other_nouns_have_it_too() {
+    for line in
+        ["explain n", "-o json wait n", "-ojson --workspace=w logs n", "ls", "whoami", "pool help apply"]
+    {
+        parse(&format!("tidegate {line}")).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
-    insta::assert_snapshot!(text);
+    assert!(parse("tidegate delete pool small").is_err() && parse("tidegate rm n").is_err());
+}
+
+#[test]
+fn earlier_spellings_mean_what_the_shown_ones_do() {
+    for (shown, hidden) in [
+        ("submit j --time 1h --nodes 2 --spot", "submit j --timeout 1h --num-nodes 2 --use-spot"),
+        ("sweep --max-time 90m --no-wait -- x", "sweep --timeout 01:30:00 --detach -- x"),
+        ("automl d --target t --max-time 1h", "automl d --target t --budget 1h"),
+        ("download n --out d", "download n --path d"),
+        ("download n --out d", "download n -p d"),
+        ("run best n --out d", "run best n -p d"),
+        ("model download m --out d", "model download m -p d"),
+        ("plan --out d --spot", "plan --write d --low-priority"),
+        ("list --user ann", "list --owner ann"),
+        ("usage --period 2027-03", "usage --month 2027-03"),
+        ("user revoke ann --for-workspace w", "user revoke ann --in w"),
+        ("endpoint invoke e --body x", "endpoint invoke e --data x"),
+        ("endpoint invoke e --input d --nodes 2", "endpoint invoke e --input d --instance-count 2"),
+        ("data files lab", "data ls lab"),
+        ("run delete n", "run rm n --yes"),
+        ("model delete m:1", "model delete m:1 -y"),
+    ] {
+        let [shown, hidden] =
+            [shown, hidden].map(|line| format!("{:?}", parse(&format!("tidegate {line}")).unwrap()));
+        assert_eq!(shown, hidden);
+    }
 }

@@ -1,0 +1,263 @@
+//! Finds out what a refused command line was meant to do. Clap's own tips go by spelling alone, and name hidden commands.
+
+use super::TypedLine;
+use super::other_tools::{COMMANDS, OPTIONS, PREFIXES};
+use crate::help::{full_name, help_command, listed_commands, pages};
+use crate::printable::one_line;
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use std::path::Path;
+use tidegate_os::search_path::find_program;
+use tidegate_spec::{is_batch_script, nearest};
+
+/// Replaces clap's tips by our own.
+pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Error {
+    for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested] {
+        error.remove(kind);
+    }
+    if let Some(tip) = tip(&error, line) {
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![one_line(&tip).into_owned().into()]),
+        );
+    }
+    error
+}
+
+fn tip(error: &clap::Error, line: &TypedLine<'_>) -> Option<String> {
+    if line.command.has_subcommands() && !line.rest.is_empty() && error.kind() != ErrorKind::InvalidValue {
+        return Some(for_unknown_command(line));
+    }
+    if let Some(words) = line.with_separator(&line.path, &line.rest) {
+        return Some(format!("put `--` before the command to run: `{}`", line.written(&words)));
+    }
+    let refused = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let refused = refused.split([' ', '=']).next().unwrap_or_default();
+    let example = || first_example(line.command).map(|example| format!("for example: `{example}`"));
+    match error.kind() {
+        ErrorKind::UnknownArgument if refused.starts_with('-') => {
+            Some(for_unknown_option(line.command, refused))
+        }
+        ErrorKind::UnknownArgument => line.meant(&line.words()).map(did_you_mean).or_else(example),
+        ErrorKind::MissingRequiredArgument => example(),
+        ErrorKind::InvalidValue => advice_for(line.command, refused),
+        _ => None,
+    }
+}
+
+fn first_example(command: &Command) -> Option<String> {
+    let (examples, _) = pages::examples_and_notes(command);
+    examples.first()?.split("  ").next().map(str::to_owned)
+}
+
+fn did_you_mean(command: impl std::fmt::Display) -> String {
+    format!("did you mean `{command}`?")
+}
+
+fn shown_options(command: &Command) -> impl Iterator<Item = &str> {
+    command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(clap::Arg::get_long)
+}
+
+fn advice_for(command: &Command, option: &str) -> Option<String> {
+    let (.., advice) = OPTIONS.iter().find(|(theirs, ours, _)| {
+        theirs.split(' ').any(|known| known == option) && shown_options(command).any(|long| long == *ours)
+    })?;
+    Some((*advice).to_owned())
+}
+
+fn for_unknown_option(command: &Command, option: &str) -> String {
+    advice_for(command, option)
+        .or_else(|| {
+            misspelt(option.strip_prefix("--")?, shown_options(command))
+                .map(|long| did_you_mean(format!("--{long}")))
+        })
+        .unwrap_or_else(|| format!("`{}` lists the options", help_command(command)))
+}
+
+/// Short words are similar to many others, so the first letter must be right.
+fn misspelt<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    nearest(word, known.filter(|name| name.chars().next() == word.chars().next()))
+}
+
+pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
+    let unknown = line.rest.first().copied().unwrap_or_default();
+    let similar = || {
+        let name = misspelt(unknown, listed_commands(line.command).map(Command::get_name))?;
+        Some(format!("{} {name}", full_name(line.command)))
+    };
+    let with_nouns = || {
+        let verbs = listed_commands(line.command).filter_map(|noun| noun.find_subcommand(unknown));
+        let names: Vec<String> = verbs.take(4).map(|verb| format!("`{}`", full_name(verb))).collect();
+        (!names.is_empty()).then(|| format!("put the kind of resource first, as in {}", names.join(" or ")))
+    };
+    line.meant(&line.words())
+        .map(did_you_mean)
+        .or_else(with_nouns)
+        .or_else(|| line.as_submission().or_else(similar).map(did_you_mean))
+        .unwrap_or_else(|| match line.path[..] {
+            ["run"] => "`tidegate submit -- COMMAND` starts a run, and `tidegate help run` lists what you can do with one".to_owned(),
+            _ => format!("`{}` lists the commands", help_command(line.command)),
+        })
+}
+
+impl<'a> TypedLine<'a> {
+    fn words(&self) -> Vec<&'a str> {
+        [&self.path[..], &self.rest].concat()
+    }
+
+    fn accepts(&self, words: &[&str]) -> bool {
+        self.program.clone().try_get_matches_from(["tidegate"].iter().chain(words)).is_ok()
+    }
+
+    /// A line to paste into a shell, with the global options that were typed. A token is not repeated.
+    fn written(&self, words: &[&str]) -> String {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,+@%".contains(letter);
+        let mut line = "tidegate".to_owned();
+        for word in self.globals.iter().chain(words) {
+            line += &if line.ends_with(" --token") {
+                " TOKEN".to_owned()
+            } else if word.starts_with("--token=") {
+                " --token=TOKEN".to_owned()
+            } else if !word.is_empty() && word.chars().all(is_plain) {
+                format!(" {word}")
+            } else {
+                format!(" '{}'", word.replace('\'', r"'\''"))
+            };
+        }
+        line
+    }
+
+    /// The words with `--` before the command that they submit, if that is all they lack.
+    fn with_separator(&self, command: &[&'a str], rest: &[&'a str]) -> Option<Vec<&'a str>> {
+        if !matches!(command.first(), Some(&("submit" | "sweep"))) || rest.contains(&"--") {
+            return None;
+        }
+        let split_at = |at: usize| [command, &rest[..at], &["--"], &rest[at..]].concat();
+        let is_word = |at: &usize| rest.get(*at).is_some_and(|word| !word.starts_with('-'));
+        let first = (0..rest.len()).filter(is_word).find(|at| self.accepts(&split_at(*at)))?;
+        let file = Path::new(rest[first]);
+        if file.extension().is_some_and(|ending| ending == "yml" || ending == "yaml" || ending == "json") {
+            return None;
+        }
+        // A script for Slurm is a job file, and what follows are its arguments.
+        Some(first + usize::from(is_batch_script(file))).filter(is_word).map(split_at)
+    }
+
+    /// Our command with the arguments that were typed, if it accepts them.
+    fn with_arguments(&self, command: &[&'a str], rest: &[&'a str]) -> Option<String> {
+        let words = self.with_separator(command, rest).unwrap_or_else(|| [command, rest].concat());
+        self.accepts(&words).then(|| self.written(&words))
+    }
+
+    /// `tidegate run python3 train.py`, `tidegate run --gpus 1 -- make` or `tidegate train.py`.
+    fn as_submission(&self) -> Option<String> {
+        let first = *self.rest.first().filter(|_| matches!(self.path[..], [] | ["run"]))?;
+        let can_run =
+            first.starts_with('-') || first.contains(['.', '/', ' ']) || find_program(&[first]).is_some();
+        self.with_arguments(&["submit"], &self.rest).filter(|_| can_run)
+    }
+
+    fn meant(&self, words: &[&'a str]) -> Option<String> {
+        self.translated(words, 2)
+            .or_else(|| self.without_prefix(words))
+            .or_else(|| self.reordered(words))
+            .or_else(|| self.translated(words, 1))
+    }
+
+    /// `jobs logs NAME`, `scontrol hold NAME` or `sky launch`.
+    fn without_prefix(&self, words: &[&'a str]) -> Option<String> {
+        let [prefix, verb, rest @ ..] = words else { return None };
+        if !PREFIXES.contains(prefix) {
+            return None;
+        }
+        let as_ours = || {
+            let of_run = self.program.find_subcommand("run")?.find_subcommand(verb);
+            let command = of_run
+                .or_else(|| listed_commands(self.program).find(|command| command.get_name() == *verb))?;
+            self.with_arguments(&[*verb], rest).or_else(|| first_example(command))
+        };
+        self.with_arguments(&["run", *verb], rest).or_else(|| self.meant(&words[1..])).or_else(as_ours)
+    }
+
+    /// Our counterpart of another tool's command, which consists of the first `length` words.
+    fn translated(&self, words: &[&'a str], length: usize) -> Option<String> {
+        let (typed, rest) = words.split_at_checked(length)?;
+        let typed = typed.join(" ");
+        let (_, ours, usual) =
+            COMMANDS.iter().find(|(theirs, ..)| theirs.split(", ").any(|known| known == typed))?;
+        let ours: Vec<&str> = ours.split(' ').collect();
+        // Letters mean something else in each tool: `-n` counts tasks in Slurm, and is the name here.
+        let has_letters = rest.iter().any(|word| word.starts_with('-') && !word.starts_with("--"));
+        let exact = self.with_arguments(&ours, rest).filter(|_| !has_letters && !ours.contains(&"--"));
+        Some(exact.unwrap_or_else(|| format!("{} {usual}", self.written(&ours)).trim_end().to_owned()))
+    }
+
+    /// A noun in the plural, or after its verb: `pools`, `list pools`, `delete pool small`.
+    fn reordered(&self, words: &[&'a str]) -> Option<String> {
+        let noun = |word: &str| {
+            let mut names =
+                listed_commands(self.program).filter(|noun| noun.has_subcommands()).map(Command::get_name);
+            names.find(|name| *name == word || word.strip_suffix('s') == Some(name))
+        };
+        let (noun, verb, rest) = match words {
+            [first] => (noun(first)?, "list", &[][..]),
+            [first, second, rest @ ..] => match noun(first) {
+                Some(noun) => (noun, *second, rest),
+                None => (noun(second)?, *first, rest),
+            },
+            [] => return None,
+        };
+        let verb = match verb {
+            "get" | "show" | "status" | "info" if rest.is_empty() => "list",
+            "get" | "status" | "info" => "show",
+            verb => verb,
+        };
+        self.with_arguments(&[noun, verb], rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::help::documented;
+
+    #[test]
+    fn a_guess_is_answered_with_the_command_that_works() {
+        let program = documented();
+        for (typed, wanted) in [
+            (
+                "submit --gpus 1 python3 train.py --lr 1",
+                "`tidegate submit --gpus 1 -- python3 train.py --lr 1`",
+            ),
+            ("sweep ./train {1,2}", "`tidegate sweep -- ./train '{1,2}'`"),
+            ("submit job.yml --image x", "--environment"),
+            ("submit job.yml --retrys 2", "`--retries`"),
+            ("run train.py", "`tidegate submit -- train.py`"),
+            ("--context lab --token secret kill a", "`tidegate --context lab --token TOKEN cancel a`"),
+            ("srun -n 4 hostname", "`tidegate submit --stream -- python3 train.py`"),
+            ("scontrol show job 7", "`tidegate show 7`"),
+            ("jobs queue", "`tidegate list`"),
+            ("down mine", "`tidegate cancel mine`"),
+            ("list pools", "`tidegate pool list`"),
+            ("delete pool small", "`tidegate pool delete small`"),
+            ("delete a", "`tidegate run delete`"),
+            ("sumbit", "`tidegate submit`"),
+            ("transfers", "`tidegate help`"),
+        ] {
+            let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
+            let error = program.clone().no_binary_name(true).try_get_matches_from(&words).unwrap_err();
+            let said = with_tip(error, &TypedLine::read(&program, &words)).to_string();
+            assert!(said.contains(wanted) && said.matches("tip:").count() == 1, "{typed}: {said}");
+        }
+    }
+
+    #[test]
+    fn the_counterparts_of_other_tools_commands_exist() {
+        let mut program = documented();
+        for (_, ours, usual) in COMMANDS {
+            let line = format!("tidegate {ours} {usual}");
+            let error = program.try_get_matches_from_mut(line.split_whitespace()).err();
+            assert!(error.is_none_or(|error| error.kind() == ErrorKind::DisplayVersion), "{line}");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The examples and notes of each command, which are kept in the text files beside this one.
+//!
+//! A page begins with `== tidegate COMMAND`. If a command has too many options for one screen, the next line is `Common:` and
+//! those that `--help` describes. Then come `Examples:` with one in each line, a blank line, and the notes.
+
+use super::full_name;
+use clap::Command;
+
+const FILES: [&str; 4] = [
+    include_str!("runs.txt"),
+    include_str!("assets.txt"),
+    include_str!("capacity.txt"),
+    include_str!("cluster.txt"),
+];
+
+/// The names of the common options, and the rest of the page.
+fn page(name: &str) -> Option<(Option<&'static str>, &'static str)> {
+    let heading = format!("== {name}\n");
+    let (_, rest) = FILES.iter().find_map(|file| file.split_once(&heading))?;
+    let page = rest.split("\n== ").next()?.trim_end();
+    Some(match page.strip_prefix("Common:").and_then(|page| page.split_once('\n')) {
+        Some((common, text)) => (Some(common.trim()), text),
+        None => (None, page),
+    })
+}
+
+/// Gives a command, and those below it, their pages. Notes that the command computes itself come last.
+pub(super) fn attach(mut command: Command, name: &str) -> Command {
+    if let Some((_, text)) = page(name) {
+        let computed = command.get_after_help().map(|notes| format!("\n\n{notes}")).unwrap_or_default();
+        command = command.after_help(format!("{text}{computed}"));
+    }
+    command.mut_subcommands(|below| {
+        let name = format!("{name} {}", below.get_name());
+        attach(below, &name)
+    })
+}
+
+/// The long names, separated by spaces. `None` if all options are common.
+pub(super) fn common_options(command: &Command) -> Option<&'static str> {
+    // A short form has the page of its long form.
+    page(full_name(command)).or_else(|| page(&full_name(command).replacen(' ', " run ", 1)))?.0
+}
+
+pub(crate) fn examples_and_notes(command: &Command) -> (Vec<String>, String) {
+    let page = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let Some(rest) = page.strip_prefix("Examples:\n") else { return (Vec::new(), page) };
+    let (examples, notes) = rest.split_once("\n\n").unwrap_or((rest, ""));
+    (examples.lines().map(|example| example.trim().to_owned()).collect(), notes.to_owned())
+}

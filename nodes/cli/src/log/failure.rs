@@ -1,0 +1,99 @@
+//! Quotes the last lines that a failed run has printed, which usually say why it failed.
+
+use crate::error::CliError;
+use crate::failures::{failures_of, part_name};
+use crate::follow::trials;
+use crate::table::cut;
+use tidegate_api::{RunDetails, RunState, TrialState};
+use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
+use tidegate_spec::{ArrayIndices, PipelineDocument};
+
+const LINES: usize = 10;
+const LINE_WIDTH: usize = 500;
+/// A progress bar can make a single line as long as the whole log.
+const KEPT_BYTES: usize = 64 << 10;
+
+/// The lines, and the command that prints the rest. Without an `element`, they are those of the first element, step or trial
+/// that has failed. `None` if nothing has failed, or nothing was printed.
+pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>) -> Option<String> {
+    if run.summary.state != RunState::Failed {
+        return None;
+    }
+    // The run's result matters more than its log, so the command goes on.
+    quote(&client.clone().without_retries(), run, element).unwrap_or_else(|error| {
+        let logs = format!("tidegate logs {}{}", run.summary.name, client.workspace_option());
+        Some(format!("the log cannot be read now ({error}); try `{logs}`"))
+    })
+}
+
+fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Option<String>, CliError> {
+    let name = &run.summary.name;
+    if run.summary.steps.is_some() {
+        let Some(child) = failed_child(client, run)? else { return Ok(None) };
+        return quote(client, &client.run(&child, None)?, None);
+    }
+    let element = match element {
+        _ if run.summary.count == 1 => None,
+        None => failures_of(client, name)?.first().and_then(|group| group.elements.first().copied()),
+        chosen => chosen,
+    };
+    // The result of a failed build has the last lines already.
+    let is_quoted = run.summary.result.as_ref().is_some_and(|result| result.contains('\n'));
+    if is_quoted || (element.is_none() && run.attempts.is_empty()) {
+        return Ok(None);
+    }
+    let index = element.map(|element| ArrayIndices::of_job(&run.job).index(element));
+    let part = index.map(|index| format!(" --{} {index}", part_name(run))).unwrap_or_default();
+    for (stream, label) in [(RunOutputStream::Stderr, "stderr"), (RunOutputStream::Stdout, "stdout")] {
+        let mut end = Vec::new();
+        let mut log = RunLogReader::new(client, (name, element), LogAttempts::Latest, stream);
+        log.read_present::<CliError>(Some(LINES), |_, piece| {
+            end.extend(piece);
+            end.drain(..end.len().saturating_sub(KEPT_BYTES));
+            Ok(())
+        })?;
+        let lines = quoted(&String::from_utf8_lossy(&end));
+        if !lines.is_empty() {
+            let logs = format!("tidegate logs {name}{part}{}", client.workspace_option());
+            return Ok(Some(format!("last lines of {label}:\n{lines}for the full log: `{logs}`")));
+        }
+    }
+    Ok(None)
+}
+
+fn failed_child(client: &Client, parent: &RunDetails) -> Result<Option<String>, CliError> {
+    let name = &parent.summary.name;
+    if PipelineDocument::is_sweep(&parent.job) {
+        return Ok(trials::in_state(client, name, TrialState::Failed, 1).pop().map(|trial| trial.name));
+    }
+    let mut steps = client.run_tree(name)?.into_iter();
+    Ok(steps
+        .find(|step| step.state == Some(RunState::Failed) && step.pool.is_some())
+        .and_then(|step| step.name))
+}
+
+/// Each line as a terminal would leave it, behind a bar.
+fn quoted(text: &str) -> String {
+    let shown = text.trim_end().lines().filter_map(|line| line.trim_end().rsplit('\r').next());
+    shown.map(|line| format!("  | {}\n", cut(&without_colours(line), LINE_WIDTH))).collect()
+}
+
+fn without_colours(line: &str) -> String {
+    let mut parts = line.split("\x1b[");
+    let first = parts.next();
+    let rest = parts.map(|part| {
+        part.split_once(|letter: char| letter.is_ascii_alphabetic()).map_or(part, |(_, text)| text)
+    });
+    first.into_iter().chain(rest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_bars_and_colours_are_left_out() {
+        assert_eq!(quoted("1%\r99%\r\n\x1b[1;31mKeyError\x1b[0m: x\n\n"), "  | 99%\n  | KeyError: x\n");
+        assert_eq!(quoted(" \n"), "");
+    }
+}

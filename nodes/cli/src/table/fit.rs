@@ -1,0 +1,87 @@
+//! Fits a table into a terminal: long text is cut, and the least important columns are left out. Names are never cut.
+
+use super::{GAP, MIN_CELL};
+use tidegate_scheduler::sorting::CompactSort;
+use unicode_width::UnicodeWidthStr;
+
+/// Columns whose cells people copy into commands, as they do with the first column of each table.
+const NAMES: &[&str] = &[
+    "NAME",
+    "RUN",
+    "JOB",
+    "LAST RUN",
+    "EXPERIMENT",
+    "POOL",
+    "NODE",
+    "MACHINE",
+    "SIZE",
+    "FAMILY",
+    "MODEL",
+    "VERSION",
+    "DEPLOYMENT",
+    "WORKSPACE",
+    "TEAM",
+    "USER",
+    "OWNER",
+    "TARGET",
+];
+/// Columns that are left out before others, the last one first. The others are left out from the right.
+const DETAILS: &[&str] = &[
+    "COMMAND",
+    "EXPERIMENT",
+    "DISPLAY NAME",
+    "OWNER",
+    "FOR",
+    "STEP",
+    "LOCATION",
+    "FROM",
+    "AUTHOR",
+    "ADDED",
+    "STARTED",
+];
+
+pub(super) struct TableColumn<'a> {
+    heading: &'a str,
+    pub(super) width: usize,
+    pub(super) is_empty: bool,
+}
+
+impl<'a> TableColumn<'a> {
+    pub(super) fn new(heading: &'a str, cells: &[&str]) -> TableColumn<'a> {
+        TableColumn {
+            heading,
+            width: cells.iter().map(|cell| cell.width()).fold(heading.width(), usize::max),
+            is_empty: cells.iter().all(|cell| matches!(*cell, "" | "-")),
+        }
+    }
+}
+
+/// The width of each column; `None` for one that is left out.
+pub(super) fn widths(columns: &[TableColumn<'_>], terminal: usize) -> Vec<Option<usize>> {
+    let mut widths = vec![None; columns.len()];
+    let Some(first) = columns.first() else { return widths };
+    widths[0] = Some(first.width);
+    let mut free = terminal.saturating_sub(first.width);
+    let mut by_importance: Vec<usize> = (1..columns.len()).collect();
+    by_importance.compact_sort_by_key(|at| {
+        (columns[*at].is_empty, DETAILS.iter().position(|detail| *detail == columns[*at].heading), *at)
+    });
+    for at in by_importance {
+        let TableColumn { heading, width, .. } = columns[at];
+        let least = if NAMES.contains(&heading) { width } else { width.min(MIN_CELL).max(heading.width()) };
+        if let Some(rest) = free.checked_sub(GAP + least) {
+            widths[at] = Some(least);
+            free = rest;
+        }
+    }
+    // The columns that were cut share what is left.
+    for _ in 0..free {
+        let cut = widths
+            .iter_mut()
+            .zip(columns)
+            .filter_map(|(width, column)| width.as_mut().filter(|width| **width < column.width));
+        let Some(narrowest) = cut.min() else { break };
+        *narrowest += 1;
+    }
+    widths
+}

@@ -1,0 +1,52 @@
+//! A run that fails shows its cause, and a guess at a command leads to the one that works.
+
+use anyhow::Result;
+use tidegate_tests::TestCluster;
+
+use super::{printed, says, sh};
+
+#[test]
+fn a_failure_is_shown_with_its_last_lines() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/fail.sh", "seq -f line%g. 30 >&2; [ \"$TIDEGATE_ARRAY_INDEX\" = 5 ]")?;
+    cluster
+        .home()
+        .write("project/steps.yml", "type: pipeline\njobs: {only: {command: echo on stdout; false}}")?;
+    for (name, job, wanted) in [
+        (
+            "one",
+            "-- sh fail.sh",
+            ["stderr:\n  | line21.\n", "line30.\nfor the full log: `tidegate logs one`"],
+        ),
+        ("many", "--array 5-6 -- sh fail.sh", ["| line30.", "`tidegate logs many --element 6`"]),
+        ("steps", "steps.yml", ["stdout:\n  | on stdout\n", "`tidegate logs steps-only`"]),
+    ] {
+        let submit = format!("tidegate submit --wait --tag a.b=c --name {name} {job}");
+        says(&sh(&cluster, &submit)?.ended_with(1)?.stderr, &wanted);
+        says(&sh(&cluster, &format!("tidegate wait {name}"))?.ended_with(1)?.stderr, &wanted);
+        says(&printed(&cluster, &format!("tidegate show {name}"))?, &wanted);
+        assert_eq!(cluster.run(name)?["tags"]["a.b"], "c");
+    }
+    let streamed = sh(&cluster, "tidegate submit --stream -- sh fail.sh")?.ended_with(1)?;
+    assert_eq!(streamed.stderr.matches("line30.").count(), 1, "{streamed}");
+    Ok(())
+}
+
+#[test]
+fn a_guess_works_or_names_the_command_that_does() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/task.yaml", "resources: {accelerators: 'A100:1'}\nrun: python train.py")?;
+    for (guess, wanted) in [
+        ("submit true", "`tidegate submit -- true`"),
+        ("run sh train.sh", "`tidegate submit -- sh train.sh`"),
+        ("submit task.yaml", "a SkyPilot task"),
+        ("help squeue", "`tidegate list`"),
+    ] {
+        says(&sh(&cluster, &format!("tidegate {guess}"))?.ended_with(2)?.stderr, &[wanted]);
+    }
+    printed(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
+    assert_eq!(cluster.state("held")?, "Queued");
+    printed(&cluster, "tidegate cancel --me -y")?;
+    assert_eq!(cluster.state("held")?, "Canceled");
+    Ok(())
+}
