@@ -2,6 +2,9 @@
 
 use std::{fs, io, path::Path};
 
+/// The kernel's flag for a process that has not called `exec` since its `fork`.
+const PF_FORKNOEXEC: u64 = 0x40;
+
 /// One process, from `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcfsProcess {
@@ -11,6 +14,49 @@ pub struct ProcfsProcess {
     pub zombie: bool,
     /// Boot clock at its start, in microseconds, rounded down to the kernel's clock tick.
     pub started_boot_us: u64,
+}
+
+impl ProcfsProcess {
+    /// Whether it still runs. A later process with its id does not count.
+    pub fn is_alive(&self) -> bool {
+        process(self.pid).is_some_and(|now| !now.zombie && now.started_boot_us == self.started_boot_us)
+    }
+}
+
+/// What a process executes, and which signals it handles. All is empty for one that has ended.
+pub(super) struct ProcessImage {
+    /// The name of its main thread, which a program may set.
+    pub(super) name: String,
+    pub(super) arguments: Vec<String>,
+    /// It is a copy of its parent, and has executed no other program.
+    pub(super) is_fork: bool,
+    handled_signals: u64,
+}
+
+impl ProcessImage {
+    pub(super) fn of(pid: i32) -> Self {
+        let read = |file: &str| {
+            String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into_owned()
+        };
+        let stat = read("stat");
+        let (head, fields) = stat.rsplit_once(") ").unwrap_or_default();
+        let bits = |field: usize| fields.split(' ').nth(field).and_then(|text| text.parse::<u64>().ok());
+        Self {
+            name: head.split_once(" (").unwrap_or_default().1.to_owned(),
+            arguments: read("cmdline").split('\0').map(str::to_owned).collect(),
+            is_fork: bits(6).is_some_and(|flags| flags & PF_FORKNOEXEC != 0),
+            handled_signals: bits(31).unwrap_or(0),
+        }
+    }
+
+    pub(super) fn handles(&self, signal: i32) -> bool {
+        self.handled_signals & (1 << (signal - 1)) != 0
+    }
+
+    /// An argument without the directories of its path.
+    pub(super) fn word(&self, position: usize) -> &str {
+        self.arguments.get(position).and_then(|word| word.rsplit('/').next()).unwrap_or_default()
+    }
 }
 
 /// Reads one process; `None` if it does not exist.

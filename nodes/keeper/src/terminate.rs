@@ -1,6 +1,11 @@
 //! One SIGTERM for each process of a run, also for those outside its process group: below `timeout` or `setsid`, and daemons.
 
-use std::{fs, io};
+mod roles;
+
+use std::{
+    fs, io, thread,
+    time::{Duration, Instant},
+};
 
 use rustix::{
     io::Errno,
@@ -8,7 +13,11 @@ use rustix::{
 };
 use tidegate_os::env_vars;
 
+use self::roles::{DeferredStop, StopOrder};
 use super::{cgroup::Cgroup, procfs, strict_script::SCRIPT_NAME};
+
+/// How often to check whether the programs have ended for which other processes were spared.
+const DEFERRED_POLL: Duration = Duration::from_millis(20);
 
 /// The processes of the run whose command is `command`, without those that the command itself will tell.
 pub(super) fn processes_of(command: Pid, group: Option<&Cgroup>, mark: Option<&str>) -> io::Result<Vec<Pid>> {
@@ -45,20 +54,6 @@ fn is_launcher_of_ranks(pid: i32) -> bool {
     matches!(words[..], [.., b"ranks", b"run", _, b""]) && !words.contains(&SCRIPT_NAME.as_bytes())
 }
 
-/// Whether a process is a `tee` that reads a pipe. It ends by itself after the writer, whose last lines it must pass on.
-fn is_tee(pid: Pid) -> bool {
-    let pid = pid.as_raw_nonzero();
-    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"tee\n")
-        && fs::read_link(format!("/proc/{pid}/fd/0"))
-            .is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
-}
-
-/// Whether a process is a `timeout`, which ends with its program. With SIGTERM it would send a second one to that program, end
-/// a `tee` below it, and shorten the grace period to its `--kill-after`.
-fn is_timeout(pid: Pid) -> bool {
-    fs::read(format!("/proc/{}/comm", pid.as_raw_nonzero())).is_ok_and(|name| name == b"timeout\n")
-}
-
 /// A process, the session that it leads, the processes in `more`, and all their descendants.
 pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     let all = procfs::processes()?;
@@ -69,24 +64,53 @@ pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     Ok(more.into_iter().filter_map(Pid::from_raw).collect())
 }
 
-/// Sends SIGTERM to the process groups of `leaders` and to all `listed` processes, but to no `tee` or `timeout`.
+/// Sends SIGTERM to the process groups of `leaders` and to all `listed` processes. Those that a program needs while it
+/// saves its work get the signal when it has ended, or end by themselves.
 ///
 /// # Errors
 ///
 /// That of the list, or a refusal of the system. All other processes have got the signal.
 pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
-    let (tees, mut rest): (Vec<Pid>, Vec<Pid>) = listed.iter().flatten().partition(|one| is_tee(**one));
+    let known: Vec<Pid> = listed.iter().flatten().copied().filter(|pid| *pid != getpid()).collect();
+    let StopOrder { mut at_once, deferred } = StopOrder::of(&known);
     // A signal to a group would reach those that are spared.
-    let spares = !tees.is_empty() || rest.iter().copied().any(is_timeout);
+    let spares = at_once.len() < known.len();
     let groups: Vec<Pid> =
-        leaders.iter().copied().filter(|leader| !(spares && rest.contains(leader))).collect();
+        leaders.iter().copied().filter(|leader| !(spares && known.contains(leader))).collect();
     let mut result = listed.map(drop);
     for group in &groups {
         result = result.and(group_signal(*group, Signal::TERM)).and(group_signal(*group, Signal::CONT));
     }
     // A shell comes first, or it would start its next command.
-    rest.sort_by_key(|one| !leaders.contains(one));
-    result.and(outside_groups(&rest, &groups))
+    at_once.sort_by_key(|one| !leaders.contains(one));
+    result = result.and(outside_groups(&at_once, &groups));
+    if !deferred.is_empty() {
+        let waiter = thread::Builder::new().name("deferred-stops".to_owned());
+        result = result.and(waiter.spawn(move || send_deferred(deferred)).map(drop));
+    }
+    result
+}
+
+/// Without this, a worker that outlives its program would use up the grace period. It returns at the latest when the run is killed.
+fn send_deferred(deferred: Vec<DeferredStop>) {
+    let mut waiting: Vec<_> = deferred.into_iter().map(|stop| (stop, Instant::now())).collect();
+    while !waiting.is_empty() {
+        thread::sleep(DEFERRED_POLL);
+        waiting.retain_mut(|(stop, last_needed)| {
+            if stop.after.iter().any(procfs::ProcfsProcess::is_alive) {
+                *last_needed = Instant::now();
+                return true;
+            }
+            let Some(pid) = Pid::from_raw(stop.process.pid).filter(|_| stop.process.is_alive()) else {
+                return false;
+            };
+            let is_due = last_needed.elapsed() >= stop.delay;
+            if is_due && let Err(error) = outside_groups(&[pid], &[]) {
+                tracing::warn!(%error, "cannot send SIGTERM to a process whose program has ended");
+            }
+            !is_due
+        });
+    }
 }
 
 fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
@@ -96,14 +120,10 @@ fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
     }
 }
 
-/// Sends SIGTERM to these processes, except for this one, for those in process groups that have had it, and for each
-/// `timeout`: a second signal can interrupt a program that saves its work.
+/// Sends SIGTERM to these processes, except for those in process groups that have had it: a second signal can interrupt a
+/// program that saves its work.
 fn outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
-    let is_missed = |pid: &&Pid| {
-        **pid != getpid()
-            && !is_timeout(**pid)
-            && getpgid(Some(**pid)).is_ok_and(|group| !groups.contains(&group))
-    };
+    let is_missed = |pid: &&Pid| getpgid(Some(**pid)).is_ok_and(|group| !groups.contains(&group));
     let mut result = Ok(());
     for pid in processes.iter().filter(is_missed) {
         // A stopped process handles SIGTERM only after SIGCONT.

@@ -146,10 +146,7 @@ impl Processes {
 
     /// Whether a process that was asked to end still runs, and has not been given up by [`Self::kill`].
     pub(super) fn is_any_ending(&self) -> bool {
-        self.terminated.iter().any(|then| {
-            procfs::process(then.pid)
-                .is_some_and(|now| !now.zombie && now.started_boot_us == then.started_boot_us)
-        })
+        self.terminated.iter().any(ProcfsProcess::is_alive)
     }
 
     /// Asks all processes to end, also those that are stopped or have left their group. A second signal could interrupt one

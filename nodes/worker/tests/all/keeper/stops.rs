@@ -301,3 +301,54 @@ print(signal.sigtimedwait([signal.SIGTERM], 0.2))";
         assert_eq!(node.text("second"), "None\n", "{line}");
     }
 }
+
+/// Starts a worker, and asks it for a batch after SIGTERM. It leaves the worker behind.
+const TRAINING: &str = "import multiprocessing, os, signal, sys, time
+def work(kind, pipe):
+    if kind == 'loader':
+        print('pt_data_worker', end='', file=open('/proc/self/comm', 'w'), flush=True)
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(1))
+    pipe.send('ready')
+    pipe.send(pipe.recv())
+    time.sleep(1000)
+if __name__ == '__main__':
+    ours, theirs = multiprocessing.Pipe()
+    multiprocessing.get_context(sys.argv[1]).Process(target=work, args=(sys.argv[2], theirs)).start()
+    theirs.close()
+    ours.recv()
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    print(os.getpid(), file=open('ready', 'w'), flush=True)
+    signal.sigwaitinfo([signal.SIGTERM])
+    second = signal.sigtimedwait([signal.SIGTERM], 0.2)
+    ours.send('batch')
+    print(ours.recv(), second, flush=True)
+    os._exit(0)";
+
+/// Passes SIGTERM on to the process group of its rank, as `torchrun` does.
+const TORCHRUN: &str = "import os, signal, subprocess, sys
+print('pt_elastic', end='', file=open('/proc/self/comm', 'w'), flush=True)
+signal.signal(signal.SIGTERM, lambda *_: os.killpg(rank.pid, signal.SIGTERM))
+rank = subprocess.Popen([sys.executable, *sys.argv[1:]], start_new_session=True)
+rank.wait()";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn workers_get_sigterm_only_when_their_program_has_ended() {
+    for (cgroups, line) in [
+        (Cgroups::With, "exec python3 train.py fork plain > saved"),
+        (Cgroups::Without, "python3 train.py spawn plain > saved; sleep 1000"),
+        (Cgroups::With, "timeout 1h python3 train.py forkserver loader > saved"),
+        (Cgroups::With, "python3 launch.py train.py fork loader > saved"),
+        (Cgroups::With, "trap : TERM; (python3 train.py fork loader > saved; sleep 1000)"),
+    ] {
+        let mut node = KeeperNode::new(cgroups).await;
+        std::fs::write(node.path("train.py"), TRAINING).unwrap();
+        std::fs::write(node.path("launch.py"), TORCHRUN).unwrap();
+        let request = node.shell(1, line);
+        node.start(request).await;
+        number_in(&node.path("ready"));
+        stop(&node, 1, 3_600_000).await;
+        node.exit(1).await;
+        assert_eq!(node.text("saved"), "batch None\n", "{line}");
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides which processes of a run get SIGTERM at once, and which must live while a program saves its work.
+
+use std::{collections::HashMap, fs, iter, time::Duration};
+
+use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTERM};
+use rustix::process::Pid;
+
+use crate::procfs::{self, ProcessImage, ProcfsProcess};
+
+/// The forks of a shell are commands of their own, and a shell handles SIGTERM for any `trap`.
+const SHELLS: [&str; 10] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"];
+/// A launcher has this long after its programs to end by itself, with their exit code.
+const LAUNCHER_DELAY: Duration = Duration::from_secs(3);
+
+/// What a process is to the stop of its run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopRole {
+    /// It handles SIGTERM, so it may save its work.
+    Saver,
+    /// A part of the program above it, which would die of the signal.
+    Worker,
+    /// A worker of PyTorch's data loader. Its program raises an error if it dies, or anything that it reads from.
+    Loader,
+    /// It would pass the signal on. `torchrun` sends it to whole process groups, and so to the workers of its ranks.
+    Launcher,
+    /// It ends by itself after its program. A `tee` must pass on the last lines. A `timeout` would send a second signal, and
+    /// shorten the grace period to its `--kill-after`.
+    Follower,
+    Other,
+}
+
+impl StopRole {
+    fn of(pid: i32) -> Self {
+        let image = ProcessImage::of(pid);
+        let reads_pipe = || {
+            fs::read_link(format!("/proc/{pid}/fd/0")).is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
+        };
+        match image.name.as_str() {
+            "timeout" => Self::Follower,
+            "tee" if reads_pipe() => Self::Follower,
+            _ if SHELLS.contains(&image.word(0)) => Self::Other,
+            _ if is_loader(&image) => Self::Loader,
+            _ if is_launcher(&image) => Self::Launcher,
+            _ if image.handles(SIGTERM) => Self::Saver,
+            _ if is_worker(&image) => Self::Worker,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// A loader handles SIGTERM, but only to die of it. Older releases of PyTorch give it no name, so it is known by its set of
+/// handlers. Programs that report their crashes handle SIGILL too.
+fn is_loader(image: &ProcessImage) -> bool {
+    let has_its_handlers = [SIGBUS, SIGFPE, SIGSEGV, SIGTERM].into_iter().all(|signal| image.handles(signal));
+    image.name == "pt_data_worker" || is_worker(image) && has_its_handlers && !image.handles(SIGILL)
+}
+
+/// Python's `multiprocessing` starts workers by a fork, by a new interpreter, or by a fork server.
+fn is_worker(image: &ProcessImage) -> bool {
+    let starts = ["from multiprocessing.spawn import", "from multiprocessing.forkserver import"];
+    image.is_fork
+        || image.word(0) == "torch_shm_manager"
+        || image.arguments.iter().any(|argument| starts.iter().any(|start| argument.contains(start)))
+}
+
+/// `pt_elastic` is the name that `torchrun` takes, also within `accelerate launch`.
+fn is_launcher(image: &ProcessImage) -> bool {
+    ["pt_elastic", "torchrun", "uv"].contains(&image.name.as_str())
+        || matches!((image.word(1), image.word(2)), ("-m", "torch.distributed.run" | "torch.distributed.launch"))
+}
+
+/// A process that gets SIGTERM `delay` after some others have ended.
+pub(super) struct DeferredStop {
+    pub(super) process: ProcfsProcess,
+    pub(super) after: Vec<ProcfsProcess>,
+    pub(super) delay: Duration,
+}
+
+/// When the processes of a run get SIGTERM. Those in neither list need none.
+#[derive(Default)]
+pub(super) struct StopOrder {
+    pub(super) at_once: Vec<Pid>,
+    pub(super) deferred: Vec<DeferredStop>,
+}
+
+type StopRoles = HashMap<i32, (ProcfsProcess, StopRole)>;
+
+impl StopOrder {
+    pub(super) fn of(pids: &[Pid]) -> Self {
+        let found = pids.iter().filter_map(|pid| procfs::process(pid.as_raw_nonzero().get()));
+        let roles: StopRoles = found.map(|process| (process.pid, (process, StopRole::of(process.pid)))).collect();
+        let mut order = Self::default();
+        for pid in pids {
+            match roles.get(&pid.as_raw_nonzero().get()) {
+                Some((_, StopRole::Follower)) => {}
+                known => match known.and_then(|&(process, role)| deferred(process, role, &roles)) {
+                    Some(stop) => order.deferred.push(stop),
+                    None => order.at_once.push(*pid),
+                },
+            }
+        }
+        order
+    }
+}
+
+fn deferred(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option<DeferredStop> {
+    if let Some(program) = served_program(process, roles) {
+        return Some(DeferredStop { process, after: vec![program], delay: Duration::ZERO });
+    }
+    if role != StopRole::Launcher {
+        return None;
+    }
+    let after: Vec<_> = roles.values().map(|(other, _)| *other).filter(|other| other.parent == process.pid).collect();
+    (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY })
+}
+
+/// The program that may save, if `process` is one of its workers or was started by one.
+fn served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
+    let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
+    let ancestry: Vec<_> = upwards.take(roles.len()).collect();
+    // Below a loader, a handler is that of a decoder or a download, which saves nothing.
+    let loader = ancestry.iter().position(|(_, role)| *role == StopRole::Loader).unwrap_or(0);
+    let saver = loader + ancestry[loader..].iter().position(|(_, role)| *role == StopRole::Saver)?;
+    let (_, child) = ancestry[saver.checked_sub(1)?];
+    matches!(child, StopRole::Worker | StopRole::Loader).then_some(ancestry[saver].0)
+}
