@@ -28,6 +28,8 @@ names! {
     TIDEGATE_DATA;
     /// The data folder of a machine that joins, as `--data`.
     TIDEGATE_WORKER_DATA;
+    /// Settings of Hugging Face and Weights & Biases. `submit` warns if the shell has one that a typed command does not get.
+    HF_TOKEN, HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, WANDB_API_KEY, WANDB_BASE_URL, WANDB_ENTITY, WANDB_PROJECT, WANDB_MODE;
     /// Read by an agent: the Unix user of runs whose owner has none.
     TIDEGATE_UNIX_USER;
 

@@ -10,6 +10,13 @@ use tidegate_spec::{CommandJob, LocalPathRole, nearest};
 const DIRECTIVES: [&str; 4] = ["#SBATCH", "#PBS", "#BSUB", "#$ -"];
 /// Variables of which a script expects the value of its node.
 const OF_EVERY_RUN: &str = "PATH HOME USER LANG SHELL PWD OLDPWD TMPDIR HOSTNAME CUDA_VISIBLE_DEVICES _";
+/// Credentials that libraries read from the environment, so that no command names them.
+const LIBRARY_SECRETS: [&str; 2] = [env_vars::HF_TOKEN, env_vars::WANDB_API_KEY];
+/// Other settings of those libraries.
+const LIBRARY_SETTINGS: [&str; 7] = [
+    env_vars::HF_HOME, env_vars::HF_HUB_CACHE, env_vars::HF_ENDPOINT, env_vars::WANDB_BASE_URL, env_vars::WANDB_ENTITY,
+    env_vars::WANDB_PROJECT, env_vars::WANDB_MODE,
+];
 /// Only the first words of a command are taken for scripts.
 const MAX_SCRIPTS: usize = 20;
 
@@ -22,6 +29,9 @@ pub(super) fn command_warnings(
 ) -> Vec<String> {
     let mut warnings = unset_variables(job, is_array);
     warnings.extend(words_as_text(words));
+    if !words.is_empty() || job.tidegate.slurm.is_some() {
+        warnings.extend(left_in_shell(job));
+    }
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
     if let Some(slurm) = &job.tidegate.slurm {
         if job.code.is_some() && (slurm.chdir.is_some() || slurm.output.is_some()) {
@@ -102,6 +112,29 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
         )
     };
     names.filter(is_missing).collect::<BTreeSet<_>>().into_iter().map(warning).collect()
+}
+
+/// Settings of well-known libraries that the command would have in this shell.
+fn left_in_shell(job: &CommandJob) -> Option<String> {
+    let stays_behind = |name: &&str| {
+        std::env::var_os(name).is_some_and(|value| !value.is_empty())
+            && !job.environment_variables.contains_key(*name)
+            && !job.command.contains(&format!("{name}="))
+    };
+    let names: Vec<&str> = LIBRARY_SECRETS.into_iter().chain(LIBRARY_SETTINGS).filter(stays_behind).collect();
+    let option = |name: &&str| {
+        if LIBRARY_SECRETS.contains(name) {
+            format!("--env '{name}=${{{{secrets.{}}}}}'", name.to_lowercase())
+        } else {
+            format!("--env {name}")
+        }
+    };
+    let secrets = if LIBRARY_SECRETS.contains(names.first()?) { "; `tidegate secret set NAME` stores a secret" } else { "" };
+    Some(format!(
+        "the job does not take {} from this shell; if the run needs that, submit it with `{}`{secrets}",
+        names.join(", "),
+        names.iter().map(option).collect::<Vec<_>>().join(" ")
+    ))
 }
 
 /// A word of a typed command that only a shell would understand, if none gets it.
