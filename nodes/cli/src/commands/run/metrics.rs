@@ -9,12 +9,18 @@ use crate::table::{MIN_CELL, count, size, table};
 use clap::Args;
 use serde::Serialize;
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
-use tidegate_client::Client;
+use tidegate_client::{Client, TrackedSelection};
 use tidegate_scheduler::sorting::CompactSort;
 
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// `run show` has this many metrics, and this many parameters.
 const SHOWN: usize = 20;
+/// A run's parameters are compared with those of this many of the newest runs of its experiment.
+const COMPARED_RUNS: usize = 50;
+/// The endings of the parameters that people look for first.
+const USUAL_PARAMETERS: [&str; 10] = [
+    "learning_rate", "lr", "batch_size", "epochs", "max_steps", "optim", "optimizer", "weight_decay", "seed", "name_or_path",
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct RunMetricsArgs {
@@ -68,7 +74,7 @@ impl RunMetricsArgs {
         let mut items = Vec::new();
         for it in runs {
             if format == OutputFormat::Table {
-                let charts = charts(client, &it.run, usize::MAX)?;
+                let charts = charts(client, &it.run, curves(&it.run))?;
                 output::line(&format!("{}\n{charts}\n", one_line(&it.title())))?;
                 continue;
             }
@@ -122,7 +128,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
     };
     let mut text = String::new();
     if !run.params.is_empty() {
-        let rows = run.params.iter().take(SHOWN).map(|(key, value)| [key.clone(), value.clone()]);
+        let rows = telling_parameters(client, run)?;
         text += &format!(
             "\n\n{}{}",
             table(["PARAMETER", "VALUE"], rows),
@@ -130,8 +136,10 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
         );
     }
     if !run.metrics.is_empty() {
-        text +=
-            &format!("\n\n{}{}", charts(client, run, SHOWN)?, more(run.metrics.len(), "metric", "metrics"));
+        let mut curves = fold_twins(client, run, curves(run))?;
+        let rest = more(curves.len(), "metric", "metrics");
+        curves.truncate(SHOWN);
+        text += &format!("\n\n{}{rest}", charts(client, run, curves)?);
     }
     let folders = if run.tags.is_empty() { Vec::new() } else { client.artifact_folders(&run.id, false)? };
     if !folders.is_empty() {
@@ -143,22 +151,88 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
     Ok(text)
 }
 
-fn charts(client: &Client, run: &TrackedRun, most: usize) -> Result<String, CliError> {
-    // Curves come before single values and before MLflow's figures of the machine.
-    let mut metrics: Vec<_> = run.metrics.iter().collect();
-    metrics.compact_sort_by_key(|(key, all)| (key.starts_with("system/"), all.count == 1));
+/// If not all parameters fit, those come first in which other runs of the experiment differ, and then the usual ones.
+fn telling_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
+    let mut rows: Vec<_> = run.params.iter().map(|(key, value)| [key.clone(), value.clone()]).collect();
+    if rows.len() > SHOWN {
+        let experiment = TrackedSelection { experiment: Some(run.experiment.clone()), ..TrackedSelection::default() };
+        let others = client.tracked_runs(&experiment, COMPARED_RUNS, None)?.items;
+        rows.compact_sort_by_key(|[key, _]| !USUAL_PARAMETERS.iter().any(|usual| ends_with_words(key, usual)));
+        rows.compact_sort_by_key(|[key, value]| {
+            others.iter().filter_map(|other| other.params.get(key)).all(|other| other == value)
+        });
+        rows.truncate(SHOWN);
+    }
+    Ok(rows)
+}
+
+/// Whether `name` ends with the words of `ending`, whatever separates them.
+fn ends_with_words(name: &str, ending: &str) -> bool {
+    const SEPARATORS: [char; 4] = ['/', '_', '.', '-'];
+    let mut words = name.rsplit(SEPARATORS);
+    ending.rsplit(SEPARATORS).all(|word| words.next() == Some(word))
+}
+
+/// A row of the table of metrics.
+struct ShownCurve<'a> {
+    key: &'a str,
+    title: String,
+    summary: MetricSummary,
+}
+
+impl ShownCurve<'_> {
+    /// No terminal cuts a chart of this many values.
+    fn values(&self, client: &Client, run: &TrackedRun) -> Result<Vec<f64>, CliError> {
+        if self.summary.count == 1 {
+            return Ok(vec![self.summary.last.0]);
+        }
+        let points = client.metric_points(&run.id, self.key, Some(MIN_CELL))?;
+        Ok(points.iter().map(|point| point.value.0).collect())
+    }
+
+    /// Whether both are one curve from two reporters, such as `loss` by MLflow and `train/loss` by TensorBoard.
+    fn is_twin(&self, other: &Self, client: &Client, run: &TrackedRun) -> Result<bool, CliError> {
+        // Event files have single precision.
+        let coarse = |value: f64| (value as f32).to_bits();
+        let outline = |summary: MetricSummary| (summary.step, summary.count, coarse(summary.last.0));
+        let is_named_alike = ends_with_words(self.key, other.key) || ends_with_words(other.key, self.key);
+        if !is_named_alike || outline(self.summary) != outline(other.summary) {
+            return Ok(false);
+        }
+        let own = self.values(client, run)?.into_iter().map(coarse);
+        Ok(own.eq(other.values(client, run)?.into_iter().map(coarse)))
+    }
+}
+
+/// Curves come before single values and before MLflow's figures of the machine.
+fn curves(run: &TrackedRun) -> Vec<ShownCurve<'_>> {
+    let all = run.metrics.iter().map(|(key, &summary)| ShownCurve { key, title: key.clone(), summary });
+    let mut curves: Vec<_> = all.collect();
+    curves.compact_sort_by_key(|curve| (curve.key.starts_with("system/"), curve.summary.count == 1));
+    curves
+}
+
+/// Gives the twins of the curves that `run show` has no rows of their own.
+fn fold_twins<'a>(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'a>>) -> Result<Vec<ShownCurve<'a>>, CliError> {
+    let mut rows: Vec<ShownCurve<'a>> = Vec::new();
+    'curves: for curve in curves {
+        for row in rows.iter_mut().take(SHOWN) {
+            if row.is_twin(&curve, client, run)? {
+                row.title = format!("{} = {}", row.title, curve.key);
+                continue 'curves;
+            }
+        }
+        rows.push(curve);
+    }
+    Ok(rows)
+}
+
+fn charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>) -> Result<String, CliError> {
     let mut rows = Vec::new();
-    for (key, &MetricSummary { last, min, max, step, count }) in metrics.into_iter().take(most) {
-        let values: Vec<f64> = match count {
-            1 => vec![last.0],
-            // No terminal cuts a chart of this width.
-            _ => client
-                .metric_points(&run.id, key, Some(MIN_CELL))?
-                .iter()
-                .map(|point| point.value.0)
-                .collect(),
-        };
-        rows.push([key.clone(), rounded(last), rounded(min), rounded(max), step.to_string(), chart(&values)]);
+    for curve in curves {
+        let MetricSummary { last, min, max, step, .. } = curve.summary;
+        let history = chart(&curve.values(client, run)?);
+        rows.push([curve.title, rounded(last), rounded(min), rounded(max), step.to_string(), history]);
     }
     Ok(table(["METRIC", "LAST", "MIN", "MAX", "STEP", "HISTORY"], rows))
 }
