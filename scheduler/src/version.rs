@@ -112,6 +112,9 @@ pub const DRAIN_DEADLINES: u32 = 3;
 pub const REFUSED_STARTS: u32 = 3;
 /// From this version on the log carries metrics, parameters and tags to history.
 pub const TRACKING: u32 = 3;
+/// From this version on a job logs to its owner's ended jobs, points without steps add up over attempts, and the results of a
+/// registered model outlast their job.
+pub const LASTING_RESULTS: u32 = 4;
 
 /// From this version on runs have children.
 pub const TREES: u32 = 3;

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod clients;
+mod results;
 
 use std::{
     fs::{self, OpenOptions},

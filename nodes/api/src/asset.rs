@@ -49,6 +49,9 @@ pub struct AssetView {
     /// The server had no files at the source of this version of a model.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_files: bool,
+    /// It is a prompt, which MLflow stores as a model without files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_prompt: bool,
 }
 
 /// A version to add.

@@ -42,6 +42,8 @@ use tidegate_os::locked;
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
 const FAILED_OWN: &str = "the script has ended its first MLflow run as FAILED, but that run is the job's own and has the job's state; \
                           to give each trial its own, nest them in one run";
+const DROPPED_TRACES: &str = "the run's MLflow traces were dropped, because Tidegate stores none; an evaluation keeps its metrics, \
+                              but not the scores of single rows";
 
 pub(crate) struct RunApi {
     node: WorkerFolder,
@@ -106,6 +108,7 @@ impl RunApi {
         if let Some(log) = log {
             notes.extend(log.finish().await);
             notes.extend(locked(&log.runs).went_on_after_failure.then(|| FAILED_OWN.to_owned()));
+            notes.extend(locked(&log.runs).has_sent_trace.then(|| DROPPED_TRACES.to_owned()));
         }
         notes
     }

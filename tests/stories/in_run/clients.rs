@@ -218,3 +218,17 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
     assert!(!told.contains("the command in run"), "{told}");
     seen.map(drop)
 }
+
+#[test]
+fn an_evaluation_ends_without_its_traces_and_a_prompt_is_listed_as_one() -> Result<()> {
+    let Some(python) = tool_in("mlflow3", "an_evaluation_ends", "python")? else { return Ok(()) };
+    let cluster = TestCluster::up()?;
+    let job = job(cluster.home().path(), &python, "evaluate.py", json!({}))?;
+    cluster.tidegate(["submit", &job, "--name", "judge", "--stream"])?.succeeded()?;
+    assert_eq!(values(&cluster.caller()?, "judge")?["exact/mean"], json!([0.5]));
+    let shown = cluster.tidegate(["run", "show", "judge"])?.succeeded()?;
+    ensure!(shown.stdout.contains("traces were dropped"), "{shown}");
+    let listed = cluster.tidegate(["model", "list"])?.succeeded()?;
+    ensure!(listed.stdout.trim_end().ends_with("prompt"), "{listed}");
+    Ok(())
+}

@@ -14,6 +14,8 @@ use tidegate_spec::{DataKind, DataPath, ModelChoice};
 pub const ALIAS: &str = "alias.";
 /// Begins the key of a tag.
 pub const TAG: &str = "tag.";
+/// MLflow stores a prompt as a model with this tag.
+pub const PROMPT: &str = "mlflow.prompt.is_prompt";
 pub const STAGE: &str = "stage";
 pub const DESCRIPTION: &str = "description";
 /// The stages of MLflow. A version without the label is in the first.
@@ -65,6 +67,11 @@ fn wrong(key: &str, why: String) -> AdmissionError {
 /// The labels whose keys begin with `prefix`, without it.
 pub fn labels_below<'a>(labels: &'a Labels, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     labels.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
+}
+
+/// Whether these are the labels of a prompt, or of one of its versions.
+pub fn is_prompt(labels: &Labels) -> bool {
+    labels.get(&format!("{TAG}{PROMPT}")).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// The stage that a version is in.

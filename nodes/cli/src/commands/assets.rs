@@ -102,12 +102,16 @@ pub(crate) struct AssetShowArgs {
 
 impl AssetShowArgs {
     fn run(&self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let found = client.asset(kind, &self.asset.name, self.asset.version.as_deref().unwrap_or(LATEST))?;
+        let mut found =
+            client.asset(kind, &self.asset.name, self.asset.version.as_deref().unwrap_or(LATEST))?;
         if format != OutputFormat::Table {
             return format.print(&found, |_| String::new());
         }
-        if let Some(why) = model::lacks_files(&found).filter(|_| kind == AssetKind::MODEL) {
-            note(why);
+        if kind == AssetKind::MODEL {
+            if let Some(why) = model::lacks_files(&found) {
+                note(why);
+            }
+            model::add_results(client, &mut found)?;
         }
         // As in a file for `apply`.
         let mut file = json!({"name": found.name, "version": found.version});

@@ -14,7 +14,7 @@ mod metrics;
 pub(super) mod names;
 mod open;
 mod retry;
-mod show;
+pub(crate) mod show;
 pub(super) mod tracked;
 mod tree;
 mod trials;

@@ -96,7 +96,7 @@ async fn put(
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
-    let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    let labels = models::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
@@ -129,7 +129,7 @@ async fn dry_run(
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
-    let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    let labels = models::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let trial = app.try_out(&caller, command(asset.clone(), change)).await?;
@@ -241,6 +241,7 @@ fn view(assets: &Assets, key: &AssetKey, asset: &Asset, version: &AssetVersion) 
         description: None,
         author: version.author(kind).map(str::to_owned),
         owner: assets.owner(key).map(str::to_owned),
+        is_prompt: is_model && model::is_prompt(&version.labels),
         lacks_files: is_model && model::stored(version).is_ok_and(|it| it.path.is_none()),
     }
 }

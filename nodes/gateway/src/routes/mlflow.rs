@@ -15,6 +15,7 @@ mod logged_models;
 mod logging;
 mod registry;
 pub(crate) mod runs;
+mod traces;
 
 use super::table::{Dialect, Route};
 use crate::guard::RouteNeed;
@@ -41,6 +42,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         logged_models::routes(),
         artifacts::routes(),
         registry::routes(),
+        traces::routes(),
         vec![route(Method::POST, "/graphql", AccessRole::Reader, graphql::answer)],
         vec![open("/health", "OK"), open("/version", VERSION)],
     ]

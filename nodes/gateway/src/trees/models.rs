@@ -42,7 +42,7 @@ pub(super) async fn register(
         let version = data::register_output(app, &caller, &key, put, tree).await?;
         return Ok(format!("registered as data {}:{version}", wanted.name));
     }
-    models::complete(app, &caller, &key, &mut put).await?;
+    models::complete(app, &caller, &key, &mut put, SubmitPurpose::Run).await?;
     // That is the folder of the first instance alone.
     if let Some(tree) = tree {
         put.definition["path"] = format!("tree:{tree}").into();

@@ -125,7 +125,7 @@ async fn register(
         return data::register_output(app, caller, &key, put, tree).await.map(drop);
     }
     let key = AssetKey::new(workspace, AssetKind::MODEL, asset);
-    models::complete(app, caller, &key, &mut put).await?;
+    models::complete(app, caller, &key, &mut put, SubmitPurpose::Run).await?;
     // That is the folder of the first instance alone.
     if let Some(tree) = tree {
         put.definition["path"] = format!("tree:{tree}").into();

@@ -33,7 +33,8 @@ impl StopRole {
     fn of(pid: i32) -> Self {
         let image = ProcessImage::of(pid);
         let reads_pipe = || {
-            fs::read_link(format!("/proc/{pid}/fd/0")).is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
+            fs::read_link(format!("/proc/{pid}/fd/0"))
+                .is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
         };
         match image.name.as_str() {
             "timeout" => Self::Follower,
@@ -66,7 +67,10 @@ fn is_worker(image: &ProcessImage) -> bool {
 /// `pt_elastic` is the name that `torchrun` takes, also within `accelerate launch`.
 fn is_launcher(image: &ProcessImage) -> bool {
     ["pt_elastic", "torchrun", "uv"].contains(&image.name.as_str())
-        || matches!((image.word(1), image.word(2)), ("-m", "torch.distributed.run" | "torch.distributed.launch"))
+        || matches!(
+            (image.word(1), image.word(2)),
+            ("-m", "torch.distributed.run" | "torch.distributed.launch")
+        )
 }
 
 /// A process that gets SIGTERM `delay` after some others have ended.
@@ -88,7 +92,8 @@ type StopRoles = HashMap<i32, (ProcfsProcess, StopRole)>;
 impl StopOrder {
     pub(super) fn of(pids: &[Pid]) -> Self {
         let found = pids.iter().filter_map(|pid| procfs::process(pid.as_raw_nonzero().get()));
-        let roles: StopRoles = found.map(|process| (process.pid, (process, StopRole::of(process.pid)))).collect();
+        let roles: StopRoles =
+            found.map(|process| (process.pid, (process, StopRole::of(process.pid)))).collect();
         let mut order = Self::default();
         for pid in pids {
             match roles.get(&pid.as_raw_nonzero().get()) {
@@ -110,7 +115,8 @@ fn deferred(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option
     if role != StopRole::Launcher {
         return None;
     }
-    let after: Vec<_> = roles.values().map(|(other, _)| *other).filter(|other| other.parent == process.pid).collect();
+    let after: Vec<_> =
+        roles.values().map(|(other, _)| *other).filter(|other| other.parent == process.pid).collect();
     (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY })
 }
 

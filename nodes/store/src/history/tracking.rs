@@ -10,6 +10,7 @@ mod order;
 mod points;
 mod read;
 mod request;
+mod retention;
 mod search;
 mod values;
 mod write;
@@ -24,10 +25,11 @@ pub use points::{LoggedPoint, PointSummary};
 pub use request::{
     NewItem, TextValue, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict,
 };
+pub(super) use retention::forget_job;
 pub use search::{RUN_SCHEMA, RUN_STATES, RunScope};
 pub use values::{ItemValues, RUN_NAME_TAG, StoredFile, ValueKind};
 pub use write::ATTEMPT_TAG;
-pub(super) use write::{copy_job, forget_job, write_batch};
+pub(super) use write::{copy_job, write_batch};
 
 use super::RunHistory;
 

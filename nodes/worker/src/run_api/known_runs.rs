@@ -38,6 +38,8 @@ pub(super) struct KnownRuns {
     has_failed_own: bool,
     /// It has started another run after that, so the job's state may hide the failure.
     pub(super) went_on_after_failure: bool,
+    /// It has sent a trace, which no controller stores.
+    pub(super) has_sent_trace: bool,
 }
 
 #[derive(Default)]
@@ -61,6 +63,7 @@ impl KnownRuns {
             runs: HashMap::new(),
             has_failed_own: false,
             went_on_after_failure: false,
+            has_sent_trace: false,
         }
     }
 

@@ -83,6 +83,9 @@ async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>,
     {
         return Ok(respond(get_run(&log, id).await));
     }
+    if request.method() == Method::POST && request.path().ends_with("/mlflow/traces") {
+        locked(&log.runs).has_sent_trace = true;
+    }
     pass_on(&log, &request, body).await.map(stream)
 }
 

@@ -3,6 +3,7 @@
 use super::{AssetFile, NamedVersion};
 use crate::commands::run::download::{list_blob, mark_new_folder};
 use crate::commands::run::names::{NameUse, resolve_tracked_name};
+use crate::commands::run::show::tracked;
 use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -121,11 +122,34 @@ pub(super) fn to_delete(client: &Client, name: &str, version: &str) -> Result<St
 
 /// Says why a version has no files, if MLflow's API has registered it so.
 pub(super) fn lacks_files(view: &AssetView) -> Option<String> {
+    if view.is_prompt {
+        return Some(format!(
+            "{}:{} is a prompt, and has no files; `mlflow.genai.load_prompt` reads it",
+            view.name, view.version
+        ));
+    }
     let source = &view.definition.as_ref().filter(|it| it["path"].is_null())?["lineage"]["source"];
     Some(format!(
         "model {}:{} has no files here: the server had none at {source} when it was registered",
         view.name, view.version
     ))
+}
+
+/// Adds the parameters and the last metrics of its run to the lineage of a version.
+pub(super) fn add_results(client: &Client, view: &mut AssetView) -> Result<(), CliError> {
+    let Some(lineage) = view.definition.as_mut().and_then(|definition| definition.get_mut("lineage")) else {
+        return Ok(());
+    };
+    let Some(id) = lineage["run_id"].as_str() else { return Ok(()) };
+    let Some(run) = tracked(client, id)? else { return Ok(()) };
+    if !run.metrics.is_empty() {
+        lineage["metrics"] =
+            run.metrics.into_iter().map(|(key, summary)| (key, json!(summary.last))).collect();
+    }
+    if !run.params.is_empty() {
+        lineage["params"] = json!(run.params);
+    }
+    Ok(())
 }
 
 impl ModelSubcommand {
@@ -226,7 +250,13 @@ pub(super) fn list(versions: &[AssetView]) -> String {
     let row = |it: &AssetView| {
         let added = it.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
         let (stage, author) = (it.stage.clone().unwrap_or_default(), it.author.clone().unwrap_or_default());
-        let remark = if it.lacks_files { "no files" } else { "" };
+        let remark = if it.is_prompt {
+            "prompt"
+        } else if it.lacks_files {
+            "no files"
+        } else {
+            ""
+        };
         [
             it.name.clone(),
             it.version.clone(),

@@ -56,7 +56,8 @@ impl RunNamesArgs {
                      reused again; to replace them, submit with `--set settings.force_rerun=true`"
                 )),
                 Ok(()) => note(format_args!(
-                    "run {name} is deleted, with its logs and outputs, and all that it has logged"
+                    "run {name} is deleted, with its logs and outputs, and all that it has logged, except for what a \
+                     registered model keeps"
                 )),
                 Err(error)
                     if is_unknown_run(&error)

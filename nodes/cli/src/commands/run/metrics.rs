@@ -19,7 +19,16 @@ const SHOWN: usize = 20;
 const COMPARED_RUNS: usize = 50;
 /// The endings of the parameters that people look for first.
 const USUAL_PARAMETERS: [&str; 10] = [
-    "learning_rate", "lr", "batch_size", "epochs", "max_steps", "optim", "optimizer", "weight_decay", "seed", "name_or_path",
+    "learning_rate",
+    "lr",
+    "batch_size",
+    "epochs",
+    "max_steps",
+    "optim",
+    "optimizer",
+    "weight_decay",
+    "seed",
+    "name_or_path",
 ];
 
 #[derive(Debug, Args)]
@@ -155,9 +164,12 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
 fn telling_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
     let mut rows: Vec<_> = run.params.iter().map(|(key, value)| [key.clone(), value.clone()]).collect();
     if rows.len() > SHOWN {
-        let experiment = TrackedSelection { experiment: Some(run.experiment.clone()), ..TrackedSelection::default() };
+        let experiment =
+            TrackedSelection { experiment: Some(run.experiment.clone()), ..TrackedSelection::default() };
         let others = client.tracked_runs(&experiment, COMPARED_RUNS, None)?.items;
-        rows.compact_sort_by_key(|[key, _]| !USUAL_PARAMETERS.iter().any(|usual| ends_with_words(key, usual)));
+        rows.compact_sort_by_key(|[key, _]| {
+            !USUAL_PARAMETERS.iter().any(|usual| ends_with_words(key, usual))
+        });
         rows.compact_sort_by_key(|[key, value]| {
             others.iter().filter_map(|other| other.params.get(key)).all(|other| other == value)
         });
@@ -213,7 +225,11 @@ fn curves(run: &TrackedRun) -> Vec<ShownCurve<'_>> {
 }
 
 /// Gives the twins of the curves that `run show` has no rows of their own.
-fn fold_twins<'a>(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'a>>) -> Result<Vec<ShownCurve<'a>>, CliError> {
+fn fold_twins<'a>(
+    client: &Client,
+    run: &TrackedRun,
+    curves: Vec<ShownCurve<'a>>,
+) -> Result<Vec<ShownCurve<'a>>, CliError> {
     let mut rows: Vec<ShownCurve<'a>> = Vec::new();
     'curves: for curve in curves {
         for row in rows.iter_mut().take(SHOWN) {

@@ -100,7 +100,7 @@ impl RunShowArgs {
 }
 
 /// `None` if there is no such run, or the server is of an earlier release.
-pub(super) fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
+pub(crate) fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
     match client.tracked_runs_named(&[name]) {
         Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
         runs => Ok(runs?.pop()),

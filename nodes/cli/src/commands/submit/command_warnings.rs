@@ -14,8 +14,13 @@ const OF_EVERY_RUN: &str = "PATH HOME USER LANG SHELL PWD OLDPWD TMPDIR HOSTNAME
 const LIBRARY_SECRETS: [&str; 2] = [env_vars::HF_TOKEN, env_vars::WANDB_API_KEY];
 /// Other settings of those libraries.
 const LIBRARY_SETTINGS: [&str; 7] = [
-    env_vars::HF_HOME, env_vars::HF_HUB_CACHE, env_vars::HF_ENDPOINT, env_vars::WANDB_BASE_URL, env_vars::WANDB_ENTITY,
-    env_vars::WANDB_PROJECT, env_vars::WANDB_MODE,
+    env_vars::HF_HOME,
+    env_vars::HF_HUB_CACHE,
+    env_vars::HF_ENDPOINT,
+    env_vars::WANDB_BASE_URL,
+    env_vars::WANDB_ENTITY,
+    env_vars::WANDB_PROJECT,
+    env_vars::WANDB_MODE,
 ];
 /// Only the first words of a command are taken for scripts.
 const MAX_SCRIPTS: usize = 20;
@@ -129,7 +134,11 @@ fn left_in_shell(job: &CommandJob) -> Option<String> {
             format!("--env {name}")
         }
     };
-    let secrets = if LIBRARY_SECRETS.contains(names.first()?) { "; `tidegate secret set NAME` stores a secret" } else { "" };
+    let secrets = if LIBRARY_SECRETS.contains(names.first()?) {
+        "; `tidegate secret set NAME` stores a secret"
+    } else {
+        ""
+    };
     Some(format!(
         "the job does not take {} from this shell; if the run needs that, submit it with `{}`{secrets}",
         names.join(", "),

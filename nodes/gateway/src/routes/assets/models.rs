@@ -13,6 +13,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use tidegate_admission::SubmitPurpose;
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
 use tidegate_api::{AssetPut, AssetView, ModelChange};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -27,6 +28,7 @@ pub(crate) async fn complete(
     caller: &Caller,
     asset: &AssetKey,
     wanted: &mut AssetPut,
+    purpose: SubmitPurpose,
 ) -> ApiResult<LabelChanges> {
     if asset.kind != AssetKind::MODEL {
         return Ok(LabelChanges::new());
@@ -52,6 +54,9 @@ pub(crate) async fn complete(
     let labels = labels(ModelChange { stage, description, tags: tags.collect(), ..ModelChange::default() })?;
     let filled = source::fill(app, caller, &asset.workspace, &mut definition).await;
     filled.map_err(|problem| problem.at("definition.path"))?;
+    if matches!(purpose, SubmitPurpose::Run) {
+        source::keep_results(app, caller, &asset.workspace, &definition).await?;
+    }
     wanted.definition = serde_json::to_value(definition).map_err(internal)?;
     Ok(labels)
 }

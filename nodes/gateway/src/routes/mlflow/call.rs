@@ -17,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use serde_json::{Map, Value, json};
 use std::ops::Deref;
 use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::version::LASTING_RESULTS;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
     ItemKind, ItemValues, TrackedItem, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest,
@@ -150,13 +151,15 @@ pub(crate) async fn track(
 ) -> ApiResult<String> {
     let (user, attempt) = (caller.user().to_owned(), caller.attempt());
     let is_operator = app.controller.users().role(&user, Some(workspace)) >= Some(AccessRole::Operator);
-    let job_owner = match job_of_run_id(&key) {
-        Some((job, _)) => Some(app.read(move |core| core.state().owner(job).to_owned()).await?),
-        None => None,
-    };
+    let job = job_of_run_id(&key);
+    let read = app
+        .read(move |core| (job.map(|(job, _)| core.state().owner(job).to_owned()), core.state().version()));
+    let (job_owner, version) = read.await?;
+    let version = (version >= LASTING_RESULTS).then_some(version);
     let from = caller.requester().map(|requester| requester.from).unwrap_or_default();
     let author = TrackingAuthor { user, from, is_operator, attempt };
-    let request = TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change };
+    let request =
+        TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change, version };
     Ok(app.controller.track(&request).await?)
 }
 

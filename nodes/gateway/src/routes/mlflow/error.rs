@@ -46,7 +46,7 @@ impl From<TrackingRefusal> for ApiError {
             Deleted(..) | ParamChanged { .. } | FileOrFolder(..) | ModelsFull => invalid(message),
             NameTaken(_) => exists(message),
             NotYours(..) => {
-                denied(format!("{message} A job may not change the run of another job; start a new run."))
+                denied(format!("{message} A job may log to another job of its owner once that has ended."))
             }
         }
     }

@@ -9,13 +9,14 @@ use super::error::{exists, invalid, missing};
 use super::{Route, check, route};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, ApiResult, internal};
+use crate::routes::assets::models::source::keep_results;
 use crate::routes::assets::models::{check_alias, known_stage, move_alias};
 use crate::routes::assets::{added, command, owners};
 use actix_web::http::Method;
 use actix_web::http::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, PROMPT, STAGE, STAGES, TAG, is_prompt};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::AssetPut;
 use tidegate_scheduler::Outcome;
@@ -27,8 +28,6 @@ use tidegate_spec::ModelChoice;
 
 /// How long a change whose fate is not known is sent again. Clients wait for two minutes.
 const PATIENCE: Duration = Duration::from_secs(100);
-/// Prompts are models with this tag.
-const PROMPT: &str = "mlflow.prompt.is_prompt";
 /// The tags that are the content of a prompt's version.
 const PROMPT_CONTENT: [&str; 4] =
     [PROMPT, "mlflow.prompt.text", "_mlflow_prompt_type", "_mlflow_prompt_response_format"];
@@ -201,10 +200,6 @@ fn label(version: Option<String>, key: String, value: Option<String>) -> AssetCh
     AssetChange::Label { version, labels: [(key, value)].into() }
 }
 
-fn is_prompt(labels: &Labels) -> bool {
-    labels.get(&format!("{TAG}{PROMPT}")).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-}
-
 async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, labels) = (call.model_name("name")?, call.model_labels()?);
     let is_new_prompt = is_prompt(&labels);
@@ -322,8 +317,9 @@ async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 
 async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, labels) = (call.model_name("name")?, call.model_labels()?);
-    let definition =
-        serde_json::to_value(source::definition(&call, is_prompt(&labels)).await?).map_err(internal)?;
+    let definition = source::definition(&call, is_prompt(&labels)).await?;
+    keep_results(&call.app, &call.caller, &call.workspace, &definition).await?;
+    let definition = serde_json::to_value(definition).map_err(internal)?;
     let (user, wanted) = (call.caller.user(), AssetPut { version: None, definition });
     let admitted =
         call.app.admission.admit_asset(user, &AdmittedKind::MODEL, wanted, SubmitPurpose::Run).await?;

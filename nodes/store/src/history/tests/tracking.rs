@@ -1,5 +1,7 @@
 //! Tests of metrics, parameters and files of tracked runs.
 
+use tidegate_scheduler::version::LASTING_RESULTS;
+
 use super::*;
 use crate::tracking::{
     ItemKind, ItemValues, LoggedPoint, NewItem, StoredFile, TrackedItem, TrackingAuthor, TrackingChange,
@@ -14,7 +16,18 @@ impl HistoryFixture {
         key: &str,
         change: TrackingChange,
     ) -> TrackingVerdict {
-        let author = TrackingAuthor { user: "ann".into(), from: String::new(), is_operator: false, attempt };
+        self.track_as(("ann", Some(LASTING_RESULTS)), attempt, kind, key, change)
+    }
+
+    fn track_as(
+        &mut self,
+        (user, version): (&str, Option<u32>),
+        attempt: Option<Fence>,
+        kind: ItemKind,
+        key: &str,
+        change: TrackingChange,
+    ) -> TrackingVerdict {
+        let author = TrackingAuthor { user: user.into(), from: String::new(), is_operator: false, attempt };
         let request = TrackingRequest {
             workspace: "default".into(),
             author,
@@ -22,6 +35,7 @@ impl HistoryFixture {
             key: key.into(),
             job_owner: None,
             change,
+            version,
         };
         let batch = self.history().begin_batch(7, [request.encode().as_slice()].into_iter());
         self.apply(vec![client(ClientCommand::Track(batch))]);
@@ -123,4 +137,71 @@ fn copies_and_blob_roots_cover_tracked_runs_until_their_job_is_deleted() {
             run: "train".into(),
         })]);
     }
+}
+
+fn loss(step: i64, value: f64) -> TrackingChange {
+    let points = vec![LoggedPoint { step, time: 2, value }];
+    TrackingChange::Log { metrics: vec![("loss".into(), points)], texts: Vec::new() }
+}
+
+#[test]
+fn a_job_logs_to_an_ended_job_of_its_owner_but_cannot_delete_it() {
+    let mut fixture = HistoryFixture::new();
+    let (_, training, id) = fixture.running("train");
+    fixture.log(training, &id, "0.1", &[(1, 9.0)]).unwrap();
+    fixture.end(training, End::Exited { code: 0 });
+    let (_, later, _) = fixture.running("later");
+    for (author, change) in [
+        (("bob", Some(LASTING_RESULTS)), loss(2, 1.0)),
+        (("ann", None), loss(2, 1.0)),
+        (("ann", Some(LASTING_RESULTS)), TrackingChange::Purge),
+    ] {
+        let verdict = fixture.track_as(author, Some(later), ItemKind::Run, &id, change);
+        assert!(matches!(verdict, Err(TrackingRefusal::NotYours(..))), "{author:?}");
+    }
+    fixture.log(later, &id, "0.1", &[(2, 8.0)]).unwrap();
+    assert_eq!(fixture.tracked(&id).1.metrics[0].1.count, 2);
+}
+
+#[test]
+fn points_of_attempts_add_up_until_one_has_a_step() {
+    for (version, counts) in [(Some(LASTING_RESULTS), [4, 5, 3]), (None, [1, 2, 3])] {
+        let mut fixture = HistoryFixture::new();
+        let (run, first, id) = fixture.running("train");
+        fixture.log(first, &id, "0.1", &[(0, 0.5), (0, 0.9), (0, 0.7)]).unwrap();
+        fixture.end(first, End::Exited { code: 1 });
+        fixture.retry("train", None);
+        let second = fixture.start(run, 0);
+        for (change, count) in [loss(0, 0.6), loss(0, 0.4), loss(1, 0.3)].into_iter().zip(counts) {
+            fixture.track_as(("ann", version), Some(second), ItemKind::Run, &id, change).unwrap();
+            let (item, values) = fixture.tracked(&id);
+            assert_eq!(values.metrics[0].1.count, count);
+            assert_eq!(fixture.history().points(&item, "loss", false).unwrap().len() as u64, count);
+        }
+    }
+}
+
+#[test]
+fn a_kept_run_outlasts_its_job_without_its_files_also_in_a_copy() {
+    let mut fixture = HistoryFixture::new();
+    let (_, attempt, id) = fixture.running("train");
+    fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
+    let file = StoredFile { path: "weights".into(), digest: Digest::of(b"w"), size: 1 };
+    for change in [TrackingChange::PutFile(file.clone()), TrackingChange::Keep] {
+        fixture.track(Some(attempt), ItemKind::Run, &id, change).unwrap();
+    }
+    fixture.end(attempt, End::Exited { code: 0 });
+    let (before, values) = fixture.tracked(&id);
+    let folder = TempDir::new().unwrap();
+    let copy = open(folder.path());
+    copy.import(&fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap()).unwrap();
+
+    fixture
+        .apply(vec![client(ClientCommand::DeleteRun { workspace: "default".into(), run: "train".into() })]);
+    copy.import(&fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap()).unwrap();
+    let mut expected = before;
+    expected.job = None;
+    assert_eq!(copy.tracked("default", ItemKind::Run, &id).unwrap().as_ref(), Some(&expected));
+    assert_eq!(fixture.tracked(&id), (expected, values));
+    assert!(!copy.referenced().unwrap().contains(&file.digest));
 }

@@ -15,6 +15,9 @@ const POINT_BYTES: usize = 24;
 /// New points join the newest row until it has this many bytes. Each of them rewrites the row.
 const FULL_ROW: usize = 64 * POINT_BYTES;
 
+/// Stands for the step from which an attempt replaces earlier ones, while a metric has no steps. Clients send step 0 then.
+const REPLACES_NOTHING: i64 = i64::MAX;
+
 /// One value of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LoggedPoint {
@@ -56,6 +59,11 @@ pub struct PointSummary {
 }
 
 impl PointSummary {
+    /// Whether the points of all attempts count, because none has a step.
+    pub(super) fn counts_all(&self) -> bool {
+        self.newest.1 == REPLACES_NOTHING && self.last.step == 0
+    }
+
     fn of(point: LoggedPoint) -> PointSummary {
         PointSummary { last: point, min: point.value, max: point.value, count: 1, newest: (0, i64::MIN) }
     }
@@ -105,12 +113,13 @@ pub(super) fn counting(
     Ok(all)
 }
 
-/// Adds points of an attempt in the log entry `index`.
+/// Adds points of an attempt in the log entry `index`. With `adds_stepless`, they replace none while the metric has no steps.
 pub(super) fn add(
     db: &Connection,
     (item, key): (i64, &str),
     (index, attempt): (u64, u32),
     points: &[LoggedPoint],
+    adds_stepless: bool,
 ) -> rusqlite::Result<()> {
     let place = (item, ValueKind::Metric, key);
     let known = values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))?;
@@ -132,6 +141,8 @@ pub(super) fn add(
 
     let before = known.map(|(_, summary)| summary);
     let (latest, from) = before.map_or((0, i64::MIN), |summary| summary.newest);
+    let counted_all = before.is_some_and(|summary| summary.counts_all());
+    let from = if counted_all { 0 } else { from };
     let newest = match attempt.cmp(&latest) {
         _ if attempt == 0 => (latest, from),
         // The first attempt has nothing to replace.
@@ -140,13 +151,28 @@ pub(super) fn add(
         Ordering::Less => (latest, from),
     };
     let only_adds = attempt == 0 || latest == 0 || (attempt == latest && first_step >= from);
-    let summary = if only_adds {
+    let counts_all = adds_stepless
+        && new.iter().all(|point| point.step == 0)
+        && (counted_all || !only_adds && !has_steps(db, item, metric)?);
+    let newest = if counts_all { (newest.0, REPLACES_NOTHING) } else { newest };
+    let earlier_points_stay = if counted_all { counts_all } else { only_adds };
+    let summary = if earlier_points_stay {
         new.into_iter().fold(before, PointSummary::with)
     } else {
-        counting(db, item, metric, false)?.into_iter().map(|(point, _)| point).fold(None, PointSummary::with)
+        counting(db, item, metric, counts_all)?
+            .into_iter()
+            .map(|(point, _)| point)
+            .fold(None, PointSummary::with)
     };
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
     values::put(db, place, (index, 0), packed.as_deref())
+}
+
+fn has_steps(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<bool> {
+    db.prepare_cached(
+        "SELECT 1 FROM tracked_points WHERE item = ?1 AND metric = ?2 AND (first_step != 0 OR last_step != 0)",
+    )?
+    .exists((item, metric))
 }
 
 /// Removes the points of an attempt. Those that they had replaced count again, and those of users stay.

@@ -72,8 +72,11 @@ impl RunHistory {
         with_replaced: bool,
     ) -> Result<Vec<(LoggedPoint, u32)>, HistoryError> {
         let mut all = self.read_at_once(|db| {
-            match values::get(db, (run.id, ValueKind::Metric, key), |row| row.get(2))? {
-                Some(metric) => points::counting(db, run.id, metric, with_replaced),
+            let place = (run.id, ValueKind::Metric, key);
+            match values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))? {
+                Some((metric, summary)) => {
+                    points::counting(db, run.id, metric, with_replaced || summary.counts_all())
+                }
                 None => Ok(Vec::new()),
             }
         })?;

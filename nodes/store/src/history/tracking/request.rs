@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::version::LASTING_RESULTS;
 
 use super::{ItemKind, LoggedPoint, StoredFile, ValueKind};
 
@@ -18,12 +19,19 @@ pub struct TrackingRequest {
     /// The job's owner if the item is a job's own run, which the first request makes. History knows no owners of jobs.
     pub job_owner: Option<String>,
     pub change: TrackingChange,
+    /// The machine version by whose rules it is judged. Absent before [`LASTING_RESULTS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
 impl TrackingRequest {
     /// The request as a part of a batch.
     pub fn encode(&self) -> Vec<u8> {
         tidegate_scheduler::stored::write(self)
+    }
+
+    pub(super) fn has_lasting_results(&self) -> bool {
+        self.version >= Some(LASTING_RESULTS)
     }
 }
 
@@ -72,6 +80,8 @@ pub enum TrackingChange {
     Purge,
     /// Removes the points of a metric that the author's attempt has logged. Its node logs them again under another name.
     Withdraw(String),
+    /// Lets a run or model outlast its job, without its files, because a model is registered from it.
+    Keep,
 }
 
 /// What a client says about a new item.

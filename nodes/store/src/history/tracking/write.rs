@@ -8,13 +8,13 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::stored;
 
 use super::item::{self, job_location};
+use super::retention::{KEPT, purge};
 use super::{
     DEFAULT_EXPERIMENT, ItemKind, JudgedBatch, NewItem, RUN_NAME_TAG, StoredFile, TextValue, TrackedItem,
     TrackedJob, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, audit,
     job_of_run_id, job_run_id, points, values,
 };
 use crate::history::query::integer;
-use crate::history::removed::{self, RemovedRows};
 
 /// The tag in which clients before MLflow 3 look for the models of a run.
 const MODELS_TAG: &str = "mlflow.log-model.history";
@@ -73,13 +73,6 @@ pub(in crate::history) fn write_batch(
     Ok(Some((u64::from_le_bytes(*number), verdicts)))
 }
 
-/// Removes the runs and models of a job.
-pub(in crate::history) fn forget_job(db: &Connection, index: u64, run: RunId) -> rusqlite::Result<()> {
-    let mut query = db.prepare_cached("SELECT id FROM tracked WHERE job = ?1")?;
-    let items: Vec<i64> = query.query_map([run.0], |row| row.get(0))?.collect::<Result<_, _>>()?;
-    items.into_iter().try_for_each(|item| purge(db, index, item))
-}
-
 /// Gives the own run of a job all that was logged to that of `original`. As a copy it is found by searches, and outlasts the original.
 pub(in crate::history) fn copy_job(
     db: &Connection,
@@ -95,7 +88,7 @@ pub(in crate::history) fn copy_job(
     let author =
         TrackingAuthor { user: owner.to_owned(), from: String::new(), is_operator: false, attempt: None };
     let (kind, key, change) = (ItemKind::Run, job_run_id(job, 0), TrackingChange::Open);
-    let request = TrackingRequest { workspace, author, kind, key, job_owner: None, change };
+    let request = TrackingRequest { workspace, author, kind, key, job_owner: None, change, version: None };
     let (index, now) = (event.index, integer(event.wall.0 / 1000));
     let to =
         match (RequestWriter { db, index, now, request: &request, attempt: None }).open(kind, &request.key) {
@@ -106,9 +99,10 @@ pub(in crate::history) fn copy_job(
         };
     db.prepare_cached(
         "INSERT OR IGNORE INTO tracked_values (item, kind, key, attempt, changed, data)
-         SELECT ?2, kind, key, attempt, ?3, data FROM tracked_values WHERE item = ?1 AND data IS NOT NULL ORDER BY id",
+         SELECT ?2, kind, key, attempt, ?3, data FROM tracked_values
+         WHERE item = ?1 AND data IS NOT NULL AND (kind, key) != (?4, ?5) ORDER BY id",
     )?
-    .execute((from, to, index))?;
+    .execute((from, to, index, ValueKind::Attribute as u8, KEPT))?;
     db.prepare_cached(
         "INSERT INTO tracked_points (item, metric, attempt, first_step, last_step, first_time, last_time, changed, data)
          SELECT ?2, new.id, p.attempt, first_step, last_step, first_time, last_time, ?3, p.data FROM tracked_points p
@@ -118,11 +112,6 @@ pub(in crate::history) fn copy_job(
     )?
     .execute((from, to, index))?;
     Ok(())
-}
-
-fn purge(db: &Connection, index: u64, item: i64) -> rusqlite::Result<()> {
-    removed::record(db, index, RunId(item.unsigned_abs()), RemovedRows::Tracked)?;
-    removed::drop_tracked(db, item)
 }
 
 /// The job whose token was used, and the number of its attempt. The instances of a gang share both.
@@ -171,8 +160,9 @@ impl RequestWriter<'_> {
             TrackingChange::Create(_) | TrackingChange::Open => {}
             TrackingChange::Log { metrics, texts } => {
                 self.put_texts(&item, texts)?;
+                let adds_stepless = self.request.has_lasting_results();
                 for (key, points) in metrics {
-                    points::add(self.db, (item.id, key), self.stamp(&item), points)?;
+                    points::add(self.db, (item.id, key), self.stamp(&item), points, adds_stepless)?;
                 }
             }
             TrackingChange::Update { name, status, ended } => self.update(&item, name, status, *ended)?,
@@ -191,6 +181,7 @@ impl RequestWriter<'_> {
                 }
             }
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
+            TrackingChange::Keep => self.put(&item, ValueKind::Attribute, KEPT, Some(b"true"))?,
             TrackingChange::Purge => self.purge_run(&item)?,
             TrackingChange::Withdraw(key) => points::withdraw(self.db, (item.id, key), self.stamp(&item))?,
         }
@@ -199,13 +190,12 @@ impl RequestWriter<'_> {
     }
 
     /// Refuses a change of a deleted item, or of one that is not the author's.
-    fn check(&self, item: &TrackedItem) -> Result<(), TrackingRefusal> {
-        use TrackingChange::{DeleteFiles, DeleteTag, Log, Open, Purge, PutFile, SetDeleted};
+    fn check(&self, item: &TrackedItem) -> Written {
+        use TrackingChange::{DeleteFiles, DeleteTag, Keep, Log, Open, Purge, PutFile, SetDeleted};
         let (author, change) = (&self.request.author, &self.request.change);
         let is_shared = match (item.kind, change) {
-            (_, Open) | (ItemKind::Experiment, Log { .. } | DeleteTag(_) | PutFile(_) | DeleteFiles(_)) => {
-                true
-            }
+            (_, Open | Keep)
+            | (ItemKind::Experiment, Log { .. } | DeleteTag(_) | PutFile(_) | DeleteFiles(_)) => true,
             // Later jobs evaluate and register a model.
             (ItemKind::Model, Log { texts, .. }) => {
                 texts.iter().all(|(kind, key, _)| *kind == ValueKind::ModelMetric || key == VERSIONS_TAG)
@@ -213,18 +203,31 @@ impl RequestWriter<'_> {
             _ => false,
         };
         let is_own = match (&self.attempt, &item.job) {
-            (Some(_), Some(_)) => self.own_attempt(item).is_some(),
+            (Some(_), Some(job)) => self.own_attempt(item).is_some() || self.continues(item, job)?,
             // An experiment has the runs of other jobs.
             (Some(_), None) => item.owner == author.user && item.kind != ItemKind::Experiment,
             (None, _) => item.owner == author.user || author.is_operator,
         };
         if !is_shared && !is_own {
-            return Err(TrackingRefusal::NotYours(item.kind, item.key.clone()));
+            return Err(TrackingRefusal::NotYours(item.kind, item.key.clone()).into());
         }
-        if item.is_deleted && !matches!(change, Open | SetDeleted(_) | Purge | DeleteFiles(_)) {
-            return Err(TrackingRefusal::Deleted(item.kind, item.key.clone()));
+        if item.is_deleted && !matches!(change, Open | Keep | SetDeleted(_) | Purge | DeleteFiles(_)) {
+            return Err(TrackingRefusal::Deleted(item.kind, item.key.clone()).into());
         }
         Ok(())
+    }
+
+    /// Whether the request logs to an ended job of the same user, as a resumed training or an evaluation does.
+    fn continues(&self, item: &TrackedItem, job: &TrackedJob) -> rusqlite::Result<bool> {
+        use TrackingChange::{DeleteTag, Log, NoteModel, PutFile, Update};
+        let TrackingRequest { workspace, author, change, .. } = self.request;
+        let logs = matches!(change, Log { .. } | Update { .. } | DeleteTag(_) | NoteModel(_) | PutFile(_));
+        if !logs || item.owner != author.user || !self.request.has_lasting_results() {
+            return Ok(false);
+        }
+        let own =
+            item::find(self.db, workspace, ItemKind::Run, &job_run_id(job.run, job.element.unwrap_or(0)))?;
+        Ok(own.is_some_and(|own| own.ended.is_some()))
     }
 
     /// The number of the author's attempt, if the item is of the same job.

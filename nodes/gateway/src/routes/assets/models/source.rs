@@ -2,17 +2,19 @@
 
 use crate::app::{App, blocking};
 use crate::caller::Caller;
-use crate::problem::{ApiResult, bad_request, internal, not_found};
+use crate::problem::{ApiResult, bad_request, internal, may_be_done, not_found};
 use crate::routes::assets::data::source::remote_output;
-use crate::routes::mlflow::{artifacts::folder_of, runs};
+use crate::routes::mlflow::{artifacts::folder_of, call::track, runs};
 use crate::routes::runs::outputs;
 use crate::{history_view, live_view};
 use serde_json::Value;
 use tidegate_api::{ModelDefinition, ModelLineage};
+use tidegate_controller::TrackError;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::version::LASTING_RESULTS;
 use tidegate_spec::DataKind;
 use tidegate_store::Digest;
-use tidegate_store::tracking::{job_of_run_id, job_run_id};
+use tidegate_store::tracking::{ItemKind, TrackingChange, job_of_run_id, job_run_id};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
 pub(crate) async fn fill(
@@ -94,6 +96,30 @@ pub(crate) async fn from_artifacts(
     let lineage = lineage_of_job(app, workspace, folder.job).await?;
     let (run_id, model_id) = (folder.run_id, folder.model_id);
     model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });
+    Ok(())
+}
+
+/// Lets the metrics and parameters of a new version outlast its job. This comes first, so that no version is without them.
+pub(crate) async fn keep_results(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    model: &ModelDefinition,
+) -> ApiResult<()> {
+    let Some(lineage) = model.lineage.as_ref().filter(|lineage| lineage.run.is_some()) else { return Ok(()) };
+    if app.read(|core| core.state().version()).await? < LASTING_RESULTS {
+        return Ok(());
+    }
+    for (kind, key) in [(ItemKind::Run, &lineage.run_id), (ItemKind::Model, &lineage.model_id)] {
+        let Some(key) = key.clone() else { continue };
+        match track(app, caller, workspace, (kind, key), TrackingChange::Keep).await {
+            // No version was added yet, so the client may safely repeat its request.
+            Err(problem) if may_be_done(&problem) => return Err(TrackError::Lagging.into()),
+            // The copy of a version may name a run that was deleted for good.
+            Err(problem) if problem.status != 404 => return Err(problem),
+            _ => {}
+        }
+    }
     Ok(())
 }
 
