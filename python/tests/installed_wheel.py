@@ -29,4 +29,5 @@ def test_the_package_finds_its_program_and_the_first_example_runs(way, tmp_path)
 
     assert Path(printed("-c", "import tidegate; print(tidegate.program())").strip()).is_relative_to(tmp_path)
     assert printed("-m", "tidegate", "--version").startswith("tidegate ")
-    assert printed("-c", blocks("python.md", "python")[0]).strip() == blocks("python.md", "printed")[0].strip()
+    page = "guides/python.md"
+    assert printed("-c", blocks(page, "python")[0]).strip() == blocks(page, "printed")[0].strip()

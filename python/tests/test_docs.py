@@ -6,7 +6,7 @@ import sys
 import pytest
 from conftest import blocks
 
-PAGES = ["python.md", "functions.md", "python-pipelines.md"]
+PAGES = ["guides/python.md", "guides/functions.md", "guides/python-pipelines.md"]
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -110,17 +110,43 @@ fn follow(cluster: &TestCluster, page: &str, text: &str) -> Result<()> {
 #[test]
 fn readme() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let text = &fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))?;
+    let text = &read("README.md")?;
     follow(&cluster, "README.md", text)?;
+    follow(&cluster, "README.md", text).context("the second time in the same folder")
+}
+
+const TUTORIAL: &str = "docs/start/tutorial.md";
+
+#[test]
+fn tutorial() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    follow(&cluster, TUTORIAL, &read(TUTORIAL)?)?;
     let folder = cluster.home().path().join("reader/line");
     let mut at_home = cluster.home().command("python3".as_ref());
     let at_home = at_home.current_dir(&folder).args(["train.py", "0.1"]).output()?;
     assert_eq!(at_home.stdout, b"loss 0.2005 at rate 0.1\n", "{at_home:?}");
     assert_eq!(
-        fs::read(folder.join("outputs/model.txt"))?,
-        fs::read(folder.join("first/outputs/model.txt"))?
+        fs::read(folder.join("outputs/model.json"))?,
+        fs::read(folder.join("first/outputs/model.json"))?
     );
-    follow(&cluster, "README.md", text).context("the second time in the same folder")
+    Ok(())
+}
+
+/// The pages below a directory of the repository that have commands to run or files to check.
+fn pages_with_commands(directory: &str) -> Result<Vec<String>> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(directory))? {
+        let entry = entry?;
+        let path = format!("{directory}/{}", entry.file_name().display());
+        if entry.file_type()?.is_dir() {
+            pages.extend(pages_with_commands(&path)?);
+        } else if entry.path().extension().is_some_and(|extension| extension == "md")
+            && script(&read(&path)?).lines().skip(1).any(|line| !line.is_empty())
+        {
+            pages.push(path);
+        }
+    }
+    Ok(pages)
 }
 
 /// Compares the blocks of `output` with what the commands have said.
@@ -146,65 +172,68 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tried() -> Result<()> {
-            let pages = [$($page,)* clients::AZURE, clients::EC2];
-            for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"))? {
-                let page = format!("docs/{}", entry?.file_name().display());
-                let is_page = page.ends_with(".md");
-                assert!(!is_page || pages.contains(&page.as_str()), "{page} has no test here");
-            }
+            let tried = [$($page,)* TUTORIAL, clients::AZURE, clients::EC2];
+            let mut untried = pages_with_commands("docs")?;
+            untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));
+            assert!(untried.is_empty(), "these pages have no test here: {untried:?}");
             Ok(())
         }
     };
 }
 
 pages! {
-    automl: "docs/automl.md",
+    guides_batch_scoring: "docs/guides/batch-scoring.md",
+    guides_checkpoints: "docs/guides/checkpoints.md",
+    guides_data: "docs/guides/data.md",
+    guides_distributed: "docs/guides/distributed.md",
+    guides_endpoints: "docs/guides/endpoints.md",
+    guides_environments: "docs/guides/environments.md",
+    guides_interactive: "docs/guides/interactive.md",
+    guides_metrics: "docs/guides/metrics.md",
+    guides_models: "docs/guides/models.md",
+    guides_pipelines: "docs/guides/pipelines.md",
+    guides_runs: "docs/guides/runs.md",
+    guides_schedules: "docs/guides/schedules.md",
+    guides_sweeps: "docs/guides/sweeps.md",
+    reference_automl: "docs/reference/automl.md",
+    reference_checkpoints: "docs/reference/checkpoints.md",
+    reference_comparing: "docs/reference/comparing.md",
+    reference_data: "docs/reference/data.md",
+    reference_environments: "docs/reference/environments.md",
+    reference_interactive: "docs/reference/interactive.md",
+    reference_job_files: "docs/reference/job-files.md",
+    reference_local_server: "docs/reference/local-server.md",
+    reference_logging: "docs/reference/logging.md",
+    reference_models: "docs/reference/models.md",
+    reference_mounts: "docs/reference/mounts.md",
+    reference_pipelines: "docs/reference/pipelines.md",
+    reference_spark: "docs/reference/spark.md",
+    reference_submit: "docs/reference/submit.md",
+    reference_sweeps: "docs/reference/sweeps.md",
+    start_install: "docs/start/install.md",
     azure_sdk: "docs/azure-sdk.md",
     backup: "docs/backup.md",
-    batch: "docs/batch.md",
     from_batch_ai: "docs/from-batch-ai.md",
     clouds: "docs/clouds.md",
     kubernetes: "docs/kubernetes.md",
     accelerators: "docs/accelerators.md",
     machines: "docs/machines.md",
-    data: "docs/data.md",
-    models: "docs/models.md",
-    mounts: "docs/mounts.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",
     what_to_buy: "docs/what-to-buy.md",
-    checkpoints: "docs/checkpoints.md",
     cluster: "docs/cluster.md",
-    comparing: "docs/comparing.md",
     controllers: "docs/controllers.md",
-    distributed: "docs/distributed.md",
-    spark: "docs/spark.md",
     embedding: "docs/embedding.md",
-    endpoints: "docs/endpoints.md",
-    environments: "docs/environments.md",
     from_azure_ml: "docs/from-azure-ml.md",
-    functions: "docs/functions.md",
-    into_a_run: "docs/into-a-run.md",
-    job_files: "docs/job-files.md",
-    logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
-    pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
     portal: "docs/portal.md",
     portal_api: "docs/portal-api.md",
-    python: "docs/python.md",
-    python_pipelines: "docs/python-pipelines.md",
     rest: "docs/rest.md",
     clients: "docs/clients.md",
-    schedules: "docs/schedules.md",
-    scoring_scripts: "docs/scoring-scripts.md",
     from_slurm: "docs/from-slurm.md",
     simulator: "docs/simulator.md",
-    steps: "docs/steps.md",
-    sweeps: "docs/sweeps.md",
-    this_machine: "docs/this-machine.md",
-    tracking: "docs/tracking.md",
     usage: "docs/usage.md",
     users: "docs/users.md",
     webhooks: "docs/webhooks.md",

@@ -90,7 +90,7 @@ def test_public_automl_files_run_unchanged():
 
 def test_the_manuals_automl_runs():
     Path("examples").symlink_to(REPOSITORY / "examples")
-    page = (REPOSITORY / "docs/automl.md").read_text()
+    page = (REPOSITORY / "docs/guides/automl.md").read_text()
     for kind, program in (("sh", ["bash", "-ec"]), ("python", [sys.executable, "-c"])):
         subprocess.run([*program, re.search(f"```{kind}\n(.*?)```", page, re.DOTALL)[1]], check=True)
     tidegate("submit", "examples/automl/automl.yml", "--wait")
