@@ -2,7 +2,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: program test-core reference lint-workflows
+.PHONY: docs program test-core reference lint-workflows
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
 	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
@@ -46,6 +46,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PIP_INSTALL := pip install --quiet --disable-pip-version-check --no-compile
 
 NEXTEST := 0.9.143
+MDBOOK := 0.5.2
 DENY := 0.20.2
 CARGO_FUZZ := 0.13.2
 FUZZ_SECONDS ?= 60
@@ -171,6 +172,19 @@ lint-embedded:
 
 reference: $(TOOLS)/nextest ## Generate docs/reference again, after a change of a command, key, setting or variable
 	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_has_
+
+docs: $(TOOLS)/bin/mdbook ## Build the manual as a static site with search: target/site/index.html
+	.ci/needs python
+	python3 packaging/docs.py $(TARGET)/site
+
+$(TOOLS)/bin/mdbook:
+	mkdir -p $(TOOLS)/bin
+	if command -v micromamba >/dev/null; then \
+		micromamba create --quiet --yes --prefix $(TOOLS)/mdbook --override-channels --channel conda-forge mdbook=$(MDBOOK); \
+		ln -sf ../mdbook/bin/mdbook $@; \
+	else \
+		cargo install --locked --root $(TOOLS) --version $(MDBOOK) --profile dev --config profile.dev.debug=false mdbook; \
+	fi
 
 lint-workflows: $(TOOLS)/actionlint/bin/actionlint ## Check the workflows of GitHub Actions
 	$< .github/workflows/*.yml

@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// Lines of a Markdown document outside fenced code blocks.
-fn prose(file: &File) -> Vec<&str> {
+pub(crate) fn prose(file: &File) -> Vec<&str> {
     let mut fenced = false;
     let mut lines = Vec::new();
     for line in file.text.lines() {
@@ -34,26 +34,6 @@ fn a_document_has_one_title_and_it_comes_first() {
 }
 
 #[test]
-fn links_in_documents_point_to_existing_files() {
-    let mut offenders = Vec::new();
-    for file in tree::files(".md") {
-        let folder = tree::root().join(&file.path);
-        let folder = folder.parent().expect("a file is in a folder");
-        for target in prose(&file).iter().flat_map(|line| targets(line)) {
-            let bare = target.split('#').next().unwrap_or_default();
-            if !bare.is_empty() && !bare.contains("://") && !folder.join(bare).exists() {
-                offenders.push(format!("{}: {target}", file.path));
-            }
-        }
-    }
-    refuse(
-        "a link in a document points to an existing file",
-        "Correct the link or add the file.",
-        &offenders,
-    );
-}
-
-#[test]
 fn source_files_that_documents_name_exist() {
     let sources = tree::files(".rs");
     let mut offenders = Vec::new();
@@ -72,12 +52,6 @@ fn source_files_that_documents_name_exist() {
 fn the_architecture_is_a_map() {
     let bytes = tree::files("ARCHITECTURE.md")[0].text.len();
     assert!(bytes <= 12_000, "ARCHITECTURE.md has {bytes} bytes; move details to a page of docs/design/");
-}
-
-/// The targets of the Markdown links in a line.
-fn targets(line: &str) -> Vec<&str> {
-    let parts = line.split("](").skip(1);
-    parts.filter_map(|rest| rest.split(')').next()).collect()
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod drivers;
 mod file_lengths;
 mod functions;
 mod habits;
+mod links;
 mod os;
 mod packages;
 mod promised_words;

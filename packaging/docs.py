@@ -1,0 +1,78 @@
+"""Builds the manual as a static site with mdBook: `docs.py DIRECTORY`.
+
+The site has the layout of the repository, so that the same relative links work in both. Its table of contents follows
+the index, docs/README.md.
+"""
+
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+INDEX = ROOT / "docs/README.md"
+
+# Without the default preprocessors, a README keeps its name, and links to it work.
+SETTINGS = """\
+[book]
+title = "Tidegate"
+
+[build]
+create-missing = false
+use-default-preprocessors = false
+
+[output.html]
+no-section-label = true
+smart-punctuation = false
+playground.runnable = false
+"""
+
+
+def linked_files(page: Path, text: str) -> list[Path]:
+    """The files of the repository that a part of a page links to."""
+    paths = [(page.parent / target).resolve() for target in re.findall(r"\]\(([^)#:\s]+)[)#]", text)]
+    return [path for path in paths if path.is_file()]
+
+
+def sections() -> dict[str, list[Path]]:
+    """The pages below each heading of the index, followed by the design. A page stands where it is first linked."""
+    _, *parts = re.split(r"(?m)^#{2,} ", INDEX.read_text())
+    linked = {"": [ROOT / "README.md", INDEX]}
+    linked |= {part.partition("\n")[0]: linked_files(INDEX, part) for part in parts}
+    linked.setdefault("Design", []).extend(sorted(ROOT.glob("*.md")) + sorted(ROOT.glob("docs/design/*.md")))
+    seen: set[Path] = set()
+    found = {}
+    for heading, files in linked.items():
+        found[heading] = [file for file in dict.fromkeys(files) if file.suffix == ".md" and file not in seen]
+        seen.update(files)
+    return found
+
+
+def summary(contents: dict[str, list[Path]]) -> str:
+    lines = []
+    for heading, pages in contents.items():
+        lines.append(f"\n# {heading or 'Summary'}\n")
+        for page in pages:
+            title = page.read_text().partition("\n")[0].removeprefix("# ")
+            lines.append(f"- [{title}]({page.relative_to(ROOT)})")
+    return "\n".join(lines)
+
+
+def build(site: Path) -> None:
+    contents = sections()
+    pages = [page for section in contents.values() for page in section]
+    with tempfile.TemporaryDirectory() as book:
+        source = Path(book, "src")
+        for file in {*pages, *(file for page in pages for file in linked_files(page, page.read_text()))}:
+            copy = source / file.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(file, copy)
+        (source / "SUMMARY.md").write_text(summary(contents))
+        Path(book, "book.toml").write_text(SETTINGS)
+        subprocess.run(["mdbook", "build", "--dest-dir", site, book], check=True)
+
+
+if __name__ == "__main__":
+    build(Path(sys.argv[1]).resolve())
