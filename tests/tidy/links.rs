@@ -70,5 +70,9 @@ fn the_index_lists_every_page() {
             offenders.push(file.path);
         }
     }
-    refuse("the index lists every page, since the site's contents follow it", "Add a link to docs/README.md.", &offenders);
+    refuse(
+        "the index lists every page, since the site's contents follow it",
+        "Add a link to docs/README.md.",
+        &offenders,
+    );
 }

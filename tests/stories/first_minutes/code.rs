@@ -70,9 +70,9 @@ fn a_download_is_uploaded_only_for_a_command_that_names_it() -> Result<()> {
 #[test]
 fn the_home_directory_is_never_code() -> Result<()> {
     let cluster = TestCluster::up()?;
-    cluster.home().write("ann/diary", "private")?;
-    cluster.home().write("ann/job.sh", "#!/bin/sh\n#SBATCH -c 1\ntest ! -e diary\n")?;
-    cluster.home().write("ann/job.yml", "command: cat diary\ncode: .\n")?;
+    cluster.home().write("project/ann/diary", "private")?;
+    cluster.home().write("project/ann/job.sh", "#!/bin/sh\n#SBATCH -c 1\ntest ! -e diary\n")?;
+    cluster.home().write("project/ann/job.yml", "command: cat diary\ncode: .\n")?;
     let at_home = |line: &str| sh(&cluster, &format!("cd ann; export HOME=$PWD; {line}"));
     for line in [
         "tidegate submit --name typed --wait -- 'test ! -e diary && echo 7 > result'",
@@ -104,7 +104,7 @@ fn credentials_stay_behind_unless_the_user_insists() -> Result<()> {
         ("app/settings.env", "MAX_TOKENS=5\nHF_TOKEN="),
         ("app/vm.pem", "-----BEGIN RSA PRIVATE KEY-----"),
     ] {
-        cluster.home().write(path, content)?;
+        cluster.home().write(&format!("project/{path}"), content)?;
     }
     let copy = "cd app; ln -s ../.ssh/work linked; cp -r $XDG_CONFIG_HOME/tidegate .";
     let taken = sh(&cluster, &format!("{copy}; {FILES}"))?.succeeded()?;
@@ -115,9 +115,9 @@ fn credentials_stay_behind_unless_the_user_insists() -> Result<()> {
     );
 
     let as_input = "tidegate submit --input all=app --stream -- 'cd ${{inputs.all}}; ls *.pem'";
-    cluster.home().write("app/.gitignore", "!*.pem\n")?;
+    cluster.home().write("project/app/.gitignore", "!*.pem\n")?;
     assert_eq!(printed(&cluster, as_input)?, "ca.pem\n");
-    cluster.home().write("app/.gitignore", "!vm.pem\n")?;
+    cluster.home().write("project/app/.gitignore", "!vm.pem\n")?;
     assert_eq!(printed(&cluster, as_input)?, "ca.pem\nvm.pem\n");
     says(&printed(&cluster, &format!("cd app; {FILES}"))?, &["vm.pem"]);
     Ok(())

@@ -11,7 +11,7 @@ use std::path::Path;
 use tidegate_spec::{CommandJob, Converted, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
 /// A typed command keeps what it writes in its folder, as it does at home, up to this size.
-pub(super) const KEEP_FILES: &str = "10Gi";
+const KEEP_FILES: &str = "10Gi";
 
 /// Where a job comes from.
 #[derive(Debug, Clone, Copy)]
@@ -75,7 +75,7 @@ impl<'a> JobSource<'a> {
                 (read_str(&text, name, ".")?, name.to_owned())
             }
             JobSource::Words(words) => {
-                let mut job = json!({ "command": command_line(words), "code": implicit_code(), "tidegate": { "keep_files": KEEP_FILES } });
+                let mut job = typed_job(words);
                 declared.into_iter().for_each(|(key, value)| job[key] = value);
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
@@ -83,9 +83,7 @@ impl<'a> JobSource<'a> {
             JobSource::Script(script) => {
                 report_notes(Some(script.clone()))?;
                 let mut script = script.clone();
-                if script.keys["code"] == "." {
-                    script.keys["code"] = implicit_code().into();
-                }
+                drop_private_code(&mut script.keys);
                 declared.into_iter().for_each(|(key, value)| script.keys[key] = value);
                 (script.document("the script", Path::new("."))?, String::new())
             }
@@ -108,16 +106,24 @@ impl<'a> JobSource<'a> {
     }
 }
 
-/// The code of a command that names none: the current directory, unless that holds all of the user's files.
-pub(super) fn implicit_code() -> Option<&'static str> {
-    if tidegate_store::is_home_or_root(Path::new(".")) {
+/// The job of a typed command.
+pub(super) fn typed_job(words: &[String]) -> Value {
+    let mut job =
+        json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
+    drop_private_code(&mut job);
+    job
+}
+
+/// A job that takes the current directory by default runs without code if that directory holds all of the user's files.
+fn drop_private_code(job: &mut Value) {
+    if tidegate_store::is_home_or_root(Path::new("."))
+        && job.as_object_mut().and_then(|keys| keys.remove("code")).is_some()
+    {
         note(
-            "the run gets no code, because your home directory and / are never uploaded; if the command needs files, put them into a \
+            "the run gets no code, because your home directory and / are never uploaded\n  If it needs files, put them into a \
              directory of their own and submit from there",
         );
-        return None;
     }
-    Some(".")
 }
 
 fn is_job_file(path: &Path) -> bool {

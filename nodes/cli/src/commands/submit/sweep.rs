@@ -3,9 +3,8 @@
 mod spaces;
 
 use super::SubmitArgs;
-use super::command_line::command_line;
 use super::options::JobKeyOptions;
-use super::source::{KEEP_FILES, implicit_code};
+use super::source::typed_job;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::follow::{self, trials};
@@ -220,7 +219,7 @@ impl SweepArgs {
         }
         let job = json!({
             "type": "sweep",
-            "trial": {"command": command_line(&words), "code": implicit_code(), "tidegate": {"keep_files": KEEP_FILES}},
+            "trial": typed_job(&words),
             "search_space": space.parameters,
             "sampling_algorithm": {"type": format!("{sampling:?}").to_lowercase(), "seed": self.seed},
             "objective": objective,
