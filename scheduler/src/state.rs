@@ -223,7 +223,10 @@ impl State {
     pub fn find_pool(&self, workspace: WorkspaceId, name: &str) -> Option<(PoolId, &Pool)> {
         // Like Azure ML, names of pools ignore case.
         let same = |pool: &Pool| pool.workspace == workspace && pool.settings.name.eq_ignore_ascii_case(name);
-        self.pools.iter().find(|(_, pool)| same(pool))
+        let has_alias = self.version >= version::MACHINE_ALIAS;
+        let is_alias = |pool: &Pool| has_alias && pool.workspace == workspace && pool.has_alias(name);
+        let named = self.pools.iter().find(|(_, pool)| same(pool));
+        named.or_else(|| self.pools.iter().find(|(_, pool)| is_alias(pool)))
     }
 
     /// The pool for a run that names none: the one called `default`, otherwise the workspace's oldest.

@@ -116,6 +116,9 @@ pub const TRACKING: u32 = 3;
 /// registered model outlast their job.
 pub const LASTING_RESULTS: u32 = 4;
 
+/// From this version on a pool `default` that stands for the server's machine is also found by the name `this-machine`.
+pub const MACHINE_ALIAS: u32 = 4;
+
 /// From this version on runs have children.
 pub const TREES: u32 = 3;
 

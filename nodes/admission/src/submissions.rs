@@ -154,11 +154,16 @@ impl<'a> Submissions<'a> {
             .check_secrets(&submit.workspace, secrets)
             .await
             .map_err(|it| it.at("job.environment_variables"))?;
-        choose_this_machine(controller, &mut submit).await?;
+        let imitated = choose_this_machine(controller, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
         Box::pin(job_paths::add_pool_mounts(admission, &self.pool_mounts, &mut submit)).await?;
+        // Imitated nodes have the GPUs and the mounts of the machine's pool.
+        if imitated.is_some() {
+            submit.pool = None;
+            submit.scheduling.serverless = imitated.map(Box::new);
+        }
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }

@@ -1,30 +1,85 @@
-//! Sends runs that name an amount of resources to the machine of `tidegate up`.
+//! Fits runs to the machine of `tidegate up`. On a new server it is the pool `default`. Older data directories have imitated nodes
+//! there, and the machine in a pool of its own.
 
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::resources::{Need, Resources};
-use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
+use tidegate_scheduler::policy::Serverless;
+use tidegate_scheduler::resources::{Need, Resources, VmSize};
+use tidegate_scheduler::state::pools::{DEFAULT_POOL, Pool, THIS_MACHINE, plain_share};
 use tidegate_scheduler::{Core, State};
 
-/// Chooses the pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`, but no pool, VM
-/// size or tier.
+/// The vCPU of common VM sizes, which have 4 GiB for each.
+const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
+
+/// Where a run goes that names no VM size or tier, and no pool but `default`.
+enum MachineChoice {
+    AsAsked,
+    Pool(String),
+    Share(Resources),
+    Imitated(Serverless),
+}
+
+/// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.
 pub(crate) async fn choose_this_machine(
     controller: &Controller,
     submit: &mut Submit,
-) -> Result<(), Stopping> {
-    if submit.pool.is_some() || submit.scheduling.serverless.is_some() {
-        return Ok(());
+) -> Result<Option<Serverless>, Stopping> {
+    let names_other = submit.pool.as_ref().is_some_and(|pool| !pool.eq_ignore_ascii_case(DEFAULT_POOL));
+    if names_other || submit.scheduling.serverless.is_some() {
+        return Ok(None);
     }
     let members = if submit.scheduling.gang.is_some() { u64::from(submit.count) } else { 1 };
-    let (workspace, need) = (submit.workspace.clone(), submit.need);
-    let choose = move |core: &Core| match need {
-        Need::Part(part) => {
-            is_for_this_machine(core.state(), &workspace, &part, members).then(|| THIS_MACHINE.to_owned())
+    let (workspace, need, names_pool) = (submit.workspace.clone(), submit.need, submit.pool.is_some());
+    let choose = move |core: &Core| {
+        let state = core.state();
+        match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
+            Some((_, pool)) if pool.has_alias(THIS_MACHINE) => in_one_pool(pool, need, members),
+            _ if names_pool => MachineChoice::AsAsked,
+            _ => of_two_pools(state, &workspace, need, members).map_or(MachineChoice::AsAsked, MachineChoice::Pool),
         }
-        Need::WholeNode => in_place_of_this_machine(core.state(), &workspace),
     };
-    submit.pool = controller.read(choose).await?;
-    Ok(())
+    match controller.read(choose).await? {
+        MachineChoice::AsAsked => {}
+        MachineChoice::Pool(pool) => submit.pool = Some(pool),
+        MachineChoice::Share(share) => submit.need = Need::Part(share),
+        MachineChoice::Imitated(nodes) => return Ok(controller.settings().allows_local_nodes().then_some(nodes)),
+    }
+    Ok(None)
+}
+
+fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
+    let settings = &machine.settings;
+    // A run that may move to another pool must ask there for what its job says.
+    if !settings.policy.fallbacks.is_empty() {
+        return MachineChoice::AsAsked;
+    }
+    if need == Need::WholeNode && members == 1 {
+        return MachineChoice::Share(plain_share(machine.capacity()));
+    }
+    let size = imitated_size(&settings.size);
+    let at_once = machine.capacity().times(&need.on(machine.capacity()));
+    let is_held = at_once.saturating_mul(settings.max_instances.max(1).into()) >= members;
+    if is_held || !size.capacity.fits(&need.on(&size.capacity)) {
+        return MachineChoice::AsAsked;
+    }
+    let (region, provider) = (settings.region.clone(), settings.provider.clone());
+    MachineChoice::Imitated(Serverless { tier: settings.tier, region, sizes: vec![size], provider })
+}
+
+/// The machine without its GPUs. It offers no less than the common VM size with as many cores, on which earlier releases ran jobs.
+fn imitated_size(machine: &VmSize) -> VmSize {
+    let Resources { vcpu, memory_mib, .. } = machine.capacity;
+    let common = COMMON_VCPU.into_iter().rfind(|common| *common <= vcpu).unwrap_or(COMMON_VCPU[0]);
+    let capacity = Resources { vcpu: vcpu.max(common), memory_mib: memory_mib.max(u64::from(common) * 4096), gpu_milli: 0 };
+    VmSize { name: "imitated".to_owned(), family: machine.family.clone(), capacity, hourly_price_micros: 0 }
+}
+
+/// The pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`.
+fn of_two_pools(state: &State, workspace: &str, need: Need, members: u64) -> Option<String> {
+    match need {
+        Need::Part(part) => is_for_this_machine(state, workspace, &part, members).then(|| THIS_MACHINE.to_owned()),
+        Need::WholeNode => in_place_of_this_machine(state, workspace),
+    }
 }
 
 /// The oldest other pool, if the core would take `this-machine` as the default pool because `default` was deleted.
@@ -58,7 +113,7 @@ mod tests {
     use super::*;
     use tidegate_scheduler::command::{ClientCommand, Command, Entry, PoolSettings, QueueOrder};
     use tidegate_scheduler::policy::PoolPolicy;
-    use tidegate_scheduler::resources::{Tier, VmSize};
+    use tidegate_scheduler::resources::Tier;
     use tidegate_scheduler::state::DEFAULT_WORKSPACE;
     use tidegate_scheduler::time::{Millis, WallMicros};
 

@@ -12,7 +12,8 @@ use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::message::{End, Phase, Progress};
 use tidegate_scheduler::policy::Topology;
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::state::pools::plain_share;
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -68,6 +69,9 @@ impl LiveRun {
             .pool(run.pool)
             .and_then(|pool| match run.need {
                 Need::WholeNode if pool.is_unequal() => placed(),
+                Need::Part(part) if pool.is_this_machine() && part == plain_share(pool.capacity()) => {
+                    Some(Resources { gpu_milli: 0, ..*pool.capacity() })
+                }
                 need => Some(need.on(pool.capacity())),
             })
             .unwrap_or_default();

@@ -28,8 +28,9 @@ const UNMEASURED_MS: u64 = 10_000;
 pub(crate) async fn notes(app: &App, run: &LiveRun) -> Result<Vec<String>, ApiError> {
     let least_ms = app.controller.settings().usage_notes_after().0;
     let asked_mib = match run.need {
-        Need::Part(part) => part.memory_mib,
-        Need::WholeNode => 0,
+        // A share that is not the run's limit was not asked for.
+        Need::Part(part) if part.memory_mib == run.memory_mib => part.memory_mib,
+        Need::Part(_) | Need::WholeNode => 0,
     };
     let has_enough = asked_mib >= UNUSED_MIB || !matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
     let age_ms = tidegate_controller::wall().0.saturating_sub(run.submitted.0) / 1000;

@@ -1,4 +1,4 @@
-//! Creates the pools of a new server: `default`, and `this-machine` for runs that name an amount of resources.
+//! Creates the pool of a new server: `default`, whose one node is the machine.
 
 use crate::error::ServerError;
 use crate::machine_pool::{self, ExistingMachinePool, ExistingPools};
@@ -10,7 +10,7 @@ use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder};
 use tidegate_scheduler::policy::PoolPolicy;
 use tidegate_scheduler::resources::{Tier, VmSize};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_scheduler::time::Millis;
 
 /// Common VM sizes, from small to large.
@@ -25,16 +25,25 @@ const SIZES: [&str; 8] = [
     "Standard_D96s_v5",
 ];
 /// Runs without a `compute` go to the pool of this name.
-pub const NAME: &str = "default";
+pub const NAME: &str = DEFAULT_POOL;
+/// The most nodes of a pool `default` whose nodes are imitated VMs.
 pub const MAX_INSTANCES: u32 = 4;
 pub const IDLE: Millis = Millis::seconds(120);
 
-/// Creates the pool `default` if there are no pools, and `this-machine` beside it. Returns a text about them.
+/// The size and the most nodes of a new server's pool. A machine whose memory is unknown has no size, and imitates VMs.
+pub fn first_nodes(catalogue: &Catalogue) -> Result<(VmSize, u32), ServerError> {
+    match catalogue.find(THIS_MACHINE) {
+        Ok(size) => Ok((size, 1)),
+        Err(_) => Ok((largest_fitting_size(catalogue, cores())?, MAX_INSTANCES)),
+    }
+}
+
+/// Creates the pool `default` if there are no pools, and has the machine's pool follow the machine. Returns a text about them.
 pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> Result<String, ServerError> {
     let is_new = controller.read(|core| core.state().pools().next().is_none()).await?;
     if is_new {
-        let size = largest_fitting_size(&controller.catalogue(), cores())?;
-        match ask(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, MAX_INSTANCES)))).await {
+        let (size, nodes) = first_nodes(&controller.catalogue())?;
+        match ask(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, nodes)))).await {
             Ok(()) => {}
             Err(Refusal::Unavailable(reason)) => {
                 tracing::warn!(%reason, "cannot create the default pool");
@@ -57,24 +66,27 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
     let existing = controller.read(move |core| {
         let state = core.state();
         let find = |name| state.workspace(DEFAULT_WORKSPACE).and_then(|id| state.find_pool(id, name));
-        let machine = find(THIS_MACHINE).map(|(_, pool)| ExistingMachinePool {
+        let found = find(THIS_MACHINE).or(find(NAME).filter(|(_, pool)| pool.is_this_machine()));
+        let machine = found.map(|(_, pool)| ExistingMachinePool {
             capacity: *pool.capacity(),
             has_machine_size: pool.is_this_machine(),
             is_used: pool.nodes > 0 || pool.open_runs > 0 || pool.deleting,
         });
         let default_is_unchanged =
             find(NAME).is_some_and(|(_, pool)| !pool.deleting && is_unchanged(&pool.settings));
-        ExistingPools { machine, default_is_unchanged, is_new }
+        (ExistingPools { machine, default_is_unchanged, is_new }, found.map(|(_, pool)| pool.settings.clone()))
     });
+    let (existing, known) = existing.await?;
+    let wanted = match known {
+        Some(known) => PoolSettings { size, ..known },
+        None => settings(THIS_MACHINE, size, 1),
+    };
     let delete = async || {
-        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), THIS_MACHINE.to_owned());
+        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), wanted.name.clone());
         ask(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
     };
-    let create = async || {
-        let settings = settings(THIS_MACHINE, size.clone(), 1);
-        ask(controller, ClientCommand::ApplyPool(Box::new(settings))).await
-    };
-    Ok(machine_pool::update(&size.capacity, existing.await?, delete, create).await)
+    let create = async || ask(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await;
+    Ok(machine_pool::update(&wanted.size.capacity, existing, delete, create).await)
 }
 
 fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
@@ -94,7 +106,7 @@ fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
     }
 }
 
-/// Whether the pool `default` is still as `tidegate up` has made it.
+/// Whether the pool `default` still has the imitated VMs that an earlier release gave it.
 fn is_unchanged(pool: &PoolSettings) -> bool {
     // Settings that a later release adds are not in the stored text.
     let provider = LocalSettings::parse(&pool.provider).map(|settings| settings.to_json());
@@ -124,6 +136,9 @@ async fn describe(controller: &Controller) -> Result<String, ServerError> {
     });
     let (default, machine) = found.await?;
     let default = match default {
+        Some(pool) if pool.name == NAME && pool.size.name == THIS_MACHINE => {
+            return Ok(machine_pool::describe_as_default(&pool.size.capacity));
+        }
         Some(pool) => format!(
             "{}: {} ({}), {} to {} nodes",
             pool.name, pool.size.name, pool.size.capacity, pool.min_instances, pool.max_instances

@@ -1,6 +1,7 @@
-//! Keeps the pool `this-machine`: one node that offers what the machine has, shared by runs that name an amount.
+//! Keeps the pool whose one node offers what the machine has.
 //!
-//! The pool `default` stays for other runs. Its nodes are not counted against the machine.
+//! On a new server that is `default`. In an older data directory it is `this-machine`, for runs that name an amount; `default` stays
+//! for other runs there, and its nodes are not counted against the machine.
 
 use std::fmt::Display;
 use tidegate_scheduler::resources::Resources;
@@ -13,7 +14,7 @@ const ADDED: &str = "\
 
 /// Said when the machine has changed and the pool cannot follow yet.
 const CHANGED: &str = "\
-    this machine has other cores, memory or GPUs than before; the pool `this-machine` offers the new amounts after a \
+    this machine has other cores, memory or GPUs than before; its pool offers the new amounts after a \
     start without runs or nodes in it";
 
 /// The pools of a server at its start.
@@ -111,6 +112,12 @@ pub fn describe(capacity: &Resources) -> String {
     let Resources { vcpu, memory_mib, gpu_milli } = *capacity;
     let amounts = amounts(vcpu, memory_mib, f64::from(gpu_milli) / 1000.0);
     format!("this-machine: {amounts}, for runs that name `cpus`, `memory` or `gpus`")
+}
+
+/// The same for a machine that is the pool `default`.
+pub fn describe_as_default(capacity: &Resources) -> String {
+    let gpus = f64::from(capacity.gpu_milli) / 1000.0;
+    format!("default: this machine, with {}", amounts(capacity.vcpu, capacity.memory_mib, gpus))
 }
 
 #[cfg(test)]

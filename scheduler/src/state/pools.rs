@@ -16,11 +16,19 @@ use std::collections::BTreeMap;
 
 /// Prefix of the pools that are created for runs without a pool.
 pub const SERVERLESS: &str = "serverless-";
-/// Name of the pool that stands for the machine of `tidegate up`, and of its VM size. Another node of this size would offer the
+/// Runs that name no pool go to the one of this name.
+pub const DEFAULT_POOL: &str = "default";
+/// Name or alias of the pool that stands for the machine of `tidegate up`, and its VM size. Another node of this size offers the
 /// same cores, memory and GPUs again.
 pub const THIS_MACHINE: &str = "this-machine";
 /// Assumed boot time of a pool whose nodes never booted.
 const BOOT: Millis = Millis::seconds(60);
+
+/// What a run without `cpus`, `memory` and `gpus` reserves of the machine of `tidegate up`: a quarter, so that it keeps out neither
+/// an endpoint nor its own children. It may use the whole machine.
+pub fn plain_share(machine: &Resources) -> Resources {
+    Resources { vcpu: machine.vcpu / 4, memory_mib: machine.memory_mib / 4, gpu_milli: 0 }
+}
 
 /// A pool of nodes, with what is known about them.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -95,6 +103,11 @@ impl Pool {
     /// Whether its only node stands for a machine that has no more than that node offers.
     pub fn is_this_machine(&self) -> bool {
         self.settings.size.name == THIS_MACHINE
+    }
+
+    /// Whether this is a second name of the pool. A new server has one pool, where older ones have `default` and `this-machine`.
+    pub fn has_alias(&self, name: &str) -> bool {
+        name.eq_ignore_ascii_case(THIS_MACHINE) && self.is_this_machine() && self.settings.name == DEFAULT_POOL
     }
 
     /// The capacity of one node. Of unequal machines it is the most that any has of each resource, which is the unit of

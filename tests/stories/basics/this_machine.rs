@@ -59,28 +59,77 @@ fn four_runs_that_want_one_gpu_each_share_two() -> Result<()> {
 }
 
 #[test]
-fn runs_get_the_cores_of_this_machine_and_others_start_beside_them() -> Result<()> {
+fn runs_get_the_cores_of_this_machine() -> Result<()> {
     let cluster = TestCluster::up()?;
     let cores = thread::available_parallelism()?.get();
-    // The smallest node of the pool `default` has two cores, whatever the machine has.
+    // The smallest imitated node has two cores, whatever the machine has.
     let too_many = cluster.job(&job("true", &format!("resources: {{cpus: {}}}\n", cores.max(2) + 1)))?;
     let refused = cluster.tidegate(["submit", &too_many])?.ended_with(3)?;
-    assert!(refused.stderr.contains(&format!("pool this-machine have {cores} vCPU")), "{refused}");
+    assert!(refused.stderr.contains(&format!("pool default have {cores} vCPU")), "{refused}");
 
     let gate = cluster.home().path().join("gate");
     let hold = format!("until test -e {}; do sleep 0.05; done", gate.display());
     let all = cluster.job(&job(&hold, &format!("resources: {{cpus: {cores}}}\n")))?;
-    let plain = cluster.job(&job(&hold, ""))?;
     cluster.tidegate(["submit", &all, "--name", "all"])?.succeeded()?;
     cluster.tidegate(["submit", &all, "--name", "next"])?.succeeded()?;
-    cluster.tidegate(["submit", &plain, "--name", "plain", "--count", "4"])?.succeeded()?;
     cluster.wait_for_state("all", "Running")?;
-    let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
-    wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
     assert_eq!(cluster.state("next")?, "Queued", "the cores are in use");
     fs::write(gate, "")?;
-    for name in ["all", "next", "plain"] {
+    for name in ["all", "next"] {
         assert_eq!(cluster.wait_for_end_of(name)?, "Completed", "{name}");
     }
+    Ok(())
+}
+
+fn count(cluster: &TestCluster, command: &str) -> Result<usize> {
+    Ok(cluster.json(command.split(' '))?["items"].as_array().map_or(0, Vec::len))
+}
+
+#[test]
+fn plain_runs_share_one_node_and_only_a_gang_brings_imitated_ones() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let gate = cluster.home().path().join("gate");
+    let hold = format!("command: echo $GOMAXPROCS; until test -e {}; do sleep 0.05; done", gate.display());
+    let said = cluster.tidegate(["submit", &cluster.job(&hold)?, "--name", "plain", "--count", "5"])?.succeeded()?;
+    assert!(!said.stderr.contains("overbooked"), "{said}");
+    let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
+    wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
+    assert_eq!(cluster.run("plain")?["elements"]["queued"], 1);
+    for list in ["pool list", "node list", "node list --pool this-machine", "run list --pool this-machine"] {
+        assert_eq!(count(&cluster, list)?, 1, "{list}");
+    }
+    fs::write(gate, "")?;
+    assert_eq!(cluster.wait_for_end_of("plain")?, "Completed");
+    let threads = cluster.tidegate(["run", "logs", "plain", "--element", "0"])?.succeeded()?.stdout;
+    assert_eq!(threads.trim(), thread::available_parallelism()?.to_string(), "a share is no limit");
+
+    cluster.tidegate("pool apply --name this-machine --set idle_time_before_scale_down=9".split(' '))?.succeeded()?;
+    assert_eq!(cluster.json(["pool", "show", "default"])?["idle_time_before_scale_down"], 9.0);
+    for (name, keys, pool) in [
+        ("whole", "compute: this-machine", "default"),
+        ("gang", "compute: default\nresources: {instance_count: 2}", "serverless-imitated"),
+    ] {
+        cluster.tidegate(["submit", &cluster.job(&job("true", keys))?, "--name", name, "--wait"])?.succeeded()?;
+        assert_eq!(cluster.run(name)?["pool"], pool);
+    }
+    Ok(())
+}
+
+#[test]
+fn the_pool_follows_the_machine_and_keeps_its_settings() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let config = folder.path().join("server.toml");
+    let offer = |vcpu: u32| {
+        fs::write(&config, format!("sizes = [{{name = 'this-machine', family = 'own', vcpu = {vcpu}, memory_mib = 4096}}]"))
+    };
+    offer(4)?;
+    let mut cluster = TestCluster::options().argument("--config").argument(&config).up()?;
+    cluster.tidegate("pool apply --name default --set tidegate.order=strict".split(' '))?.succeeded()?;
+    cluster.kill_controller()?;
+    offer(8)?;
+    cluster.restart()?;
+    let pool = cluster.json(["pool", "show", "default"])?;
+    assert!(pool["vcpu"] == 8 && pool["order"] == "strict", "{pool}");
+    assert_eq!(count(&cluster, "pool list")?, 1);
     Ok(())
 }

@@ -118,7 +118,8 @@ fn an_overbooked_machine_is_told_and_down_stops_its_server() -> Result<()> {
     let first = sh(&cluster, &format!("tidegate submit --cpus {cores} -- sleep 1000; tidegate status"))?
         .succeeded()?;
     assert!(!first.to_string().contains("overbooked"), "{first}");
-    let second = sh(&cluster, "tidegate submit -- sleep 1000; tidegate status")?.succeeded()?;
+    sh(&cluster, "tidegate pool apply --name default --set max_instances=2")?.succeeded()?;
+    let second = sh(&cluster, "tidegate submit --cpus 1 -- sleep 1000; tidegate status")?.succeeded()?;
     assert!(second.stderr.contains("is overbooked") && second.stdout.contains("overbooked"), "{second}");
     says(&sh(&cluster, "tidegate down --force")?.succeeded()?.stderr, &["has stopped"]);
     assert!(cluster.wait_for_end()?.success());

@@ -11,24 +11,28 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_server::default_pool;
 use tidegate_server::machine_pool::{self, ExistingMachinePool, ExistingPools};
 
-/// Creates the pool `default` if there are no pools, and `this-machine` beside it. Returns a text about them.
+/// Creates the pool `default` if there are no pools, and has the machine's pool follow the machine. Returns a text about them.
 pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> {
     let catalogue = supervisor.config.catalogue()?;
     let mut pools = pools(supervisor).await?;
     let is_new = pools.is_empty();
     if is_new {
-        let size = default_pool::largest_fitting_size(&catalogue, default_pool::cores())?.name;
-        pools.push(create(supervisor, default_pool::NAME, &size, default_pool::MAX_INSTANCES).await?);
+        let (size, nodes) = default_pool::first_nodes(&catalogue)?;
+        pools.push(create(supervisor, default_pool::NAME, new_file(&size.name, nodes)).await?);
     }
     if let Ok(size) = catalogue.find(THIS_MACHINE) {
-        let existing = existing(&pools, is_new);
-        let delete =
-            async || ask(supervisor.client(), |client| client.delete_pool(THIS_MACHINE, false)).await;
+        let name = if machine_as_default(&pools).is_some() { default_pool::NAME } else { THIS_MACHINE };
+        let existing = existing(&pools, name, is_new);
+        let file = find(&pools, name).map_or_else(|| new_file(THIS_MACHINE, 1), PoolView::file);
+        let delete = async || ask(supervisor.client(), move |client| client.delete_pool(name, false)).await;
         let create = async || {
-            pools.retain(|pool| pool.name != THIS_MACHINE);
-            create(supervisor, THIS_MACHINE, THIS_MACHINE, 1).await.map(|pool| pools.push(pool))
+            pools.retain(|pool| pool.name != name);
+            create(supervisor, name, file).await.map(|pool| pools.push(pool))
         };
         machine_pool::update(&size.capacity, existing, delete, create).await.into_iter().for_each(note);
+    }
+    if let Some(pool) = machine_as_default(&pools) {
+        return Ok(machine_pool::describe_as_default(&capacity(pool)));
     }
     let default = find(&pools, default_pool::NAME).map(describe);
     let default = default.unwrap_or_else(|| "see `tidegate pool list`".to_owned());
@@ -36,8 +40,12 @@ pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> 
     Ok([default].into_iter().chain(machine).collect::<Vec<_>>().join("\n"))
 }
 
-fn existing(pools: &[PoolView], is_new: bool) -> ExistingPools {
-    let machine = find(pools, THIS_MACHINE).map(|pool| {
+fn machine_as_default(pools: &[PoolView]) -> Option<&PoolView> {
+    find(pools, default_pool::NAME).filter(|pool| pool.size == THIS_MACHINE)
+}
+
+fn existing(pools: &[PoolView], name: &str, is_new: bool) -> ExistingPools {
+    let machine = find(pools, name).map(|pool| {
         let nodes = &pool.nodes;
         let nodes =
             nodes.running + nodes.idle + nodes.coming + nodes.leaving + nodes.unusable + nodes.drained;
@@ -59,20 +67,17 @@ fn find<'a>(pools: &'a [PoolView], name: &str) -> Option<&'a PoolView> {
     pools.iter().find(|pool| pool.name == name && !pool.deleting)
 }
 
-async fn create(
-    supervisor: &Supervisor,
-    name: &'static str,
-    size: &str,
-    max_instances: u32,
-) -> Result<PoolView, CliError> {
-    let wanted: Value = json!({
+fn new_file(size: &str, max_instances: u32) -> Value {
+    json!({
         "size": size,
         "min_instances": 0,
         "max_instances": max_instances,
         "idle_time_before_scale_down": default_pool::IDLE.0 / 1000,
-    });
+    })
+}
 
-    ask(supervisor.client(), move |client| client.apply_pool(name, &wanted)).await
+async fn create(supervisor: &Supervisor, name: &'static str, file: Value) -> Result<PoolView, CliError> {
+    ask(supervisor.client(), move |client| client.apply_pool(name, &file)).await
 }
 
 fn capacity(pool: &PoolView) -> Resources {

@@ -90,7 +90,7 @@ fn a_run_over_quota_is_explained_and_starts_when_the_limit_is_lifted() {
     home.job("j.yml", "echo done", "");
     let dry = home.run("submit j.yml --name q --dry-run").ok();
     assert!(
-        dry.starts_with("the run would be accepted, in pool default") && dry.contains("an hour"),
+        dry.starts_with("the run would be accepted, in pool default") && dry.contains("costs nothing"),
         "{dry}"
     );
     assert_eq!(home.run("run show q").code, 3, "a dry run must not submit anything");

@@ -218,6 +218,18 @@ pub(crate) async fn resume(
     answer(&app, workspace, pool).await
 }
 
+/// The name that history has for the pool of a filter, which may be an alias.
+pub(crate) async fn recorded_name(app: &App, pool: Option<String>) -> ApiResult<Option<String>> {
+    let Some(name) = pool else { return Ok(None) };
+    app.read(move |core| {
+        let pools = || core.state().pools().map(|(_, pool)| pool);
+        let named = pools().find(|pool| pool.settings.name == name);
+        let found = named.or_else(|| pools().find(|pool| pool.has_alias(&name)));
+        Some(found.map_or(name, |pool| pool.settings.name.clone()))
+    })
+    .await
+}
+
 async fn answer(app: &App, workspace: String, name: String) -> ApiResult {
     let view = app
         .read(move |core| {
@@ -278,6 +290,10 @@ fn as_it_was_made(state: &State, mut settings: PoolSettings) -> PoolSettings {
         && pool.settings.size.name == settings.size.name
     {
         settings.size.capacity = pool.settings.size.capacity;
+        // A change by its alias must not rename it.
+        if pool.is_this_machine() {
+            settings.name.clone_from(&pool.settings.name);
+        }
     }
     settings
 }

@@ -12,6 +12,7 @@ use tidegate_os::{env_vars, program::IN_CONTAINER, unix_user::UnixAccount};
 use tidegate_scheduler::{
     message::{Assignment, End},
     resources::Resources,
+    state::pools::plain_share,
 };
 use tidegate_spec::{ContainerOptions, UnknownContainerOption};
 use tidegate_wire::bulk::SecretText;
@@ -67,13 +68,15 @@ impl Preparer {
         let layered =
             self.environments.with_layer(chosen, folder.files(), account.as_deref()).map_err(in_folder)?;
         let chosen = layered.as_ref().unwrap_or(chosen);
-        let mut start = self.start_request(assignment, job, chosen, &folder, &paths, account.as_deref())?;
+        let widened = self.with_whole_machine(assignment, job);
+        let usable = widened.as_ref().unwrap_or(assignment);
+        let mut start = self.start_request(usable, job, chosen, &folder, &paths, account.as_deref())?;
         let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, &folder, &paths);
         secrets.fill(&job.spec, expand, &mut start.env)?;
         self.api.add_variables(&mut start.env, assignment, &job.spec.command, &start.cwd);
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
-        if let Some(plan) = ranks_plan(assignment, job, &start.argv, key, self.config.joined) {
+        if let Some(plan) = ranks_plan(usable, job, &start.argv, key, self.config.joined) {
             let launched = self.launcher(&folder, &plan, chosen.image.is_some());
             start.argv = launched.map_err(in_folder)?;
         }
@@ -93,6 +96,14 @@ impl Preparer {
         record.notes.extend(self.base.warning(assignment));
         folder.write_record(&record).map_err(in_folder)?;
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
+    }
+
+    /// A run that names no amounts and shares the server's machine may use all of its cores and memory.
+    fn with_whole_machine(&self, assignment: &Assignment, job: &JobPlan) -> Option<Assignment> {
+        let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
+        let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
+        let names_amounts = matches!(&job.spec.resources, Some(asked) if asked.is_part_of_node());
+        (!names_amounts && assignment.resources == plain_share(&resources)).then(|| Assignment { resources, ..assignment.clone() })
     }
 
     /// The command that starts the launcher of a distributed run in place of the run's own command.

@@ -69,8 +69,7 @@ fn table(server: &str, status: &StatusView) -> String {
 
 fn offers(status: &StatusView) -> Option<String> {
     let machine = status.this_machine.as_ref()?;
-    let amounts = amounts(machine.vcpu, machine.memory_mib, machine.gpus);
-    Some(format!("{amounts}, for runs that name `cpus`, `memory` or `gpus`"))
+    Some(amounts(machine.vcpu, machine.memory_mib, machine.gpus))
 }
 
 /// Says so if runs have more cores of the machine of `tidegate up` than there are.

@@ -172,7 +172,7 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
         team: pool.team.clone(),
         min_nodes: if has_machines { nodes } else { pool.min_instances },
         // The node of this machine still comes and goes, and takes quota only while it is there.
-        is_paid: has_machines || pool.size == THIS_MACHINE,
+        is_paid: has_machines || pool.size == THIS_MACHINE || pool.family == THIS_MACHINE,
         idle: seconds(pool.idle_time_before_scale_down),
         order: if pool.order == "strict" { QueueOrder::Strict } else { QueueOrder::Fair },
         policy: PoolPolicy {

@@ -7,6 +7,7 @@ use crate::table::{count, span, table_without_empty};
 use tidegate_api::{Preview, PriceView, StepPreview, SubmitRequest};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
+use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
@@ -105,6 +106,9 @@ fn of_pipeline(preview: &Preview, stops: &str) -> String {
 fn price(price: &PriceView, duration: &str) -> String {
     let nodes = count(price.nodes as usize, "node");
     let Some(hourly) = price.hourly else {
+        if price.size == THIS_MACHINE {
+            return "It runs on the server's own machine, which costs nothing.".to_owned();
+        }
         return format!("It uses up to {nodes}; the catalogue has no price for {}.", price.size);
     };
     let total = match price.total {

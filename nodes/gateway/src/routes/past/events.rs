@@ -1,5 +1,6 @@
 //! Lists what has happened to runs and nodes.
 
+use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
@@ -50,6 +51,7 @@ pub(crate) async fn list(
     scope: web::Query<WorkspacesQuery>,
 ) -> ApiResult {
     let (EventQuery { run, node, pool, kind, limit, cursor }, only) = (query.into_inner(), scope.0.workspace);
+    let pool = recorded_name(&app, pool).await?;
     if kind.iter().flat_map(|kinds| kinds.split(',')).any(|kind| !KINDS.split(' ').any(|known| known == kind))
     {
         return Err(bad_request(format!("`kind` must be one of: {KINDS}")).at("kind"));

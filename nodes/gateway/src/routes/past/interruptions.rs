@@ -1,6 +1,7 @@
 //! Reports what was taken away from runs: by providers, by other runs, and by faults.
 
 use super::events::{name_of, workspace_of_node};
+use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::ApiResult;
@@ -41,6 +42,8 @@ pub(crate) async fn report(
     query: web::Query<InterruptionQuery>,
     scope: web::Query<WorkspacesQuery>,
 ) -> ApiResult {
+    let mut query = query.into_inner();
+    query.pool = recorded_name(&app, query.pool).await?;
     let mut since = parameters::time("since", query.since.as_deref().unwrap_or("7d"))?;
     let state = app.read(|core| core.state().fork()).await?;
     let made = history_view::query(&app, move |history| {

@@ -1,6 +1,7 @@
 //! Returns the samples of pools and attempts, for charts.
 
 use super::sampler::{ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series};
+use crate::routes::pools::recorded_name;
 use crate::app::{App, blocking};
 use crate::problem::{ApiResult, not_found};
 use crate::routes::parameters::{self, WorkspaceQuery, WorkspacesQuery};
@@ -47,7 +48,8 @@ pub(crate) async fn of_pools(
     let since = parameters::time("since", query.since.as_deref().unwrap_or("24h"))?.0 / 1_000_000;
     let workspace =
         scope.0.workspace.or_else(|| query.pool.as_ref().map(|_| WorkspaceQuery::default().name()));
-    let (store, series) = (app.series.clone(), pool_series(workspace.as_deref(), query.pool.as_deref()));
+    let pool = recorded_name(&app, query.pool.clone()).await?;
+    let (store, series) = (app.series.clone(), pool_series(workspace.as_deref(), pool.as_deref()));
     let (samples, step) = blocking(move || store.read(&series, since, (POINTS, Thinning::Highest))).await?;
     Ok(HttpResponse::Ok().json(columns(OF_POOLS, samples, step + POOL_PAUSE)))
 }

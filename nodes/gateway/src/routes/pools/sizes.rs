@@ -7,7 +7,7 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{Page, SizeView};
 use tidegate_scheduler::resources::VmSize;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_spec::PoolSpec;
 use utoipa::IntoParams;
 
@@ -35,11 +35,13 @@ pub(super) fn catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiEr
     let size = app.controller.catalogue().find(spec.size()).map_err(|error| {
         ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")
     })?;
-    let is_this_machine = spec.machines().is_none() && spec.name.eq_ignore_ascii_case(THIS_MACHINE);
-    if size.name == THIS_MACHINE && (spec.max_instances() > 1 || !is_this_machine) {
+    let is_named = |name| spec.machines().is_none() && spec.name.eq_ignore_ascii_case(name);
+    // More nodes in `default` have always been the way to overbook the machine on purpose.
+    let may_be_machine = is_named(DEFAULT_POOL) || (is_named(THIS_MACHINE) && spec.max_instances() <= 1);
+    if size.name == THIS_MACHINE && !may_be_machine {
         let detail = format!(
-            "only the pool `{THIS_MACHINE}` can have this size, and one node at most: each further node would offer the \
-             same cores, memory and GPUs again"
+            "only the pool `{DEFAULT_POOL}` can have this size, or `{THIS_MACHINE}` with one node at most: each further node would \
+             offer the same cores, memory and GPUs again"
         );
         return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("size"));
     }

@@ -96,7 +96,7 @@ async fn newest(
     let (owner, wanted) = (query.owner(caller), query.states()?);
     let cursor = cursor.map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
-    let search = RunSearch::new(app, query.filter()?, &wanted, query.children).await?;
+    let search = RunSearch::new(app, query.filter(app).await?, &wanted, query.children).await?;
     let mut found = Vec::new();
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {

@@ -1,5 +1,6 @@
 //! Lists what is on nodes now, with what it uses.
 
+use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::parameters;
@@ -34,7 +35,8 @@ pub(crate) struct TopQuery {
 ))]
 #[get("/api/v1/top")]
 pub(crate) async fn top(app: web::Data<App>, query: web::Query<TopQuery>) -> ApiResult {
-    let query = query.into_inner();
+    let mut query = query.into_inner();
+    query.pool = recorded_name(&app, query.pool).await?;
     let after = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
     let limit = query.limit.unwrap_or(1000).clamp(1, 10_000);
     let found = app.read(move |core| {

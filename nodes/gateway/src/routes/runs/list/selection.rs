@@ -2,6 +2,7 @@
 //! the newest runs does without it.
 
 use super::run_search::{begun, finds_children, is_left_out};
+use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -55,7 +56,7 @@ pub(crate) struct RunFilterQuery {
 
 impl RunFilterQuery {
     /// The conditions that history knows, but the states.
-    pub(super) fn filter(&self) -> ApiResult<RunFilter> {
+    pub(super) async fn filter(&self, app: &App) -> ApiResult<RunFilter> {
         let tag = self.tag.as_ref().map(|tag| match tag.split_once('=') {
             Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
             None => (tag.clone(), None),
@@ -63,7 +64,7 @@ impl RunFilterQuery {
         Ok(RunFilter {
             workspace: self.workspace.clone(),
             experiment: self.experiment.clone(),
-            pool: self.pool.clone(),
+            pool: recorded_name(app, self.pool.clone()).await?,
             text: self.text.clone(),
             submitted_from: self.since.as_deref().map(|text| parameters::time("since", text)).transpose()?,
             submitted_before: self
@@ -106,7 +107,7 @@ pub(crate) struct SelectedRuns {
 
 impl SelectedRuns {
     pub(crate) async fn find(app: &App, caller: &Caller, query: &RunFilterQuery) -> ApiResult<SelectedRuns> {
-        let (filter, owner, query) = (query.filter()?, query.owner(caller).map(str::to_owned), query.clone());
+        let (filter, owner, query) = (query.filter(app).await?, query.owner(caller).map(str::to_owned), query.clone());
         let (state, placed) = app.read(|core| (core.state().fork(), states_of_placed(core))).await?;
         history_view::query(app, move |history| {
             let ids = match &query.names {
