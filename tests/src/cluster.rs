@@ -109,6 +109,10 @@ impl TestCluster {
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(log);
+        // With the machine's `uv`, nodes would download the packages that jobs name.
+        if !self.options.arguments.iter().any(|word| word.to_string_lossy().starts_with("--config")) {
+            command.arg("--config").arg(self.home.write(".without-uv.toml", "workers.uv = '/no/such/uv'\n")?);
+        }
         let server = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         self.server = Some(server);
         Ok(())

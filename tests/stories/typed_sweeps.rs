@@ -133,10 +133,11 @@ fn mistakes_say_what_to_do() -> Result<()> {
         ("automl --target price --dry-run rows.csv", 0, "the task is regression"),
         ("automl --target kind --dry-run rows.csv", 0, "the task is classification"),
         ("automl --target kind --learners lightgmb rows.csv", 2, "light_gbm"),
+        ("automl --target kind rows.csv", 3, "pip install uv"),
         (
-            "automl --target kind --trials 1 --env PYTHONPATH=old rows.csv",
+            "automl --target kind --trials 1 --environment own --env PYTHONPATH=old rows.csv",
             1,
-            "set `conda = true` under `[preparation]`",
+            "tidegate config set preparation.conda true",
         ),
         ("submit text.yml", 2, "the task `text_ner`"),
         ("submit table.yml", 2, "table.yml:4:"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes.
-const PROTOCOL: u32 = 6;
+const PROTOCOL: u32 = 7;
 /// The protocol of the last release, whose nodes and controllers are still served.
 const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;

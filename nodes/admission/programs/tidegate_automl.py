@@ -13,8 +13,8 @@ from tidegate_mltable import TableError, read_table
 
 TABLES = ("training_data", "validation_data", "test_data")
 NO_PACKAGES = """AutoML cannot start with {python}: {error}.
-To have nodes install what it needs, set `conda = true` under `[preparation]` in the server's configuration.
-Or install these in a virtual environment, and name it there under `[environments]` as `automl = {{ venv = "PATH" }}`:
+To have nodes install what it needs, give them `uv` and run `tidegate config set preparation.conda true`.
+Or install these in a virtual environment, and name it in the server's file under `[environments]` as `automl = {{ venv = "PATH" }}`:
 pip install {packages}"""
 
 

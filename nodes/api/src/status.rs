@@ -83,6 +83,29 @@ pub struct PreparationView {
     /// Addresses for which the server has local content. One that ends with `/` stands for all that begin with it.
     #[serde(default)]
     pub addresses: Vec<String>,
+    /// What holds for local nodes, which are on the server's machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local: Option<LocalPreparationView>,
+}
+
+/// What the nodes on the server's own machine can build.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LocalPreparationView {
+    /// Whether they may install Python packages with `uv`, also without `conda`.
+    pub packages: bool,
+    /// Whether serverless jobs get such nodes, because no provider rents VMs for them.
+    pub serverless: bool,
+    /// The kinds of tools that the machine has.
+    pub tools: Vec<BuildTool>,
+}
+
+/// A kind of program that builds environments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BuildTool {
+    Uv,
+    Conda,
+    Containers,
 }
 
 /// The CA that issues the cluster's certificates.

@@ -20,7 +20,7 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::link::MessageClass;
-use tidegate_wire::node::{CONFIGURE_PROTOCOL, NodeConfiguration, ToNode};
+use tidegate_wire::node::{CONFIGURE_PROTOCOL, NodeConfiguration, PACKAGES_PROTOCOL, ToNode};
 use tokio::sync::watch;
 
 /// The values that hold at one moment. The core reads its own keys from the state.
@@ -69,6 +69,11 @@ impl ClusterSettings {
     /// Whether nodes make the conda environments and packages that jobs name.
     pub fn conda(&self) -> bool {
         self.value(keys::CONDA) == true
+    }
+
+    /// Whether local nodes install Python packages with `uv`. They do until `preparation.conda` is turned off.
+    pub fn local_packages(&self) -> bool {
+        self.conda() || !self.values.contains_key(keys::CONDA)
     }
 
     /// Whether nodes run commands in the container images that jobs name.
@@ -146,6 +151,9 @@ impl LiveSettings {
             conda: conda.unwrap_or(settings.conda()),
             containers: containers.unwrap_or(settings.containers()),
             log_limit_mib: settings.log_limit_mib(),
+            packages: matches!(pool, ProviderSettings::Local(_))
+                && conda.unwrap_or(settings.local_packages())
+                && link.protocol() >= PACKAGES_PROTOCOL,
         });
         if let Err(error) = link.try_send(MessageClass::Control, &message) {
             tracing::warn!(%node, %error, "a node gets the configuration only when it connects again");

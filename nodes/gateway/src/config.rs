@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tidegate_api::BuildTool;
 use tidegate_admission::DataRules;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
@@ -23,6 +24,8 @@ pub struct GatewayConfig {
     pub data: DataRules,
     /// The program that machines without one download.
     pub program: PathBuf,
+    /// Looks which tools local nodes have now, so that one that is installed later needs no restart.
+    pub local_tools: Arc<dyn Fn() -> Vec<BuildTool> + Send + Sync>,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
 }
@@ -49,6 +52,7 @@ impl GatewayConfig {
             data: DataRules::default(),
             // This program as it runs, even if its file was replaced.
             program: PathBuf::from("/proc/self/exe"),
+            local_tools: Arc::new(Vec::new),
             machine_settings: serde_json::Value::Null,
         }
     }

@@ -25,6 +25,25 @@ pub fn find_program(names: &[&str]) -> Option<PathBuf> {
     })
 }
 
+/// Programs that build conda environments, the fastest first.
+pub const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
+/// Programs that fetch and build images.
+pub const CONTAINER_PROGRAMS: [&str; 2] = ["podman", "docker"];
+
+/// The program that a configuration names, if it exists. If none is named, the first of the `usual` ones in `PATH`.
+pub fn find_tool(named: Option<&Path>, usual: &[&str]) -> Option<PathBuf> {
+    match named {
+        Some(named) => find_program(&[&named.to_string_lossy()]),
+        None => find_program(usual),
+    }
+}
+
+/// The same for `uv`. The wheel installs it beside this program, in a directory that need not be in `PATH`.
+pub fn find_uv(named: Option<&Path>) -> Option<PathBuf> {
+    let beside = || Some(std::env::current_exe().ok()?.with_file_name("uv"));
+    find_tool(named, &["uv"]).or_else(|| beside().filter(|uv| named.is_none() && is_executable(uv)))
+}
+
 /// Whether this process may execute the file.
 pub fn is_executable(file: &Path) -> bool {
     access(file, Access::EXEC_OK).is_ok() && file.is_file()

@@ -48,11 +48,12 @@ pub struct ServerConfig {
     pub datastores: tidegate_gateway::DataRules,
 }
 
-/// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
+/// The table `preparation`. Without it, a run that names an image or conda packages uses the host's own programs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PreparationTable {
-    /// Nodes make conda environments and install Python packages. Default: `false`.
+    /// Nodes make conda environments and install Python packages. While it is not set, local nodes install Python packages if
+    /// `uv` is found. Default: `false`.
     pub conda: Option<bool>,
     /// Nodes run commands in container images. Default: `false`.
     pub containers: Option<bool>,
@@ -125,7 +126,7 @@ pub struct WorkerSettings {
     pub usage_notes_after: Option<u64>,
     /// Variables of the server that commands and `uv` see beside `PATH`, `HOME` and similar ones, such as proxies.
     pub pass_environment: Vec<String>,
-    /// The program that makes virtual environments and installs projects. Default: `uv` in `PATH`.
+    /// The program that makes virtual environments and installs projects. Default: `uv` in `PATH`, or beside `tidegate`.
     pub uv: Option<PathBuf>,
     /// Command line that starts an agent, such as `["ip", "netns", "exec", "w{node}"]`; `{node}` is the number of the
     /// node. The launcher must replace itself with the agent (exec) or pass on its environment.

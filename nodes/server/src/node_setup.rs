@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_controller::{NodeSetup, SetUpNode};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_os::program;
+use tidegate_os::search_path::find_uv;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
 use tidegate_worker::{Machine, MachineGpus, WorkerConfig};
@@ -72,7 +73,7 @@ fn write(config: &ServerConfig, shared: &Path, setup: NodeSetup<'_>) -> Result<(
     let with_value = |name: &String| Some(format!("{name}={}", std::env::var(name).ok()?));
     worker.pass_environment = config.workers.pass_environment.iter().filter_map(with_value).collect();
     Machine::pass_gpu_limits(&mut worker.pass_environment);
-    worker.uv = config.workers.uv.clone();
+    worker.uv = config.workers.uv.clone().or_else(|| find_uv(None));
     worker.preparation = config.preparation();
     let pool = &setup.settings;
     worker.preparation.conda = pool.conda.unwrap_or(worker.preparation.conda);

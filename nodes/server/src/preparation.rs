@@ -2,18 +2,18 @@
 
 use crate::config::{PreparationTable, ServerConfig};
 use std::path::PathBuf;
-use tidegate_os::search_path::find_program;
+use tidegate_api::BuildTool;
+use tidegate_os::search_path::{CONDA_PROGRAMS, CONTAINER_PROGRAMS, find_program, find_tool, find_uv};
 use tidegate_spec::OutsideAccess;
 use tidegate_worker::PreparationSettings;
 
-/// Programs of which one is needed, and what it is for.
+/// Programs of which one is needed.
 struct ProgramChoice<'a> {
     key: &'static str,
     is_on: Option<bool>,
     /// The path in the configuration.
     named: Option<&'a PathBuf>,
     programs: &'static [&'static str],
-    use_of_it: &'static str,
 }
 
 impl ServerConfig {
@@ -42,9 +42,23 @@ impl ServerConfig {
         }
     }
 
-    /// Lines for a user who starts a server here: what this machine could do for runs, or lacks.
+    /// The kinds of tools that local nodes find.
+    pub(crate) fn tools(&self) -> Vec<BuildTool> {
+        let table = &self.preparation;
+        let found = [
+            (BuildTool::Uv, find_uv(self.workers.uv.as_deref())),
+            (BuildTool::Conda, find_tool(table.conda_program.as_deref(), &CONDA_PROGRAMS)),
+            (BuildTool::Containers, find_tool(table.container_program.as_deref(), &CONTAINER_PROGRAMS)),
+        ];
+        found.into_iter().filter_map(|(tool, path)| path.map(|_| tool)).collect()
+    }
+
+    /// Lines for a user who starts a server here: what the configuration asks for and this machine lacks.
     pub fn preparation_notes(&self) -> Vec<String> {
-        self.notes_about_programs(|program| find_program(&[program]).is_some())
+        self.notes_about_programs(|program| match program {
+            "uv" => find_uv(self.workers.uv.as_deref()).is_some(),
+            _ => find_program(&[program]).is_some(),
+        })
     }
 
     fn notes_about_programs(&self, is_here: impl Fn(&str) -> bool) -> Vec<String> {
@@ -54,40 +68,28 @@ impl ServerConfig {
                 key: "containers",
                 is_on: table.containers,
                 named: table.container_program.as_ref(),
-                programs: &["podman", "docker"],
-                use_of_it: "images",
+                programs: &CONTAINER_PROGRAMS,
             },
             ProgramChoice {
                 key: "conda",
                 is_on: table.conda,
                 named: table.conda_program.as_ref(),
                 programs: &["micromamba", "mamba", "conda", "uv"],
-                use_of_it: "conda files and packages",
             },
         ];
         let mut notes = Vec::new();
-        let mut could = Vec::new();
-        for ProgramChoice { key, is_on, named, programs, use_of_it } in choices {
+        for ProgramChoice { key, is_on, named, programs } in choices {
             if let Some(named) = named.map(|path| path.to_string_lossy()).filter(|named| !is_here(named)) {
                 notes.push(format!(
                     "`preparation` names the program {named}, which this machine does not have: install it, or correct the path"
                 ));
             }
-            let found = programs.iter().find(|program| is_here(program));
-            match (is_on, found) {
-                (None, Some(program)) => could.push(format!("`{key} = true` ({use_of_it}, by {program})")),
-                (Some(true), None) if named.is_none() => notes.push(format!(
+            if is_on == Some(true) && named.is_none() && !programs.iter().any(|program| is_here(program)) {
+                notes.push(format!(
                     "`preparation.{key}` is on, but this machine has none of {}: runs that need one fail here",
                     programs.join(", ")
-                )),
-                _ => {}
+                ));
             }
-        }
-        if !could.is_empty() {
-            notes.push(format!(
-                "this machine can make the environments that jobs name: add {} below `[preparation]` to the file of --config",
-                could.join(" and ")
-            ));
         }
         notes
     }
@@ -121,14 +123,11 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_told_once_what_the_machine_could_do() {
+    fn a_user_is_told_what_the_machine_lacks() {
         let notes = |text: &str, programs: &[&str]| {
             read(text).notes_about_programs(|program| programs.contains(&program)).join("\n")
         };
         assert_eq!(notes("", &[]), "");
-        let both = notes("", &["docker", "uv"]);
-        assert!(both.contains("`containers = true` (images, by docker) and `conda = true`"), "{both}");
-        assert!(!both.contains('\n'), "{both}");
         assert_eq!(notes("[preparation]\nconda = true\ncontainers = false\n", &["docker", "uv"]), "");
         let lacks = notes("[preparation]\ncontainers = true\n", &[]);
         assert!(lacks.contains("none of podman, docker"), "{lacks}");

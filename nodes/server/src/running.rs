@@ -12,6 +12,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use tidegate_cloud::CloudAccount;
 use tidegate_controller::disk::LogError;
 use tidegate_controller::{CloudConfig, ControllerConfig, Membership, RunningController, StartError};
@@ -196,8 +197,10 @@ fn controller_config(
 fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> GatewayConfig {
     let PreparationSettings { outside, .. } = config.preparation();
     let usual = GatewayConfig::new(token);
+    let own = config.clone();
     GatewayConfig {
         outside,
+        local_tools: Arc::new(move || own.tools()),
         machine_settings: config.for_machines(),
         data: config.datastores,
         names: config.http.names,

@@ -39,7 +39,13 @@ pub struct NodeConfiguration {
     pub conda: bool,
     pub containers: bool,
     pub log_limit_mib: Option<u64>,
+    /// Without `conda`, the node still builds the environments that need only `uv`, if it has that program.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub packages: bool,
 }
+
+/// From this protocol version of a link on, its agent reads [`NodeConfiguration::packages`].
+pub const PACKAGES_PROTOCOL: u32 = 7;
 
 /// From this protocol version of a link on, its agent reads [`ToNode::Configure`].
 pub const CONFIGURE_PROTOCOL: u32 = 6;

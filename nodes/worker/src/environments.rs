@@ -115,7 +115,7 @@ impl NodeEnvironments {
         match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Existing { venv })) => Some(existing(key, venv)),
             Some((_, MappedEnvironment::Built { .. })) => None,
-            None if live.conda || live.containers => None,
+            None if live.containers || self.installs_packages_of(wanted) => None,
             None => {
                 let note = format!(
                     "environment {} is not mapped on this node: the host's own programs are used",

@@ -75,23 +75,39 @@ fn a_job_holds_the_content_of_the_files_that_its_environment_names() -> Result<(
     }
     let build = cluster.run("one")?["job"]["environment"]["build"]["path"].take();
     assert!(build.as_str().is_some_and(|path| path.starts_with("tree:sha256-")), "{build}");
-
-    let typed = [
-        "submit",
-        "--name",
-        "typed",
-        "--wait",
-        "--environment",
-        "list.txt",
-        "--set",
-        "compute=small",
-        "--",
-        "true",
-    ];
-    // The folder also has the server's files.
-    home.write(".amlignore", "data/\n")?;
-    let submitted = cluster.command().current_dir(home.path()).args(typed).output()?;
-    assert!(submitted.status.success(), "{submitted:?}");
-    assert_eq!(packages(&cluster, "typed")?, json!(["idna"]));
     Ok(())
+}
+
+#[test]
+fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -> Result<()> {
+    let tools = tempfile::tempdir()?;
+    let (config, uv) = (tools.path().join("server.toml"), tools.path().join("uv"));
+    fs::write(&config, "workers.uv = './uv'\npreparation = {conda_program = './none', container_program = './none'}")?;
+    let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
+    let list = cluster.home().write("list.txt", "idna\n")?.display().to_string();
+    let conda = cluster.home().write("conda.yml", "dependencies: [r-base]")?.display().to_string();
+    let job = cluster.job("command: 'true'")?;
+    let submit = |environment: &str| cluster.tidegate(["submit", &job, "--name=typed", "--wait", "--environment", environment]);
+    let refuses = |environment: &str, remedy: &str| {
+        let refused = submit(environment)?.ended_with(3)?;
+        anyhow::ensure!(refused.stderr.contains(remedy), "{refused}");
+        Ok(())
+    };
+    refuses(&list, "pip install uv")?;
+    refuses(&conda, "tidegate config set preparation.conda true")?;
+    refuses("library/python:3", "tidegate config set preparation.containers true")?;
+
+    fs::write(&uv, "#!/bin/sh\necho the mock was asked; exit 1\n")?;
+    fs::set_permissions(&uv, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    let built = submit(&list)?.ended_with(1)?;
+    assert!(built.to_string().contains("the mock was asked") && !built.stderr.contains("warning"), "{built}");
+    assert_eq!(packages(&cluster, "typed")?, json!(["idna"]));
+
+    cluster.tidegate(["config", "set", "preparation.conda", "false"])?.succeeded()?;
+    refuses(&list, "tidegate config set preparation.conda true")?;
+    let from_file = cluster.job(&format!("command: 'true'\nenvironment: file:{list}"))?;
+    let on_host = cluster.tidegate(["submit", &from_file, "--wait"])?.succeeded()?;
+    assert!(on_host.stderr.contains("host's own programs"), "{on_host}");
+    cluster.tidegate(["config", "set", "preparation.conda", "true"])?.succeeded()?;
+    refuses(&conda, "needs `micromamba`")
 }

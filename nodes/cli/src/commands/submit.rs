@@ -3,6 +3,7 @@
 mod after;
 mod automl;
 mod build;
+mod buildable;
 mod change;
 mod command_line;
 mod command_warnings;
@@ -26,6 +27,7 @@ pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use buildable::require as require_environment;
 pub(super) use environment::named as named_environment;
 pub(super) use git_commit::commit_of;
 pub(super) use invoke::BatchInvokeOptions;
@@ -206,6 +208,9 @@ impl SubmitArgs {
             super::batch_ai::store_needs(file, &[], &client, self.dry_run)?;
         }
         outside_inputs::check(&client, &job)?;
+        if self.environment.is_some() {
+            buildable::require(&client, &job, self.dry_run)?;
+        }
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let words = source.map_or(&[][..], JobSource::words);
         let is_typed = matches!(source, Some(JobSource::Words(_) | JobSource::Script(_)));

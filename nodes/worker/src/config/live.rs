@@ -8,6 +8,7 @@ use tidegate_wire::node::NodeConfiguration;
 pub(crate) struct LiveConfig {
     pub(crate) environments: BTreeMap<String, MappedEnvironment>,
     pub(crate) conda: bool,
+    pub(crate) packages: bool,
     pub(crate) containers: bool,
     pub(crate) log_limit_bytes: u64,
 }
@@ -17,6 +18,7 @@ impl LiveConfig {
         LiveConfig {
             environments: file.environments.clone(),
             conda: file.preparation.conda,
+            packages: false,
             containers: file.preparation.containers,
             log_limit_bytes: file.log_limit_mib << 20,
         }
@@ -31,6 +33,6 @@ impl LiveConfig {
         };
         environments.append(&mut serde_json::from_str(&told.environments)?);
         let log_limit_bytes = told.log_limit_mib.unwrap_or(limit) << 20;
-        Ok(LiveConfig { environments, conda: told.conda, containers: told.containers, log_limit_bytes })
+        Ok(LiveConfig { environments, conda: told.conda, packages: told.packages, containers: told.containers, log_limit_bytes })
     }
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::Deserialize;
-use tidegate_os::{env_vars, search_path::find_program};
+use tidegate_os::{env_vars, search_path::{CONTAINER_PROGRAMS, find_program}};
 use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
 use tokio::{
@@ -19,7 +19,6 @@ use tokio::{
 use super::{cancel::RunningBuild, login::LoginFile, short_digest};
 use crate::environments::PreparationLog;
 
-const PROGRAMS: [&str; 2] = ["podman", "docker"];
 /// How much of the end of its output an error shows.
 const SHOWN_LINES: usize = 6;
 
@@ -121,7 +120,7 @@ impl ImageEngine {
         if let Some(program) = setting {
             return Ok(Self { program: program.to_owned() });
         }
-        let program = find_program(&PROGRAMS).ok_or_else(|| End::CannotStart {
+        let program = find_program(&CONTAINER_PROGRAMS).ok_or_else(|| End::CannotStart {
             reason: "the run needs a container image, but its node has neither podman nor docker: install one of them there, \
                      or set `container_program` to its path"
                 .to_owned(),

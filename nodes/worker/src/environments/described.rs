@@ -52,7 +52,7 @@ impl NodeEnvironments {
                      file maps a name to packages"
                 ))
             })?;
-            return self.make_python(name, found, None, requester, again).await;
+            return self.make_python(wanted, found, None, requester, again).await;
         };
         let of_image = environment.image.as_deref();
         let image = of_image.or(environment.build.as_ref().map(|_| "of its Dockerfile"));
@@ -64,11 +64,11 @@ impl NodeEnvironments {
         let prepared =
             if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
         let mut chosen = match (python, image) {
-            (Some(python), _) => self.make_python(name, python, prepared.as_ref(), requester, again).await?,
+            (Some(python), _) => self.make_python(wanted, python, prepared.as_ref(), requester, again).await?,
             (None, Some(image)) if !runs_in_image => {
                 return Err(refuse(format!(
-                    "the job runs in the image {image}, but this node runs no containers: set `containers = true` below \
-                     `[preparation]` in the server's file, or map the image to packages in its `environments`"
+                    "the job runs in the image {image}, but this node runs no containers: allow them with `tidegate config \
+                     set preparation.containers true`, or map the image to packages under `environments`"
                 )));
             }
             (None, _) => ChosenEnvironment::default(),
@@ -121,16 +121,17 @@ impl NodeEnvironments {
 
     async fn make_python(
         &self,
-        name: &str,
+        wanted: &EnvironmentRef,
         mut recipe: Recipe,
         image: Option<&PreparedImage>,
         requester: EnvironmentUser<'_>,
         again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
-        if !self.live().conda {
+        let name = &name_of(wanted);
+        if !self.installs_packages_of(wanted) {
             return Err(refuse(format!(
-                "the environment `{name}` has packages, but this node makes no environments: set `conda = true` below `[preparation]` in the \
-                 server's file"
+                "the environment `{name}` has packages, but this node does not install them: the cluster's owner allows that with \
+                 `tidegate config set preparation.conda true`"
             )));
         }
         let mut chosen = ChosenEnvironment::default();

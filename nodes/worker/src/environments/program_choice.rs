@@ -5,25 +5,29 @@ use std::{path::PathBuf, process::Command, time::Duration};
 use tidegate_os::{
     command::{CommandAnswer, ask},
     env_vars,
-    search_path::find_program,
+    search_path::{CONDA_PROGRAMS, find_program, find_uv},
 };
+use tidegate_spec::EnvironmentRef;
 
 use super::NodeEnvironments;
 use crate::threads::spawn_blocking;
 
-/// Programs that make conda environments, the fastest first.
-const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
 const NVIDIA_SMI: Duration = Duration::from_secs(15);
 /// In place of a version of CUDA: there is a driver, and conda must ask it.
 pub(super) const UNKNOWN_CUDA: &str = "unknown";
 
 impl NodeEnvironments {
+    pub(super) fn installs_packages_of(&self, wanted: &EnvironmentRef) -> bool {
+        let live = self.live();
+        live.conda || (live.packages && wanted.needs_only_uv() && find_uv(self.uv.as_deref()).is_some())
+    }
+
     pub(super) fn uv_program(&self) -> Option<PathBuf> {
-        self.uv.clone().or_else(|| find_program(&["uv"]))
+        self.uv.clone().or_else(|| find_uv(None))
     }
 
     pub(super) fn conda_program(&self) -> Option<PathBuf> {
-        self.settings.conda_program.clone().or_else(|| find_program(&CONDA_PROGRAMS))
+        self.settings.conda_program.clone().or_else(|| find_program(&CONDA_PROGRAMS)).filter(|_| self.live().conda)
     }
 
     /// The version of CUDA for conda packages: that of the driver if runs see GPUs, and else none.

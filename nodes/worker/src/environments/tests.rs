@@ -167,7 +167,7 @@ async fn what_a_node_cannot_provide_is_refused_with_what_to_do() {
             "micromamba create failed: the following packages do not exist: nosuch",
         ),
         (with_packages(r#"{"dependencies":"x"}"#), "`dependencies` must be a list"),
-        (described(r#"{"image":"ubuntu"}"#), "`containers = true`"),
+        (described(r#"{"image":"ubuntu"}"#), "preparation.containers true"),
         (wanted("mine:1"), "`tidegate environment apply`"),
     ] {
         let reason = node.choose(&environment).await.unwrap_err();

@@ -85,7 +85,7 @@ fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result
 fn a_build_fails_while_nodes_make_no_environments() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("requirements.txt", "rich\n")?.display().to_string();
-    let built = cluster.tidegate(["environment", "build", &file])?.ended_with(1)?;
-    ensure!(built.stderr.contains("nothing was made"), "{built}");
+    let built = cluster.tidegate(["environment", "build", &file])?.ended_with(3)?;
+    ensure!(built.stderr.contains("pip install uv"), "{built}");
     Ok(())
 }

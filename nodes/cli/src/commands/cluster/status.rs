@@ -6,7 +6,7 @@ use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{pairs, span};
-use tidegate_api::{ControllerRole, ControllerView, NodeCounts, StatusView};
+use tidegate_api::{BuildTool, ControllerRole, ControllerView, NodeCounts, StatusView};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::Blocker;
 use tidegate_server::machine_pool::amounts;
@@ -84,8 +84,9 @@ pub(crate) fn overbooked(status: &StatusView) -> Option<String> {
 /// The environments that nodes make for runs.
 fn makes(status: &StatusView) -> Option<String> {
     let made = status.preparation.as_ref()?;
+    let has_uv = made.local.as_ref().is_some_and(|local| local.packages && local.tools.contains(&BuildTool::Uv));
     let kinds =
-        [(made.conda, "conda environments and Python packages"), (made.containers, "container images")];
+        [(has_uv && !made.conda && status.this_machine.is_some(), "Python packages"), (made.conda, "conda environments and Python packages"), (made.containers, "container images")];
     let kinds: Vec<&str> = kinds.into_iter().filter(|(is_made, _)| *is_made).map(|(_, kind)| kind).collect();
     (!kinds.is_empty()).then(|| format!("{}, if a job names them", kinds.join(", ")))
 }

@@ -51,7 +51,7 @@ impl EnvironmentBuildArgs {
             }
             _ => {
                 note(
-                    "nothing was made: set `conda` or `containers` below `[preparation]` in the server's file, or in that of the pool",
+                    "nothing was built, because the server does not know this environment; see `tidegate environment list`",
                 );
                 Err(CliError::RunFailed)
             }

@@ -36,6 +36,11 @@ impl SubmitArgs {
         let upload = gather(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
+        // Without a file, the options have made the sweep. AutoML brings packages of its own.
+        if is_sweep && (self.environment.is_some() || self.file.is_none()) {
+            let mut trials = plan.steps.iter().filter_map(|step| CommandJob::from_json(&step.job).ok());
+            trials.try_for_each(|trial| super::buildable::require(&client, &trial, self.dry_run))?;
+        }
         let is_changed =
             |key: &str| changed.iter().any(|it| format!("{it}.").starts_with(&format!("{key}.")));
         let mut idle = warnings.iter().filter(|it| it.problem().to_string().contains("has no effect"));

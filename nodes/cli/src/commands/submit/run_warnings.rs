@@ -1,5 +1,6 @@
 //! Warns about a run that will not run as its user may expect.
 
+use super::buildable::{has_content, remedy, status_for};
 use super::environment;
 use crate::commands::cluster::status::overbooked;
 use crate::error::CliError;
@@ -9,7 +10,7 @@ use tidegate_api::{PreparationView, StatusView};
 use tidegate_client::Client;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_server::default_pool::NAME as DEFAULT_POOL;
-use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, azure_environment, ignored};
+use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignored};
 
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
@@ -44,21 +45,6 @@ pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<Str
     unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
 }
 
-/// The server's status, with what the nodes of the job's pool make. A server that does not answer is reported elsewhere, or has
-/// accepted the run already.
-fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
-    let client = client.clone().without_retries();
-    let mut status = client.status().ok()?;
-    if let Some(pool) = job.pool().filter(|_| !job.environment.is_host())
-        && let Ok(pool) = client.pool(pool)
-    {
-        let made = status.preparation.get_or_insert_default();
-        made.conda = pool.tidegate["conda"].as_bool().unwrap_or(made.conda);
-        made.containers = pool.tidegate["containers"].as_bool().unwrap_or(made.containers);
-    }
-    Some(status)
-}
-
 /// Refuses a dry run whose image would be built from a folder that is missing. The server sees that only after an upload.
 pub(super) fn check_build_folder(client: &Client, job: &CommandJob, folder: &Path) -> Result<(), CliError> {
     let build = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Build);
@@ -87,7 +73,7 @@ pub(super) fn warn_about_keys(client: &Client, job: &CommandJob, keys: Vec<SpecE
     }
     let made = status_for(client, job).and_then(|status| status.preparation).unwrap_or_default();
     let has_effect = |key: &SpecError| match key.place().key.as_deref() {
-        Some("environment.conda_file") => made.conda,
+        Some("environment.conda_file") => made.conda || remedy(&made, &job.environment).is_none(),
         Some("environment.build") => made.containers,
         _ => false,
     };
@@ -119,24 +105,17 @@ fn unknown_environment(
     }
     let name = keys.first().map_or_else(|| "of the job".to_owned(), |name| format!("`{name}`"));
     let similar = environment.similar(known);
-    let missing = missing_setting(made, environment);
-    if made.conda || made.containers {
+    let missing = remedy(made, environment);
+    if made.conda || made.containers || (missing.is_none() && has_content(environment)) {
         // Such a run never uses the host's own programs: it fails.
-        let key = missing?;
-        return Some(format!(
-            "warning: the run's nodes cannot make the environment {name}, so it will fail; set `preparation.{key} = true` in the \
-             server's configuration, or `tidegate.{key}` in that of the pool"
-        ));
+        return Some(format!("warning: the run's nodes cannot build the environment {name}, so it will fail; {}", missing?));
     }
-    let advice = match (similar, missing) {
+    let advice = match (similar, &missing) {
         (Some(similar), _) => format!("did you mean `azureml:{similar}`?"),
-        (None, Some("conda")) if name.contains("spark-") => {
-            "they must include Spark and Java, unless you set `preparation.conda = true` in the server's configuration".to_owned()
+        (None, Some(remedy)) if name.contains("spark-") => {
+            format!("they must include Spark and Java. Nodes can install both: {remedy}")
         }
-        (None, Some(key)) => format!(
-            "`preparation.{key} = true` in the server's configuration has its nodes make such environments; or add this one to \
-             `environments` there, or remove `environment` from the job"
-        ),
+        (None, Some(remedy)) => format!("nodes can build it: {remedy}"),
         (None, None) => {
             "add it to `environments` in the server's configuration, or remove `environment` from the job"
                 .to_owned()
@@ -149,19 +128,6 @@ fn unknown_environment(
     Some(format!(
         "warning: the server {what} the environment {name}, so the run uses the host's own programs; {advice}"
     ))
-}
-
-/// The setting of the server without which its nodes do not make an environment. `None` if it is set, and for a name that says
-/// nothing about the content.
-fn missing_setting(made: &PreparationView, environment: &EnvironmentRef) -> Option<&'static str> {
-    let needs_packages = match environment {
-        EnvironmentRef::Reference(_) => azure_environment(environment).map(|_| true)?,
-        // With packages, an image is only the ground on which they are installed.
-        EnvironmentRef::Inline(inline) => {
-            inline.conda_file.is_some() || (inline.image.is_none() && inline.build.is_none())
-        }
-    };
-    if needs_packages { (!made.conda).then_some("conda") } else { (!made.containers).then_some("containers") }
 }
 
 #[cfg(test)]
@@ -210,7 +176,7 @@ mod tests {
             job.environment
         };
         let warning = |conda, containers, environment: &str| {
-            let made = PreparationView { conda, containers, addresses: Vec::new() };
+            let made = PreparationView { conda, containers, ..PreparationView::default() };
             unknown_environment(&[], &made, &job(environment)).unwrap_or_default()
         };
         let azures = "azureml:AzureML-sklearn-1.5@latest";
@@ -219,7 +185,7 @@ mod tests {
             let warning = warning(false, false, environment);
             assert!(
                 warning.contains("host's own programs")
-                    && warning.contains(&format!("`preparation.{key} = true`"))
+                    && warning.contains(&format!("config set preparation.{key} true`"))
             );
         }
         assert!(warning(true, false, image).contains("so it will fail"));

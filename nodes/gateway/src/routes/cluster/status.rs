@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::problem::ApiResult;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
-use tidegate_api::{MachineView, PreparationView, StatusView};
+use tidegate_api::{LocalPreparationView, MachineView, PreparationView, StatusView};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
 use tidegate_scheduler::state::runs::Run;
@@ -25,6 +25,11 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
         conda: app.controller.settings().conda(),
         containers: app.controller.settings().containers(),
         addresses: app.config.outside.mirrors.keys().cloned().collect(),
+        local: Some(LocalPreparationView {
+            packages: app.controller.settings().local_packages(),
+            serverless: !app.controller.accounts().values().any(|account| account.settings.serverless),
+            tools: (app.config.local_tools)(),
+        }),
     };
     let view = app
         .read(move |core| {

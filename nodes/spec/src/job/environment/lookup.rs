@@ -1,4 +1,4 @@
-//! The names by which an environment is looked up and shown.
+//! The names by which an environment is looked up and shown, and the tools that it needs.
 
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
 use crate::nearest::nearest;
@@ -6,6 +6,22 @@ use crate::nearest::nearest;
 impl EnvironmentRef {
     /// The version that was added last.
     pub const LATEST: &str = "latest";
+
+    /// Whether it has packages that only conda can install: any but Python and what comes with it.
+    pub fn needs_conda(&self) -> bool {
+        let EnvironmentRef::Inline(environment) = self else { return false };
+        let Some(CondaFile::Inline(content)) = &environment.conda_file else { return false };
+        let packages = content.get("dependencies").and_then(serde_json::Value::as_array).into_iter().flatten();
+        let mut names = packages.filter_map(|package| package.as_str()?.trim().split([' ', '=', '<', '>', '~', '!']).next());
+        names.any(|name| !["python", "pip", "setuptools", "wheel"].contains(&name))
+    }
+
+    /// Whether it is a list of Python packages or a project, without an image.
+    pub fn needs_only_uv(&self) -> bool {
+        let EnvironmentRef::Inline(environment) = self else { return false };
+        let has_packages = environment.project.is_some() || matches!(environment.conda_file, Some(CondaFile::Inline(_)));
+        has_packages && environment.image.is_none() && environment.build.is_none() && !self.needs_conda()
+    }
 
     /// The name among `known` that is most similar, if one is similar enough to be meant.
     pub fn similar<'a>(&self, known: &'a [String]) -> Option<&'a str> {

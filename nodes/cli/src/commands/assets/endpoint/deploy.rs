@@ -3,7 +3,7 @@
 use super::deployment::{give_all_traffic, wait};
 use crate::commands::assets::AssetFile;
 use crate::commands::run::download::list_blob;
-use crate::commands::submit::named_environment;
+use crate::commands::submit::{named_environment, require_environment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::AssetPut;
 use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{DeploymentSpec, ModelReference, read_conda_text};
+use tidegate_spec::{CommandJob, DeploymentSpec, ModelReference, read_conda_text};
 use tidegate_store::FolderTree;
 
 #[derive(Debug, Args)]
@@ -115,6 +115,10 @@ impl DeployArgs {
 
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let (name, keys) = self.keys()?;
+        if self.environment.is_some() {
+            let instance = json!({"command": "serve", "environment": keys["environment"], "compute": self.pool});
+            require_environment(client, &CommandJob::from_json(&instance)?, false)?;
+        }
         let (name, here) = (self.name.unwrap_or(name), Path::new(""));
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         (spec.endpoint, spec.name) = (Some(name.clone()), Some(self.deployment.clone()));

@@ -1,0 +1,105 @@
+//! Tells whether the nodes of a job can build its environment, and what would let them.
+
+use super::environment;
+use crate::error::CliError;
+use crate::output::note;
+use tidegate_api::{BuildTool, PreparationView, Problem, StatusView};
+use tidegate_client::Client;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::state::pools::{DEFAULT_POOL, SERVERLESS};
+use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
+
+const ALLOW_CONDA: &str = "the cluster's owner allows that with `tidegate config set preparation.conda true`";
+const ALLOW_CONTAINERS: &str = "the cluster's owner allows that with `tidegate config set preparation.containers true`";
+const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `pip install uv`";
+const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";
+const INSTALL_CONTAINERS: &str = "the server's machine needs `podman` or `docker` in its PATH";
+
+/// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run only says so.
+pub(in crate::commands) fn require(client: &Client, job: &CommandJob, is_dry_run: bool) -> Result<(), CliError> {
+    let Some(status) = status_for(client, job) else { return Ok(()) };
+    let environment = environment::defined(client, &job.environment);
+    let known = status.environments.unwrap_or_default();
+    let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
+    let Some(remedy) = status.preparation.and_then(|made| remedy(&made, &environment)).filter(|_| !is_mapped) else {
+        return Ok(());
+    };
+    let mut detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
+    if let Ok(pool) = client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
+        for (key, allow) in [("conda", ALLOW_CONDA), ("containers", ALLOW_CONTAINERS)] {
+            // A pool's own setting comes before the cluster's.
+            if pool.tidegate[key] == false {
+                let command = format!("tidegate pool apply --name {} --set tidegate.{key}=true", pool.name);
+                detail = detail.replace(allow, &format!("an operator allows that with `{command}`"));
+            }
+        }
+    }
+    if is_dry_run {
+        note(format_args!("warning: a submission would be refused now, because {detail}"));
+        return Ok(());
+    }
+    Err(CliError::Refused(Box::new(Problem::new(422, "no-environment", "The environment cannot be built", detail))))
+}
+
+/// The server's status, with what the nodes of the job's pool build. A server that does not answer is reported elsewhere, or has
+/// accepted the run already.
+pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
+    let client = client.clone().without_retries();
+    let mut status = client.status().ok()?;
+    let oldest_pool = || {
+        let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+        let mut pools = client.pools().ok()?.items.into_iter();
+        pools.find(|pool| pool.workspace == workspace && !pool.deleting && !pool.name.starts_with(SERVERLESS))
+    };
+    let pool = match job.pool() {
+        _ if job.environment.is_host() || job.serverless().is_some() => None,
+        Some(name) => client.pool(name).ok(),
+        None => client.pool(DEFAULT_POOL).ok().or_else(oldest_pool),
+    };
+    let made = status.preparation.get_or_insert_default();
+    made.local.take_if(|local| pool.as_ref().map_or(!local.serverless, |pool| pool.provider != "local"));
+    if let Some(pool) = pool {
+        let conda = pool.tidegate["conda"].as_bool();
+        made.conda = conda.unwrap_or(made.conda);
+        made.containers = pool.tidegate["containers"].as_bool().unwrap_or(made.containers);
+        if let Some(local) = &mut made.local {
+            local.packages = conda.unwrap_or(local.packages);
+        }
+    }
+    Some(status)
+}
+
+/// Whether the environment says what it contains. An unknown name does not.
+pub(super) fn has_content(environment: &EnvironmentRef) -> bool {
+    matches!(environment, EnvironmentRef::Inline(_)) || azure_environment(environment).is_some()
+}
+
+/// What must be done before the nodes can build an environment. `None` if nothing is known to be missing.
+pub(super) fn remedy(made: &PreparationView, environment: &EnvironmentRef) -> Option<String> {
+    // The tools of other machines are unknown.
+    let lacks = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
+    let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());
+    let has_packages = match environment {
+        EnvironmentRef::Inline(inline) if inline.conda_file.is_some() || inline.project.is_some() => true,
+        // Without containers, an image of Azure ML stands for its packages.
+        _ => azure_environment(environment).is_some() && (!has_image || (made.conda && !made.containers)),
+    };
+    let mut steps = Vec::new();
+    if has_image && (made.containers || !has_packages) {
+        steps.extend((!made.containers).then_some(ALLOW_CONTAINERS));
+        steps.extend(lacks(BuildTool::Containers).then_some(INSTALL_CONTAINERS));
+    }
+    if !made.conda && environment.needs_only_uv() && made.local.as_ref().is_some_and(|local| local.packages) {
+        let by_conda = if lacks(BuildTool::Conda) { String::new() } else { format!(". Its conda can do it too: {ALLOW_CONDA}") };
+        return lacks(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
+    }
+    if has_packages {
+        steps.extend((!made.conda).then_some(ALLOW_CONDA));
+        if environment.needs_conda() {
+            steps.extend(lacks(BuildTool::Conda).then_some(INSTALL_CONDA));
+        } else {
+            steps.extend((lacks(BuildTool::Uv) && lacks(BuildTool::Conda)).then_some(INSTALL_UV));
+        }
+    }
+    (!steps.is_empty()).then(|| steps.join(", and "))
+}
