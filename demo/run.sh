@@ -104,7 +104,9 @@ heading "6. The planner replays these runs: what would more quota buy?"
 question="+8 low-priority vcpu of standardDSv3Family"
 typed "tidegate plan --from-cluster 1h '$question'"
 # The answer, its curve, and how long the runs really waited; the assumptions follow them.
-"$tidegate" plan --from-cluster 1h "$question" | awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' || fail "the planner has no answer"
+answer=$("$tidegate" plan --from-cluster 1h "$question") || fail "the planner has no answer"
+awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' <<<"$answer"
+check "today's two nodes stand beside the answer, with their cost" grep -qE ' 2 x .*\(today\) +[$][0.]*[1-9]' <<<"$answer"
 
 heading "All $checks checks passed in $SECONDS seconds"
 if [ -n "${KEEP:-}" ]; then

@@ -211,8 +211,12 @@ impl Answer {
         }
         let longest = self.curve.iter().map(|point| point.wait_seconds).fold(1.0, f64::max);
         let rows = self.curve.iter().map(|point| {
+            let is_today = self.question.is_about_a_change()
+                && !point.is_answer
+                && self.today.as_ref().is_some_and(|today| today.nodes == point.what);
+            let today = if is_today { " (today)" } else { "" };
             vec![
-                format!("{} {}", if point.is_answer { '>' } else { ' ' }, point.what),
+                format!("{} {}{today}", if point.is_answer { '>' } else { ' ' }, point.what),
                 point.cost_per_month.map_or("unknown".to_owned(), |cost| self.dollars(cost)),
                 span(point.wait_seconds),
                 "█".repeat((point.wait_seconds / longest * BAR).ceil() as usize),

@@ -140,9 +140,10 @@ impl Presentation<'_> {
             |(number, pool): &(usize, &PlannedPool)| pools.contains(number) || !today.contains(pool);
         let shown: Vec<&PlannedPool> =
             scenario.pools.iter().enumerate().filter(is_shown).map(|(_, pool)| pool).collect();
+        let usable: Vec<PlannedPool> = shown.iter().map(|pool| scenario.limited_by_quota(pool)).collect();
         Ok(figures.map(|figures| Choice {
             what: words::describe(&change, &shown, self.buys),
-            nodes: headline::nodes(&shown),
+            nodes: headline::nodes(&Vec::from_iter(&usable)),
             commands: change.commands(),
             files: change.files(),
             quota_requests: change.requests(),

@@ -257,6 +257,7 @@ fn check<'a>(
             JobsOf::Team(team) => {
                 ("team", team, workload.jobs.iter().filter_map(|job| job.team.as_deref()).collect())
             }
+            JobsOf::Pool(pool) if scenario.named_pool(pool).is_some() => continue,
             JobsOf::Pool(pool) => ("pool", pool, pools().collect()),
         };
         if !known.contains(&**name) {
@@ -265,7 +266,7 @@ fn check<'a>(
     }
     let change = match &question.ask {
         Ask::MoreNodes(more, Some(name)) => {
-            let pool = pools().position(|pool| pool == name);
+            let pool = scenario.named_pool(name);
             AskedChange::Nodes(pool.ok_or_else(|| unknown("pool", name, list(pools().collect())))?, *more)
         }
         Ask::MoreNodes(more, None) if scenario.pools.len() == 1 => AskedChange::Nodes(0, *more),

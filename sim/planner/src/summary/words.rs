@@ -9,6 +9,7 @@ pub fn value(unit: Unit, value: f64) -> String {
         Unit::Seconds => span(value),
         Unit::Hours => format!("{} h", number(value)),
         Unit::Dollars if value < 0.0 => format!("-${}", number(-value)),
+        Unit::Dollars if (0.000_05..0.005).contains(&value) => format!("${value:.4}"),
         Unit::Dollars => format!("${}", number(value)),
         Unit::Part => format!("{:.0} %", value * 100.0),
         Unit::Count => number(value.round()),
