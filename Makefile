@@ -37,6 +37,7 @@ STORES := $(TOOLS)/bin/weed
 
 # Where `make install` puts the program, and which one; `make soak` takes it too. So does `make deb`, if it is given.
 PREFIX ?= /usr/local
+NAMED_PROGRAM := $(or $(PROGRAM),$(TIDEGATE_BIN))
 DEB_PROGRAM := $(or $(PROGRAM),$(TARGET)/dist/tidegate)
 PROGRAM ?= $(TARGET)/release/tidegate
 
@@ -64,9 +65,12 @@ program: ## Build the debug program, which the demo and the stories start: targe
 	.ci/needs
 	cargo build --locked --workspace --bin tidegate --test tidy
 
-demo: program ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up)
-	.ci/needs python
-	demo/run.sh $(TARGET)/debug/tidegate
+demo: ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up; PROGRAM=... saves the build)
+	@program=$$(demo/find-program.sh '$(NAMED_PROGRAM)') || exit; \
+	if [ -z "$$program" ]; then \
+		$(MAKE) --no-print-directory program && .ci/needs python || exit; program=$(TARGET)/debug/tidegate; \
+	fi; \
+	demo/run.sh "$$program"
 
 test: $(TOOLS)/nextest ## Build and run the tests; prints how long each phase took, and what was skipped
 	.ci/needs test

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tidegate=$(realpath "${1:?the path of the program is missing; usage: demo/run.sh target/release/tidegate}")
+command -v python3 >/dev/null || { echo "the demo needs python3" >&2; exit 1; }
 # shellcheck source=demo/tell.sh
 source demo/tell.sh
 

@@ -118,7 +118,11 @@ fn mistakes_say_what_to_do() -> Result<()> {
         ("automl --target price --ignore sice rows.csv", 2, "for --ignore"),
         ("automl --target y latin.csv", 2, "is not in UTF-8"),
         ("automl --target y empty.csv", 2, "has no rows"),
-        ("automl --target price --budget 6s --set resources.instance_type=Standard_D2s_v5 --dry-run rows.csv", 0, "$0.01 in total"),
+        (
+            "automl --target price --budget 6s --set resources.instance_type=Standard_D2s_v5 --dry-run rows.csv",
+            0,
+            "$0.01 in total",
+        ),
         ("sweep --minimize loss -- sh train.sh {0.1..0.9}", 2, "add --trials N or --max-time TIME"),
         ("sweep --trials 3 -- sh train.sh {log:1e-5..}", 2, "a range needs both of its ends"),
         ("sweep --trials 3 -- sh train.sh {log:-5..-1}", 2, "values, not exponents"),

@@ -35,14 +35,17 @@ pub(crate) async fn choose_this_machine(
         match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
             Some((_, pool)) if pool.has_alias(THIS_MACHINE) => in_one_pool(pool, need, members),
             _ if names_pool => MachineChoice::AsAsked,
-            _ => of_two_pools(state, &workspace, need, members).map_or(MachineChoice::AsAsked, MachineChoice::Pool),
+            _ => of_two_pools(state, &workspace, need, members)
+                .map_or(MachineChoice::AsAsked, MachineChoice::Pool),
         }
     };
     match controller.read(choose).await? {
         MachineChoice::AsAsked => {}
         MachineChoice::Pool(pool) => submit.pool = Some(pool),
         MachineChoice::Share(share) => submit.need = Need::Part(share),
-        MachineChoice::Imitated(nodes) => return Ok(controller.settings().allows_local_nodes().then_some(nodes)),
+        MachineChoice::Imitated(nodes) => {
+            return Ok(controller.settings().allows_local_nodes().then_some(nodes));
+        }
     }
     Ok(None)
 }
@@ -70,14 +73,20 @@ fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
 fn imitated_size(machine: &VmSize) -> VmSize {
     let Resources { vcpu, memory_mib, .. } = machine.capacity;
     let common = COMMON_VCPU.into_iter().rfind(|common| *common <= vcpu).unwrap_or(COMMON_VCPU[0]);
-    let capacity = Resources { vcpu: vcpu.max(common), memory_mib: memory_mib.max(u64::from(common) * 4096), gpu_milli: 0 };
+    let capacity = Resources {
+        vcpu: vcpu.max(common),
+        memory_mib: memory_mib.max(u64::from(common) * 4096),
+        gpu_milli: 0,
+    };
     VmSize { name: "imitated".to_owned(), family: machine.family.clone(), capacity, hourly_price_micros: 0 }
 }
 
 /// The pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`.
 fn of_two_pools(state: &State, workspace: &str, need: Need, members: u64) -> Option<String> {
     match need {
-        Need::Part(part) => is_for_this_machine(state, workspace, &part, members).then(|| THIS_MACHINE.to_owned()),
+        Need::Part(part) => {
+            is_for_this_machine(state, workspace, &part, members).then(|| THIS_MACHINE.to_owned())
+        }
         Need::WholeNode => in_place_of_this_machine(state, workspace),
     }
 }

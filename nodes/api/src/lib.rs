@@ -94,7 +94,10 @@ pub use status::past::{
     ChangeDigest, EventView, InterruptionKind, InterruptionReport, InterruptionSum, InterruptionView,
     SeriesView, SpanKind, TimelineSpan,
 };
-pub use status::{AuthorityView, BuildTool, LocalPreparationView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
+pub use status::{
+    AuthorityView, BuildTool, LocalPreparationView, MachineView, MemberView, PreparationView, RenewalView,
+    StatusView,
+};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};

@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tidegate_api::BuildTool;
 use tidegate_admission::DataRules;
+use tidegate_api::BuildTool;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 

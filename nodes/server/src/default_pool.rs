@@ -74,7 +74,10 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
         });
         let default_is_unchanged =
             find(NAME).is_some_and(|(_, pool)| !pool.deleting && is_unchanged(&pool.settings));
-        (ExistingPools { machine, default_is_unchanged, is_new }, found.map(|(_, pool)| pool.settings.clone()))
+        (
+            ExistingPools { machine, default_is_unchanged, is_new },
+            found.map(|(_, pool)| pool.settings.clone()),
+        )
     });
     let (existing, known) = existing.await?;
     let wanted = match known {

@@ -107,7 +107,9 @@ impl Pool {
 
     /// Whether this is a second name of the pool. A new server has one pool, where older ones have `default` and `this-machine`.
     pub fn has_alias(&self, name: &str) -> bool {
-        name.eq_ignore_ascii_case(THIS_MACHINE) && self.is_this_machine() && self.settings.name == DEFAULT_POOL
+        name.eq_ignore_ascii_case(THIS_MACHINE)
+            && self.is_this_machine()
+            && self.settings.name == DEFAULT_POOL
     }
 
     /// The capacity of one node. Of unequal machines it is the most that any has of each resource, which is the unit of

@@ -90,7 +90,8 @@ fn plain_runs_share_one_node_and_only_a_gang_brings_imitated_ones() -> Result<()
     let cluster = TestCluster::up()?;
     let gate = cluster.home().path().join("gate");
     let hold = format!("command: echo $GOMAXPROCS; until test -e {}; do sleep 0.05; done", gate.display());
-    let said = cluster.tidegate(["submit", &cluster.job(&hold)?, "--name", "plain", "--count", "5"])?.succeeded()?;
+    let said =
+        cluster.tidegate(["submit", &cluster.job(&hold)?, "--name", "plain", "--count", "5"])?.succeeded()?;
     assert!(!said.stderr.contains("overbooked"), "{said}");
     let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
     wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
@@ -103,13 +104,17 @@ fn plain_runs_share_one_node_and_only_a_gang_brings_imitated_ones() -> Result<()
     let threads = cluster.tidegate(["run", "logs", "plain", "--element", "0"])?.succeeded()?.stdout;
     assert_eq!(threads.trim(), thread::available_parallelism()?.to_string(), "a share is no limit");
 
-    cluster.tidegate("pool apply --name this-machine --set idle_time_before_scale_down=9".split(' '))?.succeeded()?;
+    cluster
+        .tidegate("pool apply --name this-machine --set idle_time_before_scale_down=9".split(' '))?
+        .succeeded()?;
     assert_eq!(cluster.json(["pool", "show", "default"])?["idle_time_before_scale_down"], 9.0);
     for (name, keys, pool) in [
         ("whole", "compute: this-machine", "default"),
         ("gang", "compute: default\nresources: {instance_count: 2}", "serverless-imitated"),
     ] {
-        cluster.tidegate(["submit", &cluster.job(&job("true", keys))?, "--name", name, "--wait"])?.succeeded()?;
+        cluster
+            .tidegate(["submit", &cluster.job(&job("true", keys))?, "--name", name, "--wait"])?
+            .succeeded()?;
         assert_eq!(cluster.run(name)?["pool"], pool);
     }
     Ok(())
@@ -120,7 +125,10 @@ fn the_pool_follows_the_machine_and_keeps_its_settings() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let config = folder.path().join("server.toml");
     let offer = |vcpu: u32| {
-        fs::write(&config, format!("sizes = [{{name = 'this-machine', family = 'own', vcpu = {vcpu}, memory_mib = 4096}}]"))
+        fs::write(
+            &config,
+            format!("sizes = [{{name = 'this-machine', family = 'own', vcpu = {vcpu}, memory_mib = 4096}}]"),
+        )
     };
     offer(4)?;
     let mut cluster = TestCluster::options().argument("--config").argument(&config).up()?;

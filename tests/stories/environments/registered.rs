@@ -82,12 +82,17 @@ fn a_job_holds_the_content_of_the_files_that_its_environment_names() -> Result<(
 fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -> Result<()> {
     let tools = tempfile::tempdir()?;
     let (config, uv) = (tools.path().join("server.toml"), tools.path().join("uv"));
-    fs::write(&config, "workers.uv = './uv'\npreparation = {conda_program = './none', container_program = './none'}")?;
+    fs::write(
+        &config,
+        "workers.uv = './uv'\npreparation = {conda_program = './none', container_program = './none'}",
+    )?;
     let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
     let list = cluster.home().write("list.txt", "idna\n")?.display().to_string();
     let conda = cluster.home().write("conda.yml", "dependencies: [r-base]")?.display().to_string();
     let job = cluster.job("command: 'true'")?;
-    let submit = |environment: &str| cluster.tidegate(["submit", &job, "--name=typed", "--wait", "--environment", environment]);
+    let submit = |environment: &str| {
+        cluster.tidegate(["submit", &job, "--name=typed", "--wait", "--environment", environment])
+    };
     let refuses = |environment: &str, remedy: &str| {
         let refused = submit(environment)?.ended_with(3)?;
         anyhow::ensure!(refused.stderr.contains(remedy), "{refused}");

@@ -142,7 +142,9 @@ impl AgentAttempt {
         if ending.oom_killed && !matches!(ending.end, End::Signaled { out_of_memory: true, .. }) {
             let why = match self.assignment.resources.memory_mib {
                 0 => "its machine was out of memory".to_owned(),
-                mib => format!("it was out of memory (the run has reserved {mib} MiB; `resources.memory` changes that)"),
+                mib => format!(
+                    "it was out of memory (the run has reserved {mib} MiB; `resources.memory` changes that)"
+                ),
             };
             notes.push(format!(
                 "a process of the run was killed because {why}: the results may be incomplete"

@@ -33,6 +33,12 @@ impl LiveConfig {
         };
         environments.append(&mut serde_json::from_str(&told.environments)?);
         let log_limit_bytes = told.log_limit_mib.unwrap_or(limit) << 20;
-        Ok(LiveConfig { environments, conda: told.conda, packages: told.packages, containers: told.containers, log_limit_bytes })
+        Ok(LiveConfig {
+            environments,
+            conda: told.conda,
+            packages: told.packages,
+            containers: told.containers,
+            log_limit_bytes,
+        })
     }
 }

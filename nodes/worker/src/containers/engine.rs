@@ -8,7 +8,10 @@ use std::{
 };
 
 use serde::Deserialize;
-use tidegate_os::{env_vars, search_path::{CONTAINER_PROGRAMS, find_program}};
+use tidegate_os::{
+    env_vars,
+    search_path::{CONTAINER_PROGRAMS, find_program},
+};
 use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
 use tokio::{

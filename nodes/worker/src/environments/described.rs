@@ -64,7 +64,9 @@ impl NodeEnvironments {
         let prepared =
             if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
         let mut chosen = match (python, image) {
-            (Some(python), _) => self.make_python(wanted, python, prepared.as_ref(), requester, again).await?,
+            (Some(python), _) => {
+                self.make_python(wanted, python, prepared.as_ref(), requester, again).await?
+            }
             (None, Some(image)) if !runs_in_image => {
                 return Err(refuse(format!(
                     "the job runs in the image {image}, but this node runs no containers: allow them with `tidegate config \

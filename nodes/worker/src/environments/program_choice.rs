@@ -27,7 +27,11 @@ impl NodeEnvironments {
     }
 
     pub(super) fn conda_program(&self) -> Option<PathBuf> {
-        self.settings.conda_program.clone().or_else(|| find_program(&CONDA_PROGRAMS)).filter(|_| self.live().conda)
+        self.settings
+            .conda_program
+            .clone()
+            .or_else(|| find_program(&CONDA_PROGRAMS))
+            .filter(|_| self.live().conda)
     }
 
     /// The version of CUDA for conda packages: that of the driver if runs see GPUs, and else none.

@@ -103,7 +103,8 @@ impl Preparer {
         let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
         let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
         let names_amounts = matches!(&job.spec.resources, Some(asked) if asked.is_part_of_node());
-        (!names_amounts && assignment.resources == plain_share(&resources)).then(|| Assignment { resources, ..assignment.clone() })
+        (!names_amounts && assignment.resources == plain_share(&resources))
+            .then(|| Assignment { resources, ..assignment.clone() })
     }
 
     /// The command that starts the launcher of a distributed run in place of the run's own command.

@@ -84,9 +84,13 @@ pub(crate) fn overbooked(status: &StatusView) -> Option<String> {
 /// The environments that nodes make for runs.
 fn makes(status: &StatusView) -> Option<String> {
     let made = status.preparation.as_ref()?;
-    let has_uv = made.local.as_ref().is_some_and(|local| local.packages && local.tools.contains(&BuildTool::Uv));
-    let kinds =
-        [(has_uv && !made.conda && status.this_machine.is_some(), "Python packages"), (made.conda, "conda environments and Python packages"), (made.containers, "container images")];
+    let has_uv =
+        made.local.as_ref().is_some_and(|local| local.packages && local.tools.contains(&BuildTool::Uv));
+    let kinds = [
+        (has_uv && !made.conda && status.this_machine.is_some(), "Python packages"),
+        (made.conda, "conda environments and Python packages"),
+        (made.containers, "container images"),
+    ];
     let kinds: Vec<&str> = kinds.into_iter().filter(|(is_made, _)| *is_made).map(|(_, kind)| kind).collect();
     (!kinds.is_empty()).then(|| format!("{}, if a job names them", kinds.join(", ")))
 }

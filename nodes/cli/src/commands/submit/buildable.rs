@@ -10,18 +10,24 @@ use tidegate_scheduler::state::pools::{DEFAULT_POOL, SERVERLESS};
 use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
 
 const ALLOW_CONDA: &str = "the cluster's owner allows that with `tidegate config set preparation.conda true`";
-const ALLOW_CONTAINERS: &str = "the cluster's owner allows that with `tidegate config set preparation.containers true`";
+const ALLOW_CONTAINERS: &str =
+    "the cluster's owner allows that with `tidegate config set preparation.containers true`";
 const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `pip install uv`";
 const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";
 const INSTALL_CONTAINERS: &str = "the server's machine needs `podman` or `docker` in its PATH";
 
 /// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run only says so.
-pub(in crate::commands) fn require(client: &Client, job: &CommandJob, is_dry_run: bool) -> Result<(), CliError> {
+pub(in crate::commands) fn require(
+    client: &Client,
+    job: &CommandJob,
+    is_dry_run: bool,
+) -> Result<(), CliError> {
     let Some(status) = status_for(client, job) else { return Ok(()) };
     let environment = environment::defined(client, &job.environment);
     let known = status.environments.unwrap_or_default();
     let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
-    let Some(remedy) = status.preparation.and_then(|made| remedy(&made, &environment)).filter(|_| !is_mapped) else {
+    let Some(remedy) = status.preparation.and_then(|made| remedy(&made, &environment)).filter(|_| !is_mapped)
+    else {
         return Ok(());
     };
     let mut detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
@@ -38,7 +44,12 @@ pub(in crate::commands) fn require(client: &Client, job: &CommandJob, is_dry_run
         note(format_args!("warning: a submission would be refused now, because {detail}"));
         return Ok(());
     }
-    Err(CliError::Refused(Box::new(Problem::new(422, "no-environment", "The environment cannot be built", detail))))
+    Err(CliError::Refused(Box::new(Problem::new(
+        422,
+        "no-environment",
+        "The environment cannot be built",
+        detail,
+    ))))
 }
 
 /// The server's status, with what the nodes of the job's pool build. A server that does not answer is reported elsewhere, or has
@@ -90,7 +101,11 @@ pub(super) fn remedy(made: &PreparationView, environment: &EnvironmentRef) -> Op
         steps.extend(lacks(BuildTool::Containers).then_some(INSTALL_CONTAINERS));
     }
     if !made.conda && environment.needs_only_uv() && made.local.as_ref().is_some_and(|local| local.packages) {
-        let by_conda = if lacks(BuildTool::Conda) { String::new() } else { format!(". Its conda can do it too: {ALLOW_CONDA}") };
+        let by_conda = if lacks(BuildTool::Conda) {
+            String::new()
+        } else {
+            format!(". Its conda can do it too: {ALLOW_CONDA}")
+        };
         return lacks(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
     }
     if has_packages {

@@ -108,7 +108,10 @@ fn unknown_environment(
     let missing = remedy(made, environment);
     if made.conda || made.containers || (missing.is_none() && has_content(environment)) {
         // Such a run never uses the host's own programs: it fails.
-        return Some(format!("warning: the run's nodes cannot build the environment {name}, so it will fail; {}", missing?));
+        return Some(format!(
+            "warning: the run's nodes cannot build the environment {name}, so it will fail; {}",
+            missing?
+        ));
     }
     let advice = match (similar, &missing) {
         (Some(similar), _) => format!("did you mean `azureml:{similar}`?"),

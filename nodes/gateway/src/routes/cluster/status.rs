@@ -81,7 +81,8 @@ fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {
 fn booked_vcpu(core: &Core, machine: &Pool) -> u64 {
     let state = core.state();
     let of_pool = |name: &str| {
-        let (id, pool) = state.find_pool(machine.workspace, name).filter(|(_, pool)| !pool.has_alias(name))?;
+        let (id, pool) =
+            state.find_pool(machine.workspace, name).filter(|(_, pool)| !pool.has_alias(name))?;
         // A node may be larger than the machine, but one run cannot use more than there is.
         let vcpu = |run: &Run| u64::from(run.need.on(pool.capacity()).vcpu.min(machine.capacity().vcpu));
         let placed = state.attempts().filter_map(|(_, attempt)| state.run(attempt.slot.run));

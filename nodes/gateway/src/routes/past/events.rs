@@ -1,10 +1,10 @@
 //! Lists what has happened to runs and nodes.
 
-use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
 use crate::routes::pools::nodes;
+use crate::routes::pools::recorded_name;
 use crate::run_watch::run_of;
 use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};

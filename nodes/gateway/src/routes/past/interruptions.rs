@@ -1,11 +1,11 @@
 //! Reports what was taken away from runs: by providers, by other runs, and by faults.
 
 use super::events::{name_of, workspace_of_node};
-use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::ApiResult;
 use crate::routes::parameters::{self, WorkspacesQuery};
+use crate::routes::pools::recorded_name;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,10 @@
 //! Returns the samples of pools and attempts, for charts.
 
 use super::sampler::{ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series};
-use crate::routes::pools::recorded_name;
 use crate::app::{App, blocking};
 use crate::problem::{ApiResult, not_found};
 use crate::routes::parameters::{self, WorkspaceQuery, WorkspacesQuery};
+use crate::routes::pools::recorded_name;
 use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;

@@ -236,7 +236,10 @@ impl NodeFilterQuery {
         };
         self.machine.as_ref().is_none_or(is_on)
             && self.workspace.as_ref().is_none_or(|name| *name == pool.settings.workspace)
-            && self.pool.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&pool.settings.name) || pool.has_alias(name))
+            && self
+                .pool
+                .as_ref()
+                .is_none_or(|name| name.eq_ignore_ascii_case(&pool.settings.name) || pool.has_alias(name))
             && self.state.is_none_or(|wanted| wanted == vocabulary::node_state(core, id, node).0)
             && self.run.as_ref().is_none_or(has)
     }

@@ -1,9 +1,9 @@
 //! Lists what is on nodes now, with what it uses.
 
-use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::parameters;
+use crate::routes::pools::recorded_name;
 use crate::{live_view, use_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;

@@ -11,15 +11,18 @@ impl EnvironmentRef {
     pub fn needs_conda(&self) -> bool {
         let EnvironmentRef::Inline(environment) = self else { return false };
         let Some(CondaFile::Inline(content)) = &environment.conda_file else { return false };
-        let packages = content.get("dependencies").and_then(serde_json::Value::as_array).into_iter().flatten();
-        let mut names = packages.filter_map(|package| package.as_str()?.trim().split([' ', '=', '<', '>', '~', '!']).next());
+        let packages =
+            content.get("dependencies").and_then(serde_json::Value::as_array).into_iter().flatten();
+        let mut names = packages
+            .filter_map(|package| package.as_str()?.trim().split([' ', '=', '<', '>', '~', '!']).next());
         names.any(|name| !["python", "pip", "setuptools", "wheel"].contains(&name))
     }
 
     /// Whether it is a list of Python packages or a project, without an image.
     pub fn needs_only_uv(&self) -> bool {
         let EnvironmentRef::Inline(environment) = self else { return false };
-        let has_packages = environment.project.is_some() || matches!(environment.conda_file, Some(CondaFile::Inline(_)));
+        let has_packages =
+            environment.project.is_some() || matches!(environment.conda_file, Some(CondaFile::Inline(_)));
         has_packages && environment.image.is_none() && environment.build.is_none() && !self.needs_conda()
     }
 

@@ -116,7 +116,8 @@ impl DeployArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let (name, keys) = self.keys()?;
         if self.environment.is_some() {
-            let instance = json!({"command": "serve", "environment": keys["environment"], "compute": self.pool});
+            let instance =
+                json!({"command": "serve", "environment": keys["environment"], "compute": self.pool});
             require_environment(client, &CommandJob::from_json(&instance)?, false)?;
         }
         let (name, here) = (self.name.unwrap_or(name), Path::new(""));

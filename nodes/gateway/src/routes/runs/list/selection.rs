@@ -2,12 +2,12 @@
 //! the newest runs does without it.
 
 use super::run_search::{begun, finds_children, is_left_out};
-use crate::routes::pools::recorded_name;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{ApiError, ApiResult, bad_request};
 use crate::routes::parameters;
+use crate::routes::pools::recorded_name;
 use crate::vocabulary::{ending_state, run_state};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet};
@@ -107,7 +107,8 @@ pub(crate) struct SelectedRuns {
 
 impl SelectedRuns {
     pub(crate) async fn find(app: &App, caller: &Caller, query: &RunFilterQuery) -> ApiResult<SelectedRuns> {
-        let (filter, owner, query) = (query.filter(app).await?, query.owner(caller).map(str::to_owned), query.clone());
+        let (filter, owner, query) =
+            (query.filter(app).await?, query.owner(caller).map(str::to_owned), query.clone());
         let (state, placed) = app.read(|core| (core.state().fork(), states_of_placed(core))).await?;
         history_view::query(app, move |history| {
             let ids = match &query.names {
