@@ -1,4 +1,4 @@
-# An image for controllers and nodes. The context is a folder with the program: see docs/kubernetes.md.
+# An image for controllers and nodes. The context is a folder with the program: see docs/operate/kubernetes.md.
 ARG BASE=docker.io/library/python:3.12-slim
 FROM $BASE
 USER 0

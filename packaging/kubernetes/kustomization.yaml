@@ -1,4 +1,4 @@
-# Three controllers that make Pods their nodes: `kubectl apply -k .`, as docs/kubernetes.md describes.
+# Three controllers that make Pods their nodes: `kubectl apply -k .`, as docs/operate/kubernetes.md describes.
 resources: [rights.yaml, controllers.yaml]
 images:
   - {name: tidegate, newName: registry.example/tidegate, newTag: "1"}

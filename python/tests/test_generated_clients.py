@@ -10,7 +10,8 @@ import pytest
 from conftest import REPOSITORY, blocks, skipped
 
 CLIENTS = runpy.run_path(str(REPOSITORY / "packaging/clients.py"))
-PRINTED = dict(zip(["typescript", "java", "csharp"], blocks("clients.md", "printed"), strict=True))
+PAGE = "reference/clients.md"
+PRINTED = dict(zip(["typescript", "java", "csharp"], blocks(PAGE, "printed"), strict=True))
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def write(path, text):
 def test_typescript_drives_the_whole_life_of_a_run(generate, printed_by):
     generate("typescript", "node", "tsc")
     write("src/train.sh", 'echo "training at rate $1"; printf "a model" > outputs/model.txt')
-    write("life.ts", blocks("clients.md", "ts")[0].replace('"tidegate-client"', '"./typescript/src"'))
+    write("life.ts", blocks(PAGE, "ts")[0].replace('"tidegate-client"', '"./typescript/src"'))
     types = Path(shutil.which("tsc")).resolve().parents[2] / "@types"
     options = ["--strict", "--skipLibCheck", "--target", "es2022", "--module", "commonjs", "--typeRoots", types, "--types", "node"]
     subprocess.check_call(["tsc", *options, "life.ts"])
@@ -46,7 +47,7 @@ def test_typescript_drives_the_whole_life_of_a_run(generate, printed_by):
 
 def test_java_compiles_and_submits(generate, printed_by):
     generate("java", "javac", even_in_ci=True)
-    write("Hello.java", blocks("clients.md", "java")[0])
+    write("Hello.java", blocks(PAGE, "java")[0])
     # The generator's archive has all libraries of the client but this annotation, so the test needs no registry of Maven.
     write("Generated.java", "package javax.annotation; public @interface Generated { String value(); String comments(); }")
     sources, libraries = [*Path().glob("*.java"), *Path("java/src/main").rglob("*.java")], f"classes:{CLIENTS['generator']()}"
@@ -62,7 +63,7 @@ def test_csharp_is_generated_and_submits_where_it_can_be_compiled(generate, prin
     monkeypatch.setenv("DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE", "1")
     if not shutil.which("dotnet") or "Microsoft.AspNetCore.App 10." not in printed_by("dotnet", "--list-runtimes"):
         skipped("the client is not compiled: .NET 10 is missing", even_in_ci=True)
-    write("hello/Hello.cs", blocks("clients.md", "csharp")[0])
+    write("hello/Hello.cs", blocks(PAGE, "csharp")[0])
     # ASP.NET has all libraries of the client but that for its optional retries, so the test needs no registry of NuGet.
     write(
         "hello/hello.csproj",

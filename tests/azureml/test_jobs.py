@@ -139,6 +139,6 @@ def test_the_life_of_a_schedule(ml: MLClient) -> None:
 
 def test_the_script_of_the_manual(ml: MLClient) -> None:
     write("src/train.py", "import os; os.makedirs('outputs', exist_ok=True); open('outputs/model', 'w')")
-    page = (Path(__file__).parents[2] / "docs/azure-sdk.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/migrate/azure-ml.md").read_text()
     exec(re.findall(r"(?s)```python\n(.*?)```", page)[0], {})  # noqa: S102
     assert Path("results/artifacts/outputs/model").exists()

@@ -93,7 +93,7 @@ def it(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             manifests = shutil.copytree(ROOT / "packaging/kubernetes", folder / "packaging/kubernetes")
             (manifests / "providers.toml").write_text((manifests / "providers.toml").read_text() + SETTINGS)
             cluster = Cluster(folder)
-            page = (ROOT / "docs/kubernetes.md").read_text()
+            page = (ROOT / "docs/operate/kubernetes.md").read_text()
             cluster.sh("".join(re.findall(r"`make test-kubernetes` runs it -->\n```sh\n(.*?)```", page, re.DOTALL)))
             yield cluster
         finally:

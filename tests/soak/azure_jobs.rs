@@ -138,10 +138,7 @@ fn the_manual_counts_the_public_files_that_are_accepted_and_run() -> Result<()> 
     let mut count = home.command(&python);
     count.current_dir(home.path()).arg(tests.join("soak/azure_jobs/count_files.py"));
     let table = CommandResult::run(count.arg(tidegate_binary()?).arg(shared))?.succeeded()?.stdout;
-    let page = fs::read_to_string(tests.join("../docs/from-azure-ml.md"))?;
-    ensure!(
-        page.contains(&format!("---|\n{table}\n")),
-        "docs/from-azure-ml.md must have these rows:\n{table}"
-    );
+    let page = fs::read_to_string(tests.join("../CONTRIBUTING.md"))?;
+    ensure!(page.contains(&format!("---|\n{table}\n")), "CONTRIBUTING.md must have these rows:\n{table}");
     Ok(())
 }

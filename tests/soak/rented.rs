@@ -70,7 +70,7 @@ fn the_example_provider_boots_guests() -> Result<()> {
     let Some(machines) = TestMachines::installed(test, &["host"])? else { return Ok(()) };
     let host = machines.get("host")?;
     let repository = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = std::fs::read_to_string(repository.join("docs/clouds.md"))?;
+    let page = std::fs::read_to_string(repository.join("docs/reference/clouds.md"))?;
     let block = |start: &str| {
         page.split_once(start).and_then(|(_, rest)| rest.split("```").next()).context("the page has changed")
     };

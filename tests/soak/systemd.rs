@@ -1,4 +1,4 @@
-//! The first machine of `docs/cluster.md` under the real systemd, on a kernel with cgroup v2.
+//! The first machine of `docs/operate/cluster.md` under the real systemd, on a kernel with cgroup v2.
 
 use anyhow::{Context, Result, ensure};
 use tidegate_tests::{

@@ -7,8 +7,8 @@ use tidegate_tests::{StandInCloud, TestCluster, TestHome};
 
 use super::{follow, read};
 
-pub(super) const AZURE: &str = "docs/azure.md";
-pub(super) const EC2: &str = "docs/ec2.md";
+pub(super) const AZURE: &str = "docs/operate/azure.md";
+pub(super) const EC2: &str = "docs/operate/ec2.md";
 
 /// Follows the page of a cloud. The server has the page's first file, with the keys and addresses of a stand-in.
 fn on_stand_in(kind: &'static str, page: &str) -> Result<()> {

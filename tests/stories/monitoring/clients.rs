@@ -97,7 +97,7 @@ fn it_answers_the_dashboard_and_fires_alerts() -> Result<()> {
         }
     }
     let (served, manual) =
-        (cluster.caller(0).send("GET /metrics", b"")?.body, shipped("docs/monitoring.md")?);
+        (cluster.caller(0).send("GET /metrics", b"")?.body, shipped("docs/reference/monitoring.md")?);
     let names: Vec<&str> =
         served.lines().filter_map(|line| line.strip_prefix("# TYPE tidegate_")?.split(' ').next()).collect();
     ensure!(

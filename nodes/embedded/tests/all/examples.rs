@@ -11,7 +11,8 @@ mod limit {
 
     #[test]
     fn it_runs_and_the_manual_prints_it() -> Result<(), BoxError> {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/embedding.md"))?;
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/embedding.md"))?;
         let example = include_str!("../../examples/limit.rs");
         assert!(page.contains(example) && example.lines().count() <= 20);
         main()
