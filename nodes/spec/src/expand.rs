@@ -307,10 +307,9 @@ pub(crate) fn double_braces(command: &str) -> String {
 
 /// The `inputs.x` of a text that starts with `{inputs.x}`.
 fn single_expression(text: &str) -> Option<&str> {
-    let end = text.find('}')?;
-    let body = &text[1..end];
-    let side = ["inputs.", "outputs.", "search_space."].iter().any(|side| body.starts_with(side));
-    (side && !text[end + 1..].starts_with('}')).then_some(body)
+    let is_reference = ["{inputs.", "{outputs.", "{search_space."].iter().any(|side| text.starts_with(side));
+    let end = is_reference.then(|| text.find('}'))??;
+    (!text[end + 1..].starts_with('}')).then_some(&text[1..end])
 }
 
 #[cfg(test)]

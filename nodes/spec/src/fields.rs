@@ -306,8 +306,16 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// The path of a key, for messages. A very long one loses its middle, because every value below it gets a copy.
 pub(crate) fn dotted(parent: &str, key: &str) -> String {
-    if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") }
+    const KEPT_AT_EACH_END: usize = 200;
+    let whole = if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") };
+    if whole.len() <= 2 * KEPT_AT_EACH_END {
+        return whole;
+    }
+    let start = &whole[..whole.floor_char_boundary(KEPT_AT_EACH_END)];
+    let end = &whole[whole.ceil_char_boundary(whole.len() - KEPT_AT_EACH_END)..];
+    [start, "…", end].concat()
 }
 
 /// The error for an unquoted key that YAML reads as a boolean.

@@ -1,5 +1,8 @@
 //! "Did you mean": finds the known name that is most similar to an unknown one.
 
+/// Comparing two names takes memory for the product of their lengths.
+const LONGEST_CANDIDATE: usize = 300;
+
 /// The most similar candidate, if one is similar enough to be a likely typo.
 ///
 /// Case, spaces, `-` and `_` are ignored. Of equally similar candidates the first wins.
@@ -9,15 +12,16 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     if wanted.is_empty() || wanted.len() > 100 {
         return None;
     }
-    let scored = candidates.into_iter().map(|candidate| {
-        let known = plain(candidate);
-        let distance = strsim::damerau_levenshtein(&wanted, &known);
-        // Up to a third of the letters may differ, or one name may be the beginning of the other.
-        let is_prefix = wanted.len() >= 4
-            && (known.starts_with(&wanted) || wanted.starts_with(&known) && known.len() >= 4);
-        let near = distance <= wanted.chars().count().max(known.chars().count()).div_ceil(3) || is_prefix;
-        (near, distance, candidate)
-    });
+    let scored =
+        candidates.into_iter().filter(|candidate| candidate.len() <= LONGEST_CANDIDATE).map(|candidate| {
+            let known = plain(candidate);
+            let distance = strsim::damerau_levenshtein(&wanted, &known);
+            // Up to a third of the letters may differ, or one name may be the beginning of the other.
+            let is_prefix = wanted.len() >= 4
+                && (known.starts_with(&wanted) || wanted.starts_with(&known) && known.len() >= 4);
+            let near = distance <= wanted.chars().count().max(known.chars().count()).div_ceil(3) || is_prefix;
+            (near, distance, candidate)
+        });
     scored
         .filter(|(near, ..)| *near)
         .min_by_key(|(_, distance, _)| *distance)

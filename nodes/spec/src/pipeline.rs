@@ -14,6 +14,7 @@ mod parts;
 mod plan;
 mod ports;
 mod search_space;
+mod size;
 mod step;
 mod sweep;
 

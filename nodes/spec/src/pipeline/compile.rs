@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
 use super::outputs;
 use super::ports::OutputKinds;
+use super::size::PlanSize;
 use super::step::{DEFAULTS, StepOrigin};
 use super::{
     NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, not_yet,
@@ -126,7 +127,8 @@ pub(super) struct PlanCompiler<'a> {
     pub(super) steps: Vec<PlannedStep>,
     pub(super) origins: Vec<StepOrigin>,
     /// The size of all jobs so far.
-    pub(super) bytes: usize,
+    pub(super) size: PlanSize,
+    is_cancelled: fn() -> bool,
     warnings: Vec<SpecError>,
 }
 
@@ -193,9 +195,21 @@ impl PipelineDocument {
     /// # Errors
     /// The first thing that is wrong or not supported yet.
     pub fn compile(&self, find: FindComponent<'_>) -> Result<CompiledPipeline, SpecError> {
+        self.compile_until(find, || false)
+    }
+
+    /// The same, for a caller who may lose interest.
+    ///
+    /// # Errors
+    /// As [`PipelineDocument::compile`], and when `is_cancelled` holds.
+    pub fn compile_until(
+        &self,
+        find: FindComponent<'_>,
+        is_cancelled: fn() -> bool,
+    ) -> Result<CompiledPipeline, SpecError> {
         let head = self.head()?;
         supported(&head).map_err(|error| self.locate("", error))?;
-        let (plan, compiler) = self.with_compiler(find, |compiler, root| {
+        let (plan, compiler) = self.with_compiler(find, is_cancelled, |compiler, root| {
             crate::ignored::of_access(&head).into_iter().for_each(|unused| compiler.warn(unused));
             if PipelineDocument::is_parallel(&self.json) {
                 return compiler.parallel_job(root);
@@ -220,12 +234,13 @@ impl PipelineDocument {
     /// As [`PipelineDocument::compile`].
     pub fn check_component(&self) -> Result<Vec<SpecError>, SpecError> {
         let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.component_alone(root);
-        without_registry(|find| Ok(self.with_compiler(find, check)?.1.warnings))
+        without_registry(|find| Ok(self.with_compiler(find, || false, check)?.1.warnings))
     }
 
     fn with_compiler<'a, T>(
         &self,
         find: FindComponent<'a>,
+        is_cancelled: fn() -> bool,
         work: impl FnOnce(&mut PlanCompiler<'a>, &Field<'_>) -> Result<T, SpecError>,
     ) -> Result<(T, PlanCompiler<'a>), SpecError> {
         if self.json.to_string().len() as u64 > FILE_LIMIT {
@@ -236,8 +251,14 @@ impl PipelineDocument {
             return Err(self.error_at("jobs", SpecProblem::TooComplex { what }));
         }
         let (node, source) = (YamlNode::deserialize(&self.json).map_err(malformed)?, SourceText::new("", ""));
-        let mut compiler =
-            PlanCompiler { find, steps: Vec::new(), origins: Vec::new(), bytes: 0, warnings: Vec::new() };
+        let mut compiler = PlanCompiler {
+            find,
+            steps: Vec::new(),
+            origins: Vec::new(),
+            size: PlanSize::default(),
+            is_cancelled,
+            warnings: Vec::new(),
+        };
         let result =
             work(&mut compiler, &Field::root(&node, &source)).map_err(|error| self.locate("", error))?;
         compiler.warnings = compiler.warnings.into_iter().map(|warning| self.locate("", warning)).collect();
@@ -263,6 +284,10 @@ impl PlanCompiler<'_> {
         if self.warnings.len() < 100 && !self.warnings.iter().any(is_same) {
             self.warnings.push(warning);
         }
+    }
+
+    pub(super) fn check_cancelled(&self, at: &Field<'_>) -> Result<(), SpecError> {
+        if (self.is_cancelled)() { Err(at.contradiction("compiling was cancelled")) } else { Ok(()) }
     }
 
     /// A map in which the Azure ML client accepts any key, so an unknown one is only a warning.
@@ -405,7 +430,10 @@ impl PlanCompiler<'_> {
         if pipeline.inherited.depth > NESTING_LIMIT {
             return Err(too_deep(&jobs));
         }
+        // Each step gets a copy of the defaults.
+        PlanSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).checked(&jobs)?;
         for position in order::in_order(&steps)? {
+            self.check_cancelled(&jobs)?;
             let (name, step) = &steps[position];
             check_name(name, step)?;
             let first = self.steps.len();

@@ -1,11 +1,13 @@
 //! The values of inputs, and the expressions `${{parent...}}` that refer to them.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 
+use super::size::{self, PlanSize};
 use super::{StepOutput, instead, present};
 use crate::error::SpecError;
 use crate::fields::Field;
@@ -48,6 +50,8 @@ pub(super) struct ParentValues {
     pub(super) outputs: InputValues,
     /// The inputs and the outputs of the steps that are compiled.
     pub(super) steps: IndexMap<String, [InputValues; 2]>,
+    /// The size of the values that expressions have copied so far.
+    pub(super) copied: Cell<PlanSize>,
 }
 
 /// Whether a text is one expression and nothing else.
@@ -143,6 +147,7 @@ impl ParentValues {
         let (mut result, mut at) = (String::new(), 0);
         for (place, words) in expressions(text) {
             let Some(value) = self.find(field, &words, own)? else { continue };
+            self.copied.set(self.copied.get().plus(size::of_input(value)).checked(field)?);
             if place.len() == text.trim().len() {
                 return Ok(value.clone());
             }

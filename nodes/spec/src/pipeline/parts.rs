@@ -1,6 +1,8 @@
 //! The code, environments and data inputs of a document, each as a small command job. So they are uploaded and checked as those
 //! of jobs are.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use super::automl::{TABLES, is_automl};
@@ -17,8 +19,8 @@ pub struct PipelinePart {
     pub job: CommandJob,
     /// The files and folders that `additional_includes` puts beside the code.
     pub includes: Vec<String>,
-    /// `key` as a list, because names may have dots.
-    path: Vec<String>,
+    /// `key` as a list, because names may have dots. Many parts share a name, which may be long.
+    path: Vec<Arc<str>>,
 }
 
 impl PipelineDocument {
@@ -31,7 +33,7 @@ impl PipelineDocument {
 
     /// Writes a part back, after its paths were replaced. Its code then has the includes.
     pub fn set_part(&mut self, part: &PipelinePart) {
-        let map = part.path.iter().try_fold(&mut self.json, |map, key| map.get_mut(key));
+        let map = part.path.iter().try_fold(&mut self.json, |map, key| map.get_mut(&**key));
         let Some(map) = map else { return };
         if let Some(code) = &part.job.code {
             map["code"] = code.as_str().into();
@@ -50,7 +52,7 @@ impl PipelineDocument {
     }
 }
 
-fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
+fn collect(map: &Value, path: &[Arc<str>], parts: &mut Vec<PipelinePart>) {
     let key = path.iter().fold(String::new(), |key, name| dotted(&key, name));
     let part = |mut keys: Value| {
         keys["command"] = "true".into();
@@ -78,9 +80,9 @@ fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
         }
     }
     for (name, step) in map["jobs"].as_object().into_iter().flatten() {
-        collect(step, &[path, &["jobs".to_owned(), name.clone()]].concat(), parts);
+        collect(step, &[path, &[Arc::from("jobs"), Arc::from(name.as_str())]].concat(), parts);
     }
     for key in ["component", "trial", "task"].into_iter().filter(|key| map[key].is_object()) {
-        collect(&map[key], &[path, &[key.to_owned()]].concat(), parts);
+        collect(&map[key], &[path, &[Arc::from(key)]].concat(), parts);
     }
 }

@@ -87,6 +87,7 @@ impl PlanCompiler<'_> {
         // The Azure ML client drops them, and published files rely on that.
         if let Some((step, given)) = caller {
             for name in given.keys().filter(|name| !values.contains_key(*name)) {
+                self.check_cancelled(step)?;
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
                 let key = dotted(&step.key, &format!("inputs.{name}"));

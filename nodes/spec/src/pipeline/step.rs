@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
+use super::size::PlanSize;
 use super::{
     PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, not_yet, order,
     outputs, present, too_many_steps,
@@ -23,8 +24,8 @@ use crate::nearest::nearest;
 use crate::supported::{inputs_from_addresses, unsupported};
 use crate::tree::shorten;
 
-/// The most bytes of all jobs of a plan.
-const PLAN_BYTES: usize = 16 << 20;
+/// Inner steps and inputs repeat the name of a step. Admission checks the exact limit, which depends on the name of the run.
+const LONGEST_NAME: usize = 1000;
 
 /// The keys that both a command component and a step can give a job. The step's value wins.
 const SHARED: &[&str] = &[
@@ -134,6 +135,10 @@ impl PlanCompiler<'_> {
             "" => name.to_owned(),
             outer => format!("{outer}-{name}"),
         };
+        if draft.inherited.name.len() > LONGEST_NAME {
+            return Err(step
+                .contradiction("the name of this step is far too long for the name of its run; shorten it"));
+        }
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         for (name, input) in entries_of(&fields, "inputs")? {
             check_for_parent(&input)?;
@@ -271,12 +276,7 @@ impl PlanCompiler<'_> {
             self.warn(SpecError::at_key(&key, unused.problem().clone()));
         }
         planned.job = json!(job);
-        self.bytes += planned.job.to_string().len();
-        if self.bytes > PLAN_BYTES {
-            let what =
-                format!("the steps have more than {PLAN_BYTES} bytes together; move long values into files");
-            return Err(step.error(SpecProblem::TooComplex { what }));
-        }
+        self.size = self.size.plus(PlanSize::of(&planned.job)).checked(step)?;
         self.steps.push(planned);
         self.origins.push(draft.origin);
         Ok([draft.inputs, made])

@@ -1,0 +1,76 @@
+//! Limits what a pipeline grows to. Defaults, components and expressions repeat values, so a short document can mean a huge plan.
+
+use serde_json::Value;
+
+use super::expression::{GivenData, GivenSource, InputValue};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::Field;
+
+/// The most bytes of all jobs of a plan.
+const MAX_BYTES: usize = 16 << 20;
+/// The most values in them. Even an empty one takes memory and time.
+const MAX_VALUES: usize = 500_000;
+
+/// The size of jobs, or of parts of them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PlanSize {
+    bytes: usize,
+    values: usize,
+}
+
+impl PlanSize {
+    pub(super) fn of(json: &Value) -> PlanSize {
+        PlanSize { bytes: json.to_string().len(), values: count_values(json) }
+    }
+
+    pub(super) fn of_all<'a>(all: impl Iterator<Item = &'a Value>) -> PlanSize {
+        all.map(PlanSize::of).fold(PlanSize::default(), PlanSize::plus)
+    }
+
+    pub(super) fn plus(self, other: PlanSize) -> PlanSize {
+        PlanSize { bytes: self.bytes + other.bytes, values: self.values + other.values }
+    }
+
+    pub(super) fn times(self, count: usize) -> PlanSize {
+        PlanSize { bytes: self.bytes.saturating_mul(count), values: self.values.saturating_mul(count) }
+    }
+
+    /// Refuses a size that no plan may have.
+    pub(super) fn checked(self, at: &Field<'_>) -> Result<PlanSize, SpecError> {
+        let what = if self.bytes > MAX_BYTES {
+            format!("the steps have more than {MAX_BYTES} bytes together; move long values into files")
+        } else if self.values > MAX_VALUES {
+            format!(
+                "the steps have more than {MAX_VALUES} values together; move long lists of inputs or variables into files"
+            )
+        } else {
+            return Ok(self);
+        };
+        Err(at.error(SpecProblem::TooComplex { what }))
+    }
+}
+
+/// What one use of an input adds to a plan.
+pub(super) fn of_input(input: &InputValue) -> PlanSize {
+    let (source, mode) = match input {
+        InputValue::Absent | InputValue::Open => return PlanSize::default(),
+        InputValue::Literal(literal) => return of_text(&literal.to_text()),
+        InputValue::Data(GivenData { source, mode, .. }) => (source, mode.as_deref().unwrap_or_default()),
+    };
+    match source {
+        GivenSource::Written(keys, _) => of_text(mode).plus(PlanSize::of_all(keys.values())),
+        GivenSource::Step(from) => of_text(mode).plus(of_text(from.output.as_deref().unwrap_or_default())),
+    }
+}
+
+fn of_text(text: &str) -> PlanSize {
+    PlanSize { bytes: text.len(), values: 0 }
+}
+
+fn count_values(json: &Value) -> usize {
+    1 + match json {
+        Value::Array(items) => items.iter().map(count_values).sum(),
+        Value::Object(fields) => fields.values().map(count_values).sum(),
+        _ => 0_usize,
+    }
+}
