@@ -12,6 +12,7 @@ mod archive;
 mod backup;
 mod beneath;
 mod blobs;
+pub mod cancellation;
 mod code_files;
 mod complete;
 pub mod event_files;

@@ -4,6 +4,8 @@ mod parse;
 #[cfg(test)]
 mod tests;
 
+use crate::cancellation::is_cancelled;
+
 pub(super) use parse::FilterParser;
 
 /// What a key of a filter names.
@@ -112,7 +114,8 @@ impl SearchFilter {
         FilterParser::new(text, schema).filter().map(SearchFilter)
     }
 
-    /// Whether an item with these values matches. An absent value matches only `IS NULL`.
+    /// Whether an item with these values matches. An absent value matches only `IS NULL`. In work that is
+    /// [cancelled](crate::cancellation), nothing matches.
     pub fn matches(&self, value: &dyn Fn(&SearchKey) -> Option<SearchValue>) -> bool {
         self.0.matches(value)
     }
@@ -134,6 +137,7 @@ impl SearchFilter {
 impl Clause {
     fn matches(&self, value: &dyn Fn(&SearchKey) -> Option<SearchValue>) -> bool {
         match self {
+            _ if is_cancelled() => false,
             Clause::All(parts) => parts.iter().all(|part| part.matches(value)),
             Clause::Any(parts) => parts.iter().any(|part| part.matches(value)),
             Clause::Test(key, ValueTest::IsNull(is_null)) => value(key).is_none() == *is_null,
@@ -179,10 +183,10 @@ fn is_like(text: &str, pattern: &[char]) -> bool {
         match (pattern.get(next), last_wildcard) {
             (Some('%'), _) => (next, last_wildcard) = (next + 1, Some((at, next + 1))),
             (Some(&wanted), _) if wanted == '_' || wanted == text[at] => (at, next) = (at + 1, next + 1),
-            (_, Some((from, after))) => {
+            (_, Some((from, after))) if !is_cancelled() => {
                 (at, next, last_wildcard) = (from + 1, after, Some((from + 1, after)))
             }
-            (_, None) => return false,
+            _ => return false,
         }
     }
     pattern[next..].iter().all(|wanted| *wanted == '%')

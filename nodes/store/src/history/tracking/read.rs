@@ -10,9 +10,9 @@ use super::{
     ItemKind, ItemValues, LoggedPoint, PointSummary, StoredFile, TrackedItem, ValueKind, job_run_id, points,
     values,
 };
-use crate::Digest;
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
+use crate::{Digest, cancellation};
 
 /// All of these fail only when the database cannot be read.
 impl RunHistory {
@@ -59,7 +59,11 @@ impl RunHistory {
         items: Vec<TrackedItem>,
     ) -> Result<Vec<(TrackedItem, ItemValues)>, HistoryError> {
         self.read_at_once(|db| {
-            items.into_iter().map(|item| ItemValues::read(db, item.id).map(|values| (item, values))).collect()
+            let add_values = |item: TrackedItem| {
+                cancellation::check()?;
+                ItemValues::read(db, item.id).map(|values| (item, values))
+            };
+            items.into_iter().map(add_values).collect()
         })
     }
 

@@ -9,6 +9,7 @@ use super::{
     ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
     TrackedItem, ValueKind, values,
 };
+use crate::cancellation;
 use crate::history::query::integer;
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
@@ -110,11 +111,13 @@ impl RunHistory {
                 .then(b.started.cmp(&a.started))
                 .then_with(|| a.key.cmp(&b.key))
         };
+        let sorted_by = order.keys().len();
         let (mut found, mut count) = (Vec::new(), 0);
         self.read_at_once(|db| {
-            let mut visit = |run: SearchedRun| {
+            let mut visit = |mut run: SearchedRun| {
                 if filter.matches(&|key| run.values[keys.iter().position(|own| *own == key)?].clone()) {
                     count += 1;
+                    run.values.truncate(sorted_by);
                     found.push(run);
                 }
                 if found.len() / 2 > end {
@@ -158,6 +161,7 @@ fn visit_stored(
     let experiments =
         scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
     for experiment in experiments {
+        cancellation::check()?;
         let names = keys.iter().map(|key| key.name.clone().into()).collect();
         let ScopeConditions(conditions, values) = ScopeConditions(String::new(), names)
             .and("workspace", Some(scope.workspace.clone()))
@@ -173,6 +177,7 @@ fn visit_stored(
         ))?;
         let mut rows = query.query(params_from_iter(values))?;
         while let Some(row) = rows.next()? {
+            cancellation::check()?;
             let id = row.get(0)?;
             // The start of a job's run is the job's.
             let item =
@@ -204,6 +209,7 @@ fn visit_silent_jobs(
     ))?;
     let mut tag = db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
     for run in query.query_map(params_from_iter(values), |row| item::unopened(db, row, None))? {
+        cancellation::check()?;
         let run = run?;
         let job = run.job.as_ref().map(|job| job.run.0);
         let values = keys.iter().map(|key| match key.kind {

@@ -6,6 +6,9 @@ use crate::tracking::RUN_STATES;
 /// The most comparisons in a filter. Each is made for every item.
 const MAX_TESTS: usize = 200;
 
+/// The most characters in a pattern. Each may be compared with every character of a value.
+const MAX_PATTERN: usize = 1000;
+
 /// The most levels of parentheses.
 const MAX_DEPTH: usize = 20;
 
@@ -41,7 +44,7 @@ pub(in crate::history::tracking) struct FilterParser<'a> {
 
 impl<'a> FilterParser<'a> {
     pub(in crate::history::tracking) fn new(text: &'a str, schema: &'a SearchSchema) -> FilterParser<'a> {
-        FilterParser { rest: text, schema, tests: 0 }
+        FilterParser { rest: text.trim_end(), schema, tests: 0 }
     }
 
     pub(super) fn filter(mut self) -> Parsed<Clause> {
@@ -96,6 +99,9 @@ impl<'a> FilterParser<'a> {
                 ));
             }
             let (pattern, ignores_case) = (self.text()?, word == "ILIKE");
+            if pattern.chars().count() > MAX_PATTERN {
+                return Err(FilterError::TooLarge(MAX_PATTERN, "characters in a pattern of LIKE or ILIKE"));
+            }
             let pattern = if ignores_case { pattern.to_lowercase() } else { pattern };
             ValueTest::Like { pattern: pattern.chars().collect(), ignores_case }
         } else {
