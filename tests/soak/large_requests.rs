@@ -3,6 +3,8 @@
 //! The figure is resident memory, as a cgroup counts it. `RLIMIT_DATA` would count the gibibyte of addresses that the allocator
 //! reserves at its start.
 
+mod flood;
+
 use std::{fs, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};

@@ -77,6 +77,15 @@ impl TestCaller {
         self.send(&format!("POST /api/v1{path}"), body.to_string().as_bytes())
     }
 
+    /// Posts JSON to a path of any API; accepts any status.
+    pub fn post_to(&self, path: &str, body: &Value) -> Result<ApiResponse> {
+        self.send_with(
+            &format!("POST {path}"),
+            &[("Content-Type", "application/json")],
+            body.to_string().as_bytes(),
+        )
+    }
+
     /// Creates or changes a pool.
     pub fn apply_pool(&self, name: &str, pool: &Value) -> Result<()> {
         let answer = self.send(&format!("PUT /api/v1/pools/{name}"), pool.to_string().as_bytes())?;

@@ -2,6 +2,7 @@
 
 mod azure_files;
 mod changes;
+mod every_caller;
 mod rig;
 mod servers;
 

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use tidegate_tests::{CommandResult, TestCluster, UnixUser, wait};
+use tidegate_tests::{CommandResult, TestCaller, TestCluster, UnixUser, wait};
 
 use crate::basics::job;
 
@@ -187,5 +187,40 @@ fn a_run_without_its_unix_user_on_the_machine_says_what_to_do() -> Result<()> {
     assert!(shown.contains(wanted), "{shown}");
     cluster.tidegate(["user", "map", "admin", "none"])?.succeeded()?;
     cluster.tidegate(["submit", &file, "--name", "found", "--wait"])?.succeeded()?;
+    Ok(())
+}
+
+#[test]
+fn a_user_without_a_unix_user_does_not_use_a_datastore_as_root() -> Result<()> {
+    if !tidegate_skip::is_root("a_user_without_a_unix_user_does_not_use_a_datastore_as_root") {
+        return Ok(());
+    }
+    let shared = tempfile::tempdir()?;
+    fs::set_permissions(shared.path(), fs::Permissions::from_mode(0o777))?;
+    for (name, mode) in [("open", 0o644), ("closed", 0o600)] {
+        fs::write(shared.path().join(name), name)?;
+        fs::set_permissions(shared.path().join(name), fs::Permissions::from_mode(mode))?;
+    }
+    let config = shared.path().join("server.toml");
+    fs::write(&config, format!("[[datastores.allow]]\nfolders = [\"{}\"]", shared.path().display()))?;
+    let cluster = TestCluster::options().argument("--config").argument(config).up()?;
+    cluster.apply_datastore(&format!("{{name: share, type: folder, path: {}}}", shared.path().display()))?;
+    let token = cluster.tidegate(["user", "create", "rita"])?.succeeded()?.stdout;
+    let rita = TestCaller::new(cluster.address(), token.trim());
+    let read = |name: &str| {
+        rita.send(
+            &format!("GET /api/v1/data-files/content?path=azureml://datastores/share/paths/{name}"),
+            b"",
+        )
+    };
+    assert_eq!(read("closed")?.body, "closed", "without Unix users, all runs are those of the server's user");
+
+    cluster.tidegate(["user", "create", "ann", "--unix-user", "ann"])?.succeeded()?;
+    assert_eq!(read("open")?.body, "open");
+    assert!(read("closed")?.body.contains("ermission denied"));
+    let file = cluster.home().write("new", "new")?.display().to_string();
+    let copy = ["data", "cp", &file, "azureml://datastores/share/paths/"];
+    CommandResult::run(cluster.command().env("TIDEGATE_TOKEN", token.trim()).args(copy))?.succeeded()?;
+    assert_eq!(std::os::unix::fs::MetadataExt::uid(&fs::metadata(shared.path().join("new"))?), 65_534);
     Ok(())
 }

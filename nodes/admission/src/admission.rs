@@ -2,14 +2,10 @@
 
 use crate::data::rules::DataRules;
 use crate::error::AdmissionError;
-use std::sync::Arc;
+use crate::shares::{budgets, on_thread};
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
 use tidegate_spec::OutsideAccess;
-use tokio::sync::Semaphore;
-
-/// Bytes of memory for all stored folder trees that are decoded at the same time.
-pub(crate) const TREE_MEMORY: usize = 192 << 20;
 
 /// What the server's configuration says about jobs.
 #[derive(Clone, Debug)]
@@ -30,18 +26,24 @@ pub struct AdmissionConfig {
 pub struct Admission {
     pub(crate) controller: Controller,
     pub(crate) config: AdmissionConfig,
-    pub(crate) tree_memory: Arc<Semaphore>,
 }
 
 impl Admission {
     pub fn new(controller: Controller, config: AdmissionConfig) -> Admission {
-        Admission { controller, config, tree_memory: Arc::new(Semaphore::new(TREE_MEMORY)) }
+        Admission { controller, config }
     }
 }
 
-/// Runs work that waits for a disk or a registry on another thread.
+/// Runs work that computes or waits for a disk on another thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, AdmissionError> + Send + 'static,
 ) -> Result<T, AdmissionError> {
-    tokio::task::spawn_blocking(erase(work)).await.map_err(AdmissionError::internal)?.restore()
+    on_thread(&budgets::THREADS, erase(work)).await?.restore()
+}
+
+/// The same for work that waits for another host, and so must not use up the few threads that compute.
+pub(crate) async fn waiting<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, AdmissionError> {
+    Ok(on_thread(&budgets::TRANSFERS, erase(work)).await?.restore())
 }

@@ -1,11 +1,13 @@
 //! Which content a user may read, and name in a job: what the user has uploaded, and what belongs to a workspace in which the
-//! user has a role. All other content looks as if it were not stored.
+//! user has a role. All other content looks as if it were not stored. The token of a run reaches only the content of the
+//! run's workspace.
 
 use crate::admission::{Admission, blocking};
 use crate::assets::environment::Environment;
 use crate::assets::kind::Definition;
 use crate::error::AdmissionError;
 use crate::reference::{ContentReference, content_of_job};
+use crate::request_scope::RequestScope;
 use std::collections::HashSet;
 use tidegate_controller::{Stopping, Uploader};
 use tidegate_scheduler::access::{AccessRole, SERVER_USER};
@@ -22,7 +24,7 @@ impl Admission {
         workspace: Option<&str>,
         digests: Vec<Digest>,
     ) -> Result<(), AdmissionError> {
-        let uploader = match workspace {
+        let uploader = match workspace.or(run_workspace().as_deref()) {
             Some(workspace) => self.of_workspace(workspace),
             // This user always owns the cluster.
             None if user == SERVER_USER => return Ok(()),
@@ -33,12 +35,19 @@ impl Admission {
 
     /// Those of the digests that the user may not read. The answer does not depend on whether they are stored.
     pub async fn foreign(&self, user: &str, digests: &[Digest]) -> Result<HashSet<Digest>, AdmissionError> {
+        let of_run = run_workspace();
         // An owner of the cluster can get the token of any user.
-        if digests.is_empty() || self.controller.users().role(user, None) == Some(AccessRole::Owner) {
+        let reads_all =
+            of_run.is_none() && self.controller.users().role(user, None) == Some(AccessRole::Owner);
+        if digests.is_empty() || reads_all {
             return Ok(HashSet::new());
         }
-        let Some(workspaces) = self.workspaces_of(user).await? else { return Ok(HashSet::new()) };
-        let mut uploaders = vec![self.of_user(user)];
+        let Some(mut workspaces) = self.workspaces_of(user).await? else { return Ok(HashSet::new()) };
+        let mut uploaders = Vec::new();
+        match of_run {
+            Some(workspace) => workspaces = vec![workspace],
+            None => uploaders.push(self.of_user(user)),
+        }
         uploaders.extend(workspaces.iter().map(|workspace| self.of_workspace(workspace)));
         // The cheapest sources come first.
         let (history, of, mut wanted) =
@@ -113,6 +122,11 @@ impl Admission {
         let created = self.controller.users().get(user).map_or(0, |user| user.created.0);
         self.controller.uploader(&format!("user {} {created}", user))
     }
+}
+
+/// The workspace of the run whose token the current request has. The router has checked the owner's role there.
+fn run_workspace() -> Option<String> {
+    RequestScope::current()?.run_workspace
 }
 
 fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {

@@ -1,5 +1,6 @@
 //! Why a job or a definition is not admitted.
 
+use crate::shares::{LONGEST_READ, ShareRefusal};
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
@@ -118,6 +119,10 @@ pub enum AdmissionFault {
     LocalCopy { address: String, path: PathBuf, error: LocalCopyError },
     #[error(transparent)]
     LocalCopyTooLarge(ScanError),
+    #[error("the request was stopped after {} s of work; ask for less at once, or use a simpler filter", LONGEST_READ.as_secs())]
+    TakesTooLong,
+    #[error(transparent)]
+    NoShare(#[from] ShareRefusal),
     #[error(transparent)]
     Stopping(#[from] Stopping),
     #[error(transparent)]

@@ -1,6 +1,6 @@
 //! Adds the digest to the tag of a job's image, so that all nodes and attempts of the run have the same image.
 
-use crate::admission::{Admission, blocking};
+use crate::admission::{Admission, waiting};
 use crate::error::{AdmissionError, UnusableImage};
 use crate::registry::{TagAnswer, TagQuestion};
 use serde_json::Value;
@@ -67,7 +67,7 @@ impl ImageDigests {
         let has_login = login.is_some();
         let question =
             TagQuestion { image: image.clone(), login, may_ask_outside: admission.config.outside.allowed };
-        let answer = blocking(move || Ok(question.ask())).await?;
+        let answer = waiting(move || question.ask()).await?;
         Ok(answers.entry(key).or_insert((answer, has_login)).clone())
     }
 }

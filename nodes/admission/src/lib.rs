@@ -5,6 +5,8 @@
 //! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
 //!
 //! Versions of assets go through [`Admission::admit_asset`]. [`KINDS`] lists their kinds.
+//!
+//! [`shares`] admits work of any kind to the memory and the threads of the server.
 
 mod admission;
 mod assets;
@@ -26,7 +28,9 @@ mod provided;
 mod reference;
 mod registry;
 mod rented_sizes;
+mod request_scope;
 mod serverless;
+pub mod shares;
 mod stored_content;
 mod submissions;
 mod this_machine;
@@ -44,4 +48,5 @@ pub use error::{
 pub use pipeline::fill_name;
 pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, references_of_any};
+pub use request_scope::RequestScope;
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

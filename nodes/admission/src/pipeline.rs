@@ -19,6 +19,7 @@ use tidegate_spec::{
     CompiledPipeline, DataAddress, PipelineDocument, PipelinePlan, PlannedStep, SpecError, SpecProblem,
 };
 use tidegate_store::Digest;
+use tidegate_store::cancellation::is_cancelled;
 
 /// The keys of a pipeline that its run shows, beside those that a command job has too.
 const SHOWN: [&str; 4] = ["inputs", "outputs", "settings", "compute"];
@@ -57,6 +58,13 @@ impl Submissions<'_> {
         let head = SubmitRequest { job: json!(document.head().map_err(wrong)?), count: None, ..request };
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
         let ParsedSubmission { mut submit, mut settings, .. } = job::read(head, || default_name, no_size)?;
+        // The core would refuse it too, but only after each `${{name}}` has become a copy of it.
+        if submit.name.len() > STEP_NAME_LIMIT {
+            let why = format!(
+                "the names of a pipeline and of a step may have {STEP_NAME_LIMIT} characters together; shorten this one"
+            );
+            return Err(AdmissionError::new(AdmissionFault::Definition(why), "name"));
+        }
         settings.tree.has_steps = true;
         let mut body = body_of(&submit, &document)?;
 
@@ -80,8 +88,12 @@ impl Submissions<'_> {
                 body["document"] = Digest::of(&written).to_string().into();
                 fill_name(&mut document.json, &submit.name);
                 let (plan, warnings) = self.plan(document, &submit, state).await?;
-                let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
-                body["plan"] = Digest::of(&text).to_string().into();
+                let encode = move || {
+                    let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
+                    Ok((plan, Digest::of(&text), text))
+                };
+                let (plan, digest, text) = blocking(encode).await?;
+                body["plan"] = digest.to_string().into();
                 submit.body = body.to_string().into_bytes();
                 if submit.body.len() > BODY_BYTES {
                     return Err(AdmissionError::new(
@@ -125,12 +137,14 @@ impl Submissions<'_> {
                     assets.find(&AssetKey::new(&workspace, AssetKind::COMPONENT, name))?.version(version)?;
                 Some((found.version.clone(), serde_json::from_slice(&found.definition).ok()?))
             };
-            document.compile(&mut find).map_err(wrong)
+            document.compile_until(&mut find, is_cancelled).map_err(wrong)
         };
         let mut compiled = blocking(compile).await?;
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
         let mut tried = BTreeSet::new();
         for position in 0..compiled.plan.steps.len() {
+            // There may be thousands of steps, and this thread serves other requests too.
+            tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             warnings.extend(taken_versions(&compiled.plan.steps[position], parent, &state));
             let request = SubmitRequest {

@@ -1,12 +1,12 @@
 //! Checks that content is stored completely, and reads folder trees within a budget of memory.
 
-use crate::admission::{Admission, TREE_MEMORY, blocking};
+use crate::admission::{Admission, blocking};
 use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::reference::ContentReference;
+use crate::shares::{TakenShare, budgets};
 use std::sync::LazyLock;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The most bytes of memory for one byte of a stored tree.
 const DECODED_BYTES: usize = 4;
@@ -22,16 +22,14 @@ impl Admission {
     pub async fn read_tree(
         &self,
         digest: Digest,
-    ) -> Result<Option<(FolderTree, OwnedSemaphorePermit)>, AdmissionError> {
+    ) -> Result<Option<(FolderTree, TakenShare)>, AdmissionError> {
         let blobs = self.controller.blobs();
         let Some(length) = blobs.open_blob(digest).await?.map(|blob| blob.len()) else { return Ok(None) };
         // A client can name any blob as a folder.
         if length > MAX_TREE_BYTES as u64 {
             return Err(TreeFault::TooLong(digest).into());
         }
-        let needed = (length as usize * DECODED_BYTES).min(TREE_MEMORY) as u32;
-        let memory =
-            self.tree_memory.clone().acquire_many_owned(needed).await.map_err(AdmissionError::internal)?;
+        let memory = budgets::TREES.take_midway(length as usize * DECODED_BYTES).await?;
         let local = blobs.local().clone();
         let read = move || {
             let Some(bytes) = local.get(&digest)? else { return Ok(None) };

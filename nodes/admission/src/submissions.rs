@@ -11,11 +11,13 @@ use crate::job::{self, ParsedSubmission};
 use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
+use crate::shares::{TakenShare, budgets};
 use crate::this_machine::choose_this_machine;
 use crate::{local_inputs, model_inputs, programs, serverless};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
+use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::job::{AttemptSettings, Job};
@@ -60,6 +62,8 @@ pub struct Submissions<'a> {
     images: ImageDigests,
     contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
     pool_mounts: job_paths::KnownPoolMounts,
+    /// The slot of a pipeline's dry run, whose caller goes on to work with the plan.
+    expansion: Mutex<Option<TakenShare>>,
 }
 
 impl<'a> Submissions<'a> {
@@ -71,6 +75,7 @@ impl<'a> Submissions<'a> {
             images: ImageDigests::default(),
             contents: Mutex::default(),
             pool_mounts: Mutex::default(),
+            expansion: Mutex::default(),
         }
     }
 
@@ -102,7 +107,11 @@ impl<'a> Submissions<'a> {
             request.job = serde_json::json!(job);
         }
         let mut admitted = if PipelineDocument::is_pipeline(&request.job) {
-            Box::pin(self.admit_pipeline(request, default_name())).await?
+            locked(&self.expansion).take();
+            let slot = Box::pin(budgets::EXPANSIONS.take_midway(1)).await?;
+            let admitted = Box::pin(self.admit_pipeline(request, default_name())).await?;
+            *locked(&self.expansion) = (self.purpose == SubmitPurpose::DryRun).then_some(slot);
+            admitted
         } else {
             self.admit_command(request, default_name, false).await?
         };

@@ -5,14 +5,13 @@ use crate::config::GatewayConfig;
 use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
-use crate::request_memory::RequestMemory;
 use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
 use crate::serving::table::Serving;
-use actix_web::web;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_admission::{Admission, AdmissionConfig};
 use tidegate_controller::{Controller, NotCaughtUp};
 use tidegate_os::erased::erase;
@@ -33,7 +32,6 @@ pub(crate) struct App {
     pub(crate) guard: Guard,
     /// The files of the operator's certificate for HTTPS, and of its key.
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
-    pub(crate) memory: RequestMemory,
     pub(crate) serving: Serving,
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
@@ -62,7 +60,6 @@ impl App {
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
             url: String::new(),
             https_files: None,
-            memory: RequestMemory::default(),
             serving: Serving::default(),
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
@@ -137,7 +134,7 @@ pub(crate) struct Trial {
     pub(crate) after: tidegate_scheduler::State,
 }
 
-/// Runs blocking disk work on a separate thread pool, so that the server threads stay free.
+/// Runs blocking work on a thread of the user's share, so that the server threads stay free.
 pub(crate) async fn blocking<T, E>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, ApiError>
@@ -146,8 +143,5 @@ where
     E: Send + 'static,
     ApiError: From<E>,
 {
-    match web::block(erase(work)).await {
-        Ok(done) => done.restore::<Result<T, E>>().map_err(ApiError::from),
-        Err(error) => Err(problem::internal(error)),
-    }
+    Ok(on_thread(&budgets::THREADS, erase(work)).await?.restore::<Result<T, E>>()?)
 }

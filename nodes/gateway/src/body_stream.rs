@@ -1,7 +1,7 @@
 //! Streams request and response bodies between the async server and the blocking blob store.
 
 use crate::app::App;
-use crate::problem::{ApiError, bad_request, too_large};
+use crate::problem::{ApiError, bad_request, internal, too_large};
 use crate::request_memory::declared_length;
 use actix_web::HttpRequest;
 use actix_web::web::{self, Bytes};
@@ -9,6 +9,7 @@ use futures_util::stream::poll_fn;
 use futures_util::{Stream, StreamExt};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use tidegate_admission::shares::budgets;
 use tidegate_store::Digest;
 use tokio::sync::mpsc;
 
@@ -38,6 +39,7 @@ where
         Some(length) => app.controller.blobs().check_room_for(length)?,
         None => {}
     }
+    let _thread = budgets::TRANSFERS.take(1).await?;
     let (pieces, arriving) = mpsc::channel(WAITING_CHUNKS);
     let storing = store(RequestBodyReader { arriving, piece: Bytes::new() });
     let (stored, fed) = futures_util::join!(storing, feed(body, limit, pieces));
@@ -119,41 +121,52 @@ pub(crate) async fn blob_body(
 ) -> Result<Option<(u64, impl Stream<Item = io::Result<Bytes>> + use<>)>, ApiError> {
     let Some(mut reader) = app.controller.blobs().open_blob(digest).await? else { return Ok(None) };
     let length = reader.len().saturating_sub(offset);
-    let (pieces, arriving) = mpsc::channel(READ_AHEAD);
-    // The task is not awaited: it ends with the blob, or when the client disconnects.
-    drop(web::block(move || {
-        // The digest is verified only if the blob is read from its first byte.
-        let begun = if offset == 0 { Ok(0) } else { reader.seek(SeekFrom::Start(offset)) };
-        match begun {
-            Ok(_) => send_pieces(&mut reader, &pieces),
-            Err(error) => drop(pieces.blocking_send(Err(error))),
-        }
-    }));
-    Ok(Some((length, body_of(arriving))))
+    // The digest is verified only if the blob is read from its first byte.
+    if offset > 0 {
+        reader.seek(SeekFrom::Start(offset)).map_err(internal)?;
+    }
+    Ok(Some((length, read_ahead(Box::new(reader)))))
 }
 
 /// Streams a file from its start.
-pub(crate) fn file_body(mut file: File) -> impl Stream<Item = io::Result<Bytes>> {
+pub(crate) fn file_body(file: File) -> impl Stream<Item = io::Result<Bytes>> {
+    read_ahead(Box::new(file))
+}
+
+type BoxedReader = Box<dyn Read + Send>;
+
+fn read_ahead(mut reader: BoxedReader) -> impl Stream<Item = io::Result<Bytes>> {
     let (pieces, arriving) = mpsc::channel(READ_AHEAD);
-    drop(web::block(move || send_pieces(&mut file, &pieces)));
+    // A task waits for the client, so that a slow one holds no thread. It ends with the content, or when the client disconnects.
+    tokio::spawn(async move {
+        while pieces.reserve().await.is_ok() {
+            let sender = pieces.clone();
+            match tokio::task::spawn_blocking(move || send_pieces(reader, &sender)).await {
+                Ok(Some(rest)) => reader = rest,
+                Ok(None) => return,
+                Err(error) => return drop(pieces.send(Err(io::Error::other(error))).await),
+            }
+        }
+    });
     body_of(arriving)
 }
 
-fn send_pieces(reader: &mut impl Read, pieces: &mpsc::Sender<io::Result<Bytes>>) {
-    loop {
+/// Sends as many pieces as the channel has room for. Returns the reader unless it has ended.
+fn send_pieces(mut reader: BoxedReader, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Option<BoxedReader> {
+    while let Ok(room) = pieces.try_reserve() {
         let mut piece = vec![0; CHUNK];
-        let read = match reader.read(&mut piece) {
-            Ok(0) => return,
+        match reader.read(&mut piece) {
+            Ok(0) => return None,
             Ok(count) => {
                 piece.truncate(count);
-                Ok(Bytes::from(piece))
+                room.send(Ok(piece.into()));
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => Err(error),
-        };
-        let failed = read.is_err();
-        if pieces.blocking_send(read).is_err() || failed {
-            return;
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => {
+                room.send(Err(error));
+                return None;
+            }
         }
     }
+    Some(reader)
 }

@@ -4,6 +4,7 @@ use crate::problem::{ApiError, internal};
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use std::future::{Ready, ready};
+use tidegate_admission::shares::ShareHolder;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::Fence;
 
@@ -35,6 +36,10 @@ impl Caller {
 
     pub(crate) fn user(&self) -> &str {
         &self.0.user
+    }
+
+    pub(crate) fn holder(&self) -> ShareHolder {
+        ShareHolder::User(self.user().to_owned())
     }
 
     pub(crate) fn requester(&self) -> Option<Requester> {

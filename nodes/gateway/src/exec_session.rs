@@ -67,7 +67,7 @@ async fn right_lost(app: &App, (caller, permit): (&Caller, &Permit), run: &(Stri
         sleep(RECHECK_INTERVAL).await;
         let (user, (workspace, run)) = (caller.user().to_owned(), run.clone());
         let check = async {
-            permit.check()?;
+            permit.check().await?;
             Ok(app.read(move |core| core.state().may_enter(&user, &workspace, &run)).await??)
         };
         if let Err(problem) = check.await {
@@ -113,7 +113,7 @@ async fn start(
     match serde_json::from_slice(&text) {
         Ok(ExecRequest::Start(start)) => {
             let enter = Act::EnterRun { workspace, run, program: program(&start).to_owned() };
-            permit.check().map_err(NotStarted::Refused)?;
+            permit.check().await.map_err(NotStarted::Refused)?;
             app.authorise(caller, enter).await.map_err(NotStarted::Refused)?;
             Ok(app.controller.enter(node, fence, order(start)).await?)
         }

@@ -1,5 +1,9 @@
 //! Checks host, origin and token of each request before a handler runs.
+//!
+//! There are three doors: the API, the port of an agent at which runs call, and endpoints. A door only finds out which
+//! [`CallerCredential`] a request has. It then answers through [`Permit::pass`], which treats all of them alike.
 
+mod credential;
 mod host;
 mod permit;
 mod request_rate;
@@ -7,6 +11,7 @@ mod rights;
 mod session;
 mod token;
 
+pub(crate) use credential::{CallerCredential, owner_of_attempt};
 pub(crate) use permit::{Permit, RECHECK_INTERVAL};
 pub(crate) use rights::{RouteNeed, check as check_right, own_workspace};
 pub(crate) use session::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
@@ -20,7 +25,7 @@ use request_rate::RequestRates;
 use session::Sessions;
 use std::net::{IpAddr, SocketAddr};
 use tidegate_controller::Controller;
-use tidegate_scheduler::access::{Requester, SERVER_USER};
+use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::time::WallMicros;
@@ -83,9 +88,23 @@ impl Guard {
     ) -> Result<Caller, ApiError> {
         self.check_host(headers)?;
         let user = self.user(single_value(headers, header::AUTHORIZATION)?, users)?;
-        self.rates.count(&user, users.get(&user).and_then(|user| user.requests_per_second))?;
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string());
         Ok(Caller(Requester { user, from }))
+    }
+
+    /// Refuses the key of a read-only session where more than a reader is needed.
+    pub(crate) fn check_read_only(
+        &self,
+        authorization: Option<&str>,
+        need: RouteNeed,
+    ) -> Result<(), ApiError> {
+        if need.role() > Some(AccessRole::Reader)
+            && self.sessions.of(authorization)?.is_some_and(|session| session.read_only)
+        {
+            let detail = "this session is read-only; `tidegate ui` without `--read-only` opens one with all your roles";
+            return Err(ApiError::new(403, "not-allowed", "The session may not do this", detail));
+        }
+        Ok(())
     }
 
     /// Digest of the token in this server's data folder.

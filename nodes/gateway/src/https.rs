@@ -21,6 +21,7 @@ use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
+use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_transport::tls::web::{Accepted, WebAcceptor, WebServerStream};
 use tokio::net::TcpStream;
 
@@ -57,6 +58,7 @@ where
     let address = listener.local_addr()?;
     let server = Server::build()
         .workers(connections.workers)
+        .worker_max_blocking_threads(BLOCKING_THREADS)
         .shutdown_timeout(connections.last_requests_seconds)
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();

@@ -7,6 +7,7 @@ use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::ops::Deref;
+use tidegate_admission::shares::ShareRefusal;
 use tidegate_admission::{AdmissionError, AdmissionFault};
 use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
@@ -313,6 +314,10 @@ impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> ApiError {
         let detail = error.to_string();
         match error {
+            // This is no fault of the server, so it must not be logged as one.
+            StoreError::Database { .. } if tidegate_store::cancellation::is_cancelled() => {
+                bad_request("the request was cancelled")
+            }
             StoreError::DiskFull { .. } => {
                 ApiError::new(507, "disk-full", "The server's disk is full", detail)
             }
@@ -364,6 +369,17 @@ impl From<IncompleteHistory> for ApiError {
     }
 }
 
+impl From<ShareRefusal> for ApiError {
+    fn from(refusal: ShareRefusal) -> ApiError {
+        match refusal {
+            ShareRefusal::OverShare { .. } => {
+                ApiError::new(429, "over-share", "Too many requests at once", refusal.to_string())
+            }
+            ShareRefusal::Exhausted { .. } => crowded(refusal),
+        }
+    }
+}
+
 impl From<AdmissionError> for ApiError {
     fn from(AdmissionError { cause, key }: AdmissionError) -> ApiError {
         let detail = cause.to_string();
@@ -400,6 +416,8 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::LocalCopy { .. } => {
                 wrong("no-local-content", "The local copy of an input cannot be used")
             }
+            AdmissionFault::TakesTooLong => wrong("takes-too-long", "The request takes too long"),
+            AdmissionFault::NoShare(refusal) => refusal.into(),
             AdmissionFault::Stopping(error) => stopping(error),
             AdmissionFault::Store(error) => error.into(),
             AdmissionFault::Blob(error) => error.into(),

@@ -13,6 +13,7 @@
 
 mod forward;
 mod forwarded_requests;
+mod json_request;
 mod local_routes;
 mod request_head;
 mod run_requests;
@@ -23,7 +24,8 @@ pub(crate) use request_head::RequestHead;
 
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
-use crate::guard::{Permit, RouteNeed};
+use crate::caller::Caller;
+use crate::guard::{CallerCredential, Permit, RouteNeed};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal, no_leader};
 use crate::routes::portal::sessions;
@@ -57,38 +59,52 @@ async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<
     let Some(local) = request.app_data::<LocalRoutes>().cloned() else {
         return internal("the gateway was started without its routes").error_response();
     };
-    let mut request = RequestHead::of(&request);
+    let credential = CallerCredential::bearer(request.headers());
+    guarded(&app, &local, RequestHead::of(&request), credential, body.into_inner()).await
+}
+
+/// Answers a request of a client or a run. The right is watched here and not with the routes, because only this controller knows
+/// its own first token.
+async fn guarded(
+    app: &web::Data<App>,
+    routes: &LocalRoutes,
+    mut request: RequestHead,
+    credential: CallerCredential,
+    body: Payload,
+) -> HttpResponse {
     let route = table::find(&request.method, request.path());
-    if let Some(Err(problem)) = route.map(|route| sessions::check_route(&app, &request.headers, route)) {
-        abandon(body.into_inner());
-        return problem.error_response();
-    }
-    if LOCAL_PATHS.contains(&request.path()) {
-        return local.answer(&request, body.into_inner()).await;
-    }
-    if let Err(problem) = idempotency_key::ensure(&request.method, &mut request.headers) {
-        return problem.error_response();
-    }
-    let body = body.into_inner();
+    let permit = match permit_for(app, route, &mut request, credential) {
+        Ok(permit) => permit,
+        Err(problem) => {
+            abandon(body);
+            return problem.error_response();
+        }
+    };
     // The client of a command inside a run may send nothing for long.
     let body = if routes::runs::exec::is_exec(request.path()) { body } else { paced(body) };
-    // The right is watched here and not with the routes: only this controller knows its own first token.
-    let need = route.map_or(RouteNeed::Open, |route| route.need);
-    let permit = match request.workspace(need, &app.controller.users()) {
-        Ok((workspace, _)) => Permit::new(app.clone(), &request.headers, need, workspace),
-        Err(problem) => return problem.error_response(),
+    let answer = async |body| {
+        if LOCAL_PATHS.contains(&request.path()) {
+            return routes.answer(&request, body).await;
+        }
+        RelayedRequest { app, routes, request: &request, permit: &permit }.run(body).await
     };
-    let relayed = RelayedRequest { app: &app, routes: &local, request: &request, permit: &permit };
-    // A change that has arrived is completed and answered, also if it replaces the token that it came with.
-    if relayed.is_change() {
-        return relayed.run(permit.clone().watch_body(body)).await;
+    let user = request.caller.as_ref().map(Caller::user);
+    permit.pass(user, (&request.headers, body), route.is_none_or(table::Route::only_reads), answer).await
+}
+
+fn permit_for(
+    app: &web::Data<App>,
+    route: Option<&table::Route>,
+    request: &mut RequestHead,
+    credential: CallerCredential,
+) -> Result<Permit, ApiError> {
+    if let Some(route) = route {
+        sessions::check_route(app, &request.headers, route)?;
     }
-    let response = tokio::select! {
-        biased;
-        response = relayed.run(body) => response,
-        problem = permit.clone().lost() => problem.error_response(),
-    };
-    permit.watch_response(response)
+    idempotency_key::ensure(&request.method, &mut request.headers)?;
+    let need = route.map_or(RouteNeed::Open, |route| request.need(route));
+    let (workspace, _) = request.workspace(need, &app.controller.users())?;
+    Ok(Permit::new(app.clone(), credential, need, workspace))
 }
 
 struct RelayedRequest<'a> {
@@ -127,7 +143,7 @@ impl RelayedRequest<'_> {
         }
         match controller.catch_up().await {
             // The guard has seen the token before this controller knew all changes.
-            Ok(()) => match self.permit.check_token() {
+            Ok(()) => match self.permit.check_token().await {
                 Ok(_) => self.routes.reply(self.request, body).await,
                 Err(problem) => ControllerReply::Answer(problem.error_response()),
             },

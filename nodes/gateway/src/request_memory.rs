@@ -1,143 +1,65 @@
-//! Bounds the memory of all requests under way. A request takes its part before it needs it, and waits while others have it.
-//!
-//! Each budget is taken at most once by a request, in the order of their fields, so requests never wait for each other in a
-//! circle. Bytes that arrive have other budgets than what is parsed: a slow client holds up no small request.
+//! Counts the memory of bodies and answers against [`budgets`]. A request takes its part before it needs it.
 
-use crate::guard::RouteNeed;
-use crate::problem::{ApiError, bad_request, crowded, too_large};
-use crate::routes::table::Route;
-use actix_web::dev::Payload;
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use actix_web::HttpResponse;
+use actix_web::body::{BodySize, MessageBody, SizedStream};
 use actix_web::http::header::{self, HeaderMap};
 use actix_web::web::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
+use std::convert::Infallible;
 use std::fmt::Display;
-use std::sync::Arc;
 use std::time::Duration;
+use tidegate_admission::shares::{PATIENCE, ShareHolder, SharedBudget, TakenShare, budgets};
 use tidegate_store::MAX_TREE_BYTES;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 
-const MIB: usize = 1 << 20;
-/// How long a request waits for memory before it is refused.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// A body up to this size needs no budget while it arrives: the buffers of its connection are as large.
 const SMALL_BODY: usize = 16 << 10;
 /// The most bytes of memory for one byte of JSON that is parsed. Lists of tiny lists or objects come near it.
-const PARSED_BYTES: usize = 128;
+pub(crate) const PARSED_BYTES: usize = 128;
 /// What gzip and zip can make of one byte.
 const COMPRESSION: usize = 1024;
-/// The route that parses its body piece by piece, and takes its memory itself.
-const BATCH: &str = "/api/v1/runs:batch";
+/// An answer of this size counts until it is sent.
+const LONG_ANSWER: u64 = 1 << 20;
+/// The HTTP server copies each piece of an answer into the buffer of its connection.
+const ANSWER_PIECE: usize = 128 << 10;
+/// An answer has its memory already, so it cannot wait long for its share.
+const ANSWER_PATIENCE: Duration = Duration::from_millis(100);
 
-/// Memory that is given back when this is dropped.
-pub(crate) type TakenMemory = OwnedSemaphorePermit;
-
-pub(crate) struct MemoryBudget {
-    free: Arc<Semaphore>,
-    bytes: usize,
+/// Bytes that count against a budget until their last clone is dropped.
+struct CountedBytes {
+    bytes: Bytes,
+    _share: TakenShare,
 }
 
-impl MemoryBudget {
-    fn new(bytes: usize) -> MemoryBudget {
-        MemoryBudget { free: Arc::new(Semaphore::new(bytes)), bytes }
-    }
-
-    /// Waits until so many bytes are free. A request that needs more than the whole budget gets all of it.
-    pub(crate) async fn take(&self, bytes: usize) -> Result<TakenMemory, ApiError> {
-        let taken = timeout(PATIENCE, self.take_when_free(bytes)).await;
-        taken.map_err(|_| crowded("large requests use all the memory that this controller has for them"))
-    }
-
-    async fn take_when_free(&self, bytes: usize) -> TakenMemory {
-        let bytes = u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX);
-        self.free.clone().acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
-pub(crate) struct RequestMemory {
-    /// Parsed requests of Azure's clients, which wait for the requests that they become.
-    translated: MemoryBudget,
-    /// Bodies of requests without a token, which must not hold up users.
-    anonymous: MemoryBudget,
-    bodies: MemoryBudget,
-    pub(crate) batches: MemoryBudget,
-    parsed: MemoryBudget,
-    /// The lists of files of folders that arrive.
-    archives: MemoryBudget,
+fn counted(bytes: Bytes, mut share: TakenShare) -> Bytes {
+    share.shrink_to(bytes.len());
+    Bytes::from_owner(CountedBytes { bytes, _share: share })
 }
 
-impl Default for RequestMemory {
-    fn default() -> RequestMemory {
-        RequestMemory {
-            translated: MemoryBudget::new(160 * MIB),
-            anonymous: MemoryBudget::new(4 * MIB),
-            bodies: MemoryBudget::new(32 * MIB),
-            batches: MemoryBudget::new(128 * MIB),
-            parsed: MemoryBudget::new(192 * MIB),
-            archives: MemoryBudget::new(256 * MIB),
-        }
-    }
+/// Takes the memory for the list of files of an archive that begins with `first`.
+pub(crate) async fn for_unpacking(first: &[u8], headers: &HeaderMap) -> ApiResult<TakenShare> {
+    // Each entry of a plain tar file is longer there than in memory.
+    let is_plain_tar =
+        first.get(257..262) == Some(b"ustar") && !matches!(first, [b'P', b'K', ..] | [0x1f, 0x8b, ..]);
+    let length = declared_length(headers).unwrap_or(usize::MAX);
+    let most = length.saturating_mul(if is_plain_tar { 2 } else { COMPRESSION });
+    Ok(budgets::ARCHIVES.take(most.min(2 * MAX_TREE_BYTES)).await?)
 }
 
-impl RequestMemory {
-    /// Takes the memory for parsing so many bytes of JSON. Its holders wait for no client, so this waits without a limit.
-    pub(crate) async fn parse(&self, bytes: usize) -> TakenMemory {
-        self.parsed.take_when_free(bytes * PARSED_BYTES).await
-    }
-
-    /// Receives JSON that becomes other requests. It keeps nothing of the budgets that those need.
-    pub(crate) async fn receive_to_translate(
-        &self,
-        headers: &HeaderMap,
-        mut body: Payload,
-        limit: usize,
-        too_long: impl Fn() -> ApiError,
-    ) -> Result<(Bytes, TakenMemory), ApiError> {
-        if matches!(body, Payload::None) {
-            return Ok((Bytes::new(), self.translated.take(0).await?));
-        }
-        let (bytes, _arrived) = receive(&self.batches, headers, &mut body, limit, too_long).await?;
-        let parsed = self.translated.take(bytes.len() * PARSED_BYTES).await?;
-        Ok((bytes, parsed))
-    }
-
-    /// Takes the memory for the list of files of an archive that begins with `first`.
-    pub(crate) async fn unpack(&self, first: &[u8], headers: &HeaderMap) -> Result<TakenMemory, ApiError> {
-        // Each entry of a plain tar file is longer there than in memory.
-        let is_plain_tar =
-            first.get(257..262) == Some(b"ustar") && !matches!(first, [b'P', b'K', ..] | [0x1f, 0x8b, ..]);
-        let length = declared_length(headers).unwrap_or(usize::MAX);
-        let most = length.saturating_mul(if is_plain_tar { 2 } else { COMPRESSION });
-        self.archives.take(most.min(2 * MAX_TREE_BYTES)).await
-    }
-}
-
-/// Receives the JSON body of a route. Returns it for the handler, with the memory that parsing it may need.
-pub(crate) async fn receive_json(
-    memory: &RequestMemory,
-    limit: usize,
-    route: &Route,
-    headers: &HeaderMap,
-    mut body: Payload,
-) -> Result<(Payload, Vec<TakenMemory>), ApiError> {
-    if route.template == BATCH {
-        return Ok((body, Vec::new()));
-    }
-    let budget = if route.need == RouteNeed::Open { &memory.anonymous } else { &memory.bodies };
-    let too_long = || too_large(format!("{} accepts at most {limit} bytes", route.template));
-    let (bytes, arrived) = receive(budget, headers, &mut body, limit, too_long).await?;
-    let parsed = memory.parse(bytes.len()).await;
-    Ok((Payload::from(bytes), arrived.into_iter().chain([parsed]).collect()))
-}
-
-/// Reads a body of at most `limit` bytes into memory of the budget.
+/// Reads a body of at most `limit` bytes, which count against the holder's share for as long as they exist.
 pub(crate) async fn receive<E: Display>(
-    budget: &MemoryBudget,
+    (budget, holder): (&'static SharedBudget, ShareHolder),
     headers: &HeaderMap,
     body: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
     limit: usize,
-    too_long: impl Fn() -> ApiError,
-) -> Result<(Bytes, Option<TakenMemory>), ApiError> {
+    too_long: &dyn Fn() -> ApiError,
+) -> ApiResult<Bytes> {
     let most = declared_length(headers).unwrap_or(limit);
     if most > limit {
         return Err(too_long());
@@ -150,12 +72,37 @@ pub(crate) async fn receive<E: Display>(
             return Err(too_long());
         }
         if length > SMALL_BODY && taken.is_none() {
-            taken = Some(budget.take(most).await?);
+            taken = Some(budget.take_for(holder.clone(), most, PATIENCE).await?);
             bytes.reserve_exact(most - bytes.len());
         }
         bytes.extend_from_slice(&piece);
     }
-    Ok((bytes.into(), taken))
+    let Some(share) = taken else { return Ok(bytes.into()) };
+    bytes.shrink_to_fit();
+    Ok(counted(bytes.into(), share))
+}
+
+/// The body of a request that the router has received already, in one piece.
+pub(crate) async fn received<E: Display>(
+    mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+) -> ApiResult<Bytes> {
+    Ok(body.next().await.transpose().map_err(internal)?.unwrap_or_default())
+}
+
+/// The same response, which counts against the holder's share until the client has read it.
+pub(crate) async fn count_answer(holder: ShareHolder, response: HttpResponse) -> ApiResult {
+    let BodySize::Sized(length @ LONG_ANSWER..) = response.body().size() else { return Ok(response) };
+    let (head, body) = response.into_parts();
+    let bytes = match body.try_into_bytes() {
+        Ok(bytes) => bytes,
+        Err(stream) => return Ok(head.set_body(stream)),
+    };
+    let share = budgets::ANSWERS.take_for(holder, bytes.len(), ANSWER_PATIENCE).await?;
+    let mut rest = counted(bytes, share);
+    let pieces =
+        std::iter::from_fn(move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(ANSWER_PIECE))));
+    let body = SizedStream::new(length, stream::iter(pieces.map(Ok::<_, Infallible>)));
+    Ok(head.set_body(body).map_into_boxed_body())
 }
 
 pub(crate) fn declared_length(headers: &HeaderMap) -> Option<usize> {
@@ -165,22 +112,35 @@ pub(crate) fn declared_length(headers: &HeaderMap) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::stream;
+    use crate::problem::too_large;
 
-    async fn read(budget: &MemoryBudget, bytes: usize) -> Result<(Bytes, Option<TakenMemory>), ApiError> {
-        let mut body = stream::iter([Ok::<_, String>(Bytes::from(vec![7; bytes]))]);
-        receive(budget, &HeaderMap::new(), &mut body, MIB, || too_large("too long")).await
+    const MIB: usize = 1 << 20;
+
+    async fn read(user: &str, bytes: usize) -> ApiResult<Bytes> {
+        let mut body = stream::iter([Ok::<_, Infallible>(Bytes::from(vec![7; bytes]))]);
+        let share = (&budgets::BODIES, ShareHolder::User(user.to_owned()));
+        receive(share, &HeaderMap::new(), &mut body, 32 * MIB, &|| too_large("too long")).await
     }
 
     #[actix_web::test]
-    async fn large_bodies_wait_for_each_other_and_small_ones_do_not() {
+    async fn large_bodies_of_one_user_wait_for_each_other_and_small_ones_do_not() {
         tokio::time::pause();
-        let budget = MemoryBudget::new(MIB);
-        let first = read(&budget, MIB).await.unwrap();
-        assert_eq!(read(&budget, SMALL_BODY).await.unwrap().0.len(), SMALL_BODY);
-        assert_eq!(read(&budget, SMALL_BODY + 1).await.unwrap_err().word(), "crowded");
-        drop(first);
-        assert!(read(&budget, SMALL_BODY + 1).await.is_ok());
-        assert_eq!(read(&budget, MIB + 1).await.unwrap_err().status, 413);
+        let part = read("ann", MIB).await.unwrap().slice(..1);
+        assert_eq!(read("ann", SMALL_BODY).await.unwrap().len(), SMALL_BODY);
+        assert_eq!(read("ann", SMALL_BODY + 1).await.unwrap_err().word(), "over-share");
+        assert!(read("ben", MIB).await.is_ok());
+        drop(part);
+        assert!(read("ann", SMALL_BODY + 1).await.is_ok());
+        assert_eq!(read("ann", 32 * MIB + 1).await.unwrap_err().status, 413);
+    }
+
+    #[actix_web::test]
+    async fn a_long_answer_counts_until_it_is_read() {
+        tokio::time::pause();
+        let answer = |bytes| count_answer(ShareHolder::Anonymous, HttpResponse::Ok().body(vec![0_u8; bytes]));
+        let unread = answer(MIB + 1).await.unwrap();
+        assert_eq!(answer(128 * MIB).await.unwrap_err().status, 429);
+        assert_eq!(actix_web::body::to_bytes(unread.into_body()).await.unwrap().len(), MIB + 1);
+        assert!(answer(128 * MIB).await.is_ok());
     }
 }

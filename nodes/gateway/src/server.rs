@@ -21,6 +21,7 @@ use futures_util::future::LocalBoxFuture;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
+use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_controller::Controller;
 use tracing::Instrument;
 
@@ -173,6 +174,8 @@ impl Gateway {
             Some(certificates) => https::serve(listener, certificates.acceptor(), CONNECTIONS, routes)?,
             None => HttpServer::new(routes)
                 .workers(CONNECTIONS.workers)
+                // The default shrinks with the number of cores, to fewer than one user's share.
+                .worker_max_blocking_threads(BLOCKING_THREADS)
                 // Send each log line at once instead of waiting for more data.
                 .tcp_nodelay(true)
                 .keep_alive(CONNECTIONS.keep_alive)

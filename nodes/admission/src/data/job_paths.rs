@@ -241,6 +241,10 @@ impl DataPinner<'_> {
     ) -> Result<(), AdmissionError> {
         let (mut targets, is_model) = (Vec::new(), output.kind().name().ends_with("_model"));
         if let Some(path) = &output.path {
+            let repeated = path.matches("${{output_name}}").count() * name.len();
+            if repeated > tidegate_scheduler::limits::agreed::BODY_BYTES {
+                return Err(AdmissionFault::JobTooLarge(repeated).into());
+            }
             let address = path.replace("${{output_name}}", name);
             // Only an address of Azure's storage can be a folder on the web.
             let is_web = DataAddress::parse(&address) == Some(DataAddress::Web)

@@ -1,21 +1,25 @@
 //! The right with which a request was admitted. Requests that last check it again, and end when it is lost.
 
+use super::CallerCredential;
 use super::rights::{self, RouteNeed};
 use crate::app::App;
+use crate::body_pace::abandon;
 use crate::problem::ApiError;
+use crate::request_memory::declared_length;
 use crate::sse;
 use actix_http::error::PayloadError;
 use actix_web::body::{BodySize, BodyStream, MessageBody, SizedStream};
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderMap};
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpResponse, ResponseError, web};
 use futures_util::{Stream, stream};
 use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::sleep;
+use tidegate_admission::shares::PATIENCE;
+use tokio::time::{Instant, sleep};
 
 /// A right that is lost is noticed after this time.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,11 +27,15 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A body with fewer bytes is sent before a lost right could be noticed.
 const SENT_AT_ONCE: u64 = 1 << 20;
 
+/// A request with a longer body waits when it is over the rate, because sending it again is dear, and an agent cannot do so.
+const LARGE_UPLOAD: usize = 1 << 20;
+const RATE_PAUSE: Duration = Duration::from_millis(10);
+
 #[derive(Clone)]
 pub(crate) struct Permit {
     app: web::Data<App>,
-    /// The header with the token, which may be replaced or expire while its user keeps the role.
-    authorization: Option<String>,
+    /// It may be replaced, revoked or expire while its user keeps the role.
+    credential: CallerCredential,
     need: RouteNeed,
     workspace: Option<String>,
 }
@@ -35,38 +43,83 @@ pub(crate) struct Permit {
 impl Permit {
     pub(crate) fn new(
         app: web::Data<App>,
-        headers: &HeaderMap,
+        credential: CallerCredential,
         need: RouteNeed,
         workspace: Option<String>,
     ) -> Permit {
-        let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        Permit { app, authorization: authorization.map(str::to_owned), need, workspace }
+        Permit { app, credential, need, workspace }
     }
 
-    /// Returns the user if the token is valid now; `None` if the request needs no token.
-    pub(crate) fn check_token(&self) -> Result<Option<String>, ApiError> {
-        let user = || self.app.guard.user(self.authorization.as_deref(), &self.app.controller.users());
-        (self.need != RouteNeed::Open).then(user).transpose()
+    /// Answers a request of `user`: counts it against the user's rate, and ends its body, its work and its response when the
+    /// right is lost. A change that has arrived is completed and answered, also if it replaces the token that it came with.
+    pub(crate) async fn pass(
+        &self,
+        user: Option<&str>,
+        (headers, body): (&HeaderMap, Payload),
+        only_reads: bool,
+        answer: impl AsyncFnOnce(Payload) -> HttpResponse,
+    ) -> HttpResponse {
+        if let Some(user) = user
+            && let Err(problem) = self.count(user, headers).await
+        {
+            abandon(body);
+            return problem.error_response();
+        }
+        let response = if only_reads {
+            tokio::select! {
+                biased;
+                response = answer(body) => response,
+                problem = self.clone().lost() => problem.error_response(),
+            }
+        } else {
+            answer(self.clone().watch_body(body)).await
+        };
+        self.clone().watch_response(response)
     }
 
-    /// Refuses if the token is not valid now, or its user lacks the role.
-    pub(crate) fn check(&self) -> Result<(), ApiError> {
-        let Some(user) = self.check_token()? else { return Ok(()) };
-        rights::check(self.need, &user, self.workspace.as_deref(), &self.app.controller.users())
+    async fn count(&self, user: &str, headers: &HeaderMap) -> Result<(), ApiError> {
+        let per_second = self.app.controller.users().get(user).and_then(|user| user.requests_per_second);
+        let began = Instant::now();
+        loop {
+            match self.app.guard.rates.count(user, &self.credential, per_second) {
+                Err(_) if declared_length(headers) > Some(LARGE_UPLOAD) && began.elapsed() < PATIENCE => {
+                    sleep(RATE_PAUSE).await
+                }
+                counted => return counted,
+            }
+        }
+    }
+
+    /// Returns the user if the credential is valid now; `None` if the request needs none.
+    pub(crate) async fn check_token(&self) -> Result<Option<String>, ApiError> {
+        if self.need == RouteNeed::Open {
+            return Ok(None);
+        }
+        self.credential.user(&self.app).await.map(Some)
+    }
+
+    /// The same, and refuses a caller who lacks the role.
+    pub(crate) async fn check(&self) -> Result<Option<String>, ApiError> {
+        let Some(user) = self.check_token().await? else { return Ok(None) };
+        if let CallerCredential::Bearer(authorization) = &self.credential {
+            self.app.guard.check_read_only(authorization.as_deref(), self.need)?;
+        }
+        rights::check(self.need, &user, self.workspace.as_deref(), &self.app.controller.users())?;
+        Ok(Some(user))
     }
 
     /// Waits until the right is lost, and returns why.
-    pub(crate) async fn lost(self) -> ApiError {
+    async fn lost(self) -> ApiError {
         loop {
             sleep(RECHECK_INTERVAL).await;
-            if let Err(problem) = self.check() {
+            if let Err(problem) = self.check().await {
                 return problem;
             }
         }
     }
 
     /// The same request body, which ends with an error when the right is lost.
-    pub(crate) fn watch_body(self, body: Payload) -> Payload {
+    fn watch_body(self, body: Payload) -> Payload {
         match body {
             Payload::None => body,
             body => Payload::Stream {
@@ -77,7 +130,7 @@ impl Permit {
 
     /// The same response, which breaks off when the right is lost. Events end with the reason; any other client is told when
     /// it asks again.
-    pub(crate) fn watch_response(self, response: HttpResponse) -> HttpResponse {
+    fn watch_response(self, response: HttpResponse) -> HttpResponse {
         let size = response.body().size();
         // A WebSocket watches its right itself, and says why it ends.
         if matches!(size, BodySize::None | BodySize::Sized(..SENT_AT_ONCE))

@@ -1,28 +1,44 @@
 //! Limits how many requests each user sends.
 
+use super::CallerCredential;
 use crate::problem::ApiError;
 use dashmap::DashMap;
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// The limits of users that have one, by name. Each controller counts for itself.
+/// The limits of users that have one, by name and kind of caller. Each controller counts for itself.
+///
+/// The kinds are counted apart, so that a user can still cancel a run or revoke a key that sends too much.
 #[derive(Default)]
-pub(crate) struct RequestRates(DashMap<String, (NonZeroU32, Arc<DefaultDirectRateLimiter>)>);
+pub(crate) struct RequestRates(DashMap<(String, &'static str), RateCounter>);
+
+type RateCounter = (NonZeroU32, Arc<DefaultDirectRateLimiter>);
 
 impl RequestRates {
     /// Counts a request. Returns an error if the user has sent more than `per_second` allows.
-    pub(crate) fn count(&self, user: &str, per_second: Option<u32>) -> Result<(), ApiError> {
+    pub(crate) fn count(
+        &self,
+        user: &str,
+        credential: &CallerCredential,
+        per_second: Option<u32>,
+    ) -> Result<(), ApiError> {
         let Some(limit) = per_second.and_then(NonZeroU32::new) else { return Ok(()) };
-        let known = self.0.get(user).filter(|known| known.0 == limit).map(|known| known.1.clone());
+        let callers = match credential {
+            CallerCredential::Bearer(_) => "user",
+            CallerCredential::Attempt { .. } => "the runs of user",
+            CallerCredential::EndpointKey { .. } => "the keys of the endpoints of user",
+        };
+        let key = (user.to_owned(), callers);
+        let known = self.0.get(&key).filter(|known| known.0 == limit).map(|known| known.1.clone());
         let limiter = known.unwrap_or_else(|| {
             let limiter = Arc::new(RateLimiter::direct(Quota::per_second(limit)));
-            self.0.insert(user.to_owned(), (limit, limiter.clone()));
+            self.0.insert(key, (limit, limiter.clone()));
             limiter
         });
         limiter.check().map_err(|_| {
             let detail = format!(
-                "user {user} may send {limit} requests a second; send fewer, several runs in one batch, or ask an owner for a \
+                "{callers} {user} may send {limit} requests a second; send fewer, several runs in one batch, or ask an owner for a \
                  higher limit (`tidegate user limit`)"
             );
             ApiError::new(429, "too-many-requests", "Too many requests", detail)
@@ -37,7 +53,9 @@ mod tests {
     #[test]
     fn each_user_has_a_limit_of_its_own() {
         let rates = RequestRates::default();
-        let refused = |user, limit| rates.count(user, limit).err().map(|problem| problem.status);
+        let refused = |user, limit| {
+            rates.count(user, &CallerCredential::Bearer(None), limit).err().map(|problem| problem.status)
+        };
         assert_eq!((refused("ann", Some(1)), refused("ann", Some(1))), (None, Some(429)));
         assert_eq!(refused("ben", Some(1)), None);
         assert!((0..100).all(|_| refused("admin", None).is_none()));

@@ -26,6 +26,18 @@ pub(crate) enum RouteNeed {
     InCluster(AccessRole),
 }
 
+impl RouteNeed {
+    pub(crate) fn role(self) -> Option<AccessRole> {
+        match self {
+            RouteNeed::Open | RouteNeed::User => None,
+            RouteNeed::Anywhere(role)
+            | RouteNeed::InWorkspace(role)
+            | RouteNeed::InWorkspaces(role)
+            | RouteNeed::InCluster(role) => Some(role),
+        }
+    }
+}
+
 impl fmt::Display for RouteNeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

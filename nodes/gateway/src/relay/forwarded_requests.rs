@@ -5,7 +5,6 @@ use super::local_routes::{ControllerReply, LocalRoutes};
 use super::request_head::{RELAY, RequestHead, end_to_end};
 use super::run_requests;
 use crate::app::App;
-use crate::idempotency_key;
 use crate::problem;
 use crate::request_span;
 use actix_http::error::PayloadError;
@@ -89,11 +88,8 @@ async fn answer(
     let span = request_span::open(&request.method, request.path());
     request_span::name_user(&span, request.caller.as_ref());
     // A change is always completed, even if its client disconnects. A read is stopped.
-    let client_left = if idempotency_key::is_change(&request.method) {
-        Either::Left(pending())
-    } else {
-        Either::Right(reply.left())
-    };
+    let client_left =
+        if request.only_reads() { Either::Right(reply.left()) } else { Either::Left(pending()) };
     let answering = async {
         let routes_reply = routes.try_answer(&request, payload(body), as_follower).await;
         send_reply(reply, routes_reply).await

@@ -1,6 +1,7 @@
 //! Calls this controller's routes, for requests of its own clients and for requests that other
 //! controllers have forwarded.
 
+use super::json_request::{self, JsonRules};
 use super::request_head::RequestHead;
 use crate::app::App;
 use crate::config::BodyLimits;
@@ -8,9 +9,9 @@ use crate::guard::{RouteNeed, check_right};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal};
 use crate::request_memory;
+use crate::routes;
 use crate::routes::table::{self, Route};
 use crate::routes::unmatched::{no_path, unmatched};
-use crate::routes::{self, mlflow};
 use crate::trees::run_token;
 use actix_http::Request;
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
@@ -25,6 +26,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
+use tidegate_admission::RequestScope;
 use tidegate_scheduler::Refusal;
 use tokio::time::timeout;
 
@@ -49,13 +51,28 @@ type Services = HashMap<(&'static Method, &'static str), Rc<Serve>>;
 /// This controller's routes. Clones share them, within one thread.
 #[derive(Clone)]
 pub(crate) struct LocalRoutes {
-    app: web::Data<App>,
+    pub(super) app: web::Data<App>,
     services: Rc<RefCell<Services>>,
+    /// This thread serves a single request.
+    pub(super) has_own_thread: bool,
+}
+
+/// A request whose right to its route was checked.
+pub(super) struct RouteCall {
+    pub(super) route: &'static Route,
+    pub(super) request: RequestHead,
+    pub(super) scope: RequestScope,
+    /// The workspace to which a list is limited, if the request names none.
+    limited_to: Option<String>,
 }
 
 impl LocalRoutes {
     pub(crate) fn new(app: web::Data<App>) -> LocalRoutes {
-        LocalRoutes { app, services: Rc::default() }
+        LocalRoutes { app, services: Rc::default(), has_own_thread: false }
+    }
+
+    pub(super) fn on_own_thread(app: web::Data<App>) -> LocalRoutes {
+        LocalRoutes { has_own_thread: true, ..LocalRoutes::new(app) }
     }
 
     /// Answers a forwarded request if this controller is the leader, or if `as_follower` is set. A read includes all changes that
@@ -103,11 +120,13 @@ impl LocalRoutes {
         }
     }
 
-    /// Refuses a user who lacks what the route needs. Returns the workspace to which a list is limited, if the request names
-    /// none.
-    fn check_right(&self, route: &Route, request: &RequestHead) -> Result<Option<String>, ApiError> {
+    /// Refuses a user who lacks what the route needs.
+    fn check_right(&self, route: &'static Route, request: &RequestHead) -> Result<RouteCall, ApiError> {
+        let user = request.caller.as_ref().map(|caller| caller.user().to_owned());
+        let scope = RequestScope { user, run_workspace: None, only_reads: route.only_reads() };
+        let mut call = RouteCall { route, request: request.clone(), scope, limited_to: None };
         if route.need == RouteNeed::Open {
-            return Ok(None);
+            return Ok(call);
         }
         let caller = request.caller.as_ref().ok_or_else(|| {
             problem::unauthorized("the controller that forwarded the request named no user; upgrade it")
@@ -117,8 +136,12 @@ impl LocalRoutes {
         }
         let users = self.app.controller.users();
         let (workspace, is_implied) = request.workspace(route.need, &users)?;
-        check_right(route.need, caller.user(), workspace.as_deref(), &users)?;
-        Ok(workspace.filter(|_| is_implied))
+        check_right(request.need(route), caller.user(), workspace.as_deref(), &users)?;
+        if caller.attempt().is_some() {
+            call.scope.run_workspace = Some(workspace.clone().ok_or_else(run_token::refusal)?);
+        }
+        call.limited_to = workspace.filter(|_| is_implied);
+        Ok(call)
     }
 
     /// Answers without checking leadership.
@@ -131,37 +154,34 @@ impl LocalRoutes {
         if right.is_err() && idempotency_key::is_change(&request.method) && self.app.refresh_users().await {
             right = self.check_right(route, request);
         }
-        let checked = right
-            .and_then(|limited_to| route.check_query(request.path(), request.query()).map(|()| limited_to));
-        match checked {
-            Ok(limited_to) => self
-                .call(route, request, limited_to, body)
-                .await
-                .unwrap_or_else(|problem| problem.error_response()),
-            Err(problem) => problem.error_response(),
+        let response = match right {
+            Ok(call) => call.scope.clone().enter(self.call(call, body)).await,
+            Err(problem) => Err(problem),
+        };
+        response.unwrap_or_else(|problem| problem.error_response())
+    }
+
+    async fn call(&self, call: RouteCall, body: Payload) -> Result<HttpResponse, ApiError> {
+        call.route.check_query(call.request.path(), call.request.query())?;
+        // The answer to a change is never refused, because the change was made.
+        let reader = call.scope.only_reads.then(|| call.request.holder());
+        let response = match JsonRules::of(call.route, self.app.config.limits) {
+            Some(rules) => json_request::answer(self, call, rules, body).await?,
+            None => self.call_handler(&call, body).await?,
+        };
+        match reader.filter(|_| response.status().is_success()) {
+            Some(reader) => request_memory::count_answer(reader, response).await,
+            None => Ok(response),
         }
     }
 
-    async fn call(
+    pub(super) async fn call_handler(
         &self,
-        route: &'static Route,
-        request: &RequestHead,
-        limited_to: Option<String>,
+        call: &RouteCall,
         body: Payload,
     ) -> Result<HttpResponse, ApiError> {
+        let RouteCall { route, request, limited_to, .. } = call;
         let service = self.service(route).await?;
-        let (body, _memory) = if route.takes_json {
-            request_memory::receive_json(
-                &self.app.memory,
-                if route.is_of_mlflow() { mlflow::MAX_BODY } else { self.app.config.limits.json },
-                route,
-                &request.headers,
-                body,
-            )
-            .await?
-        } else {
-            (body, Vec::new())
-        };
         let mut local = request.to_local(body, limited_to.as_deref())?;
         local.head_mut().method = route.method.clone();
         if route.dialect == table::Dialect::Azure {

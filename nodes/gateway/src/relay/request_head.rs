@@ -4,6 +4,7 @@ use crate::caller::Caller;
 use crate::guard::{RouteNeed, own_workspace};
 use crate::problem::{ApiError, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
+use crate::routes::table::{self, Route};
 use crate::routes::{arm, mlflow};
 use actix_http::Request;
 use actix_web::dev::{Payload, Url};
@@ -12,6 +13,7 @@ use actix_web::http::{Method, Uri};
 use actix_web::{HttpMessage, HttpRequest, web};
 use std::net::SocketAddr;
 use std::str::FromStr;
+use tidegate_admission::shares::ShareHolder;
 use tidegate_scheduler::state::users::Users;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{self as peer_wire, HttpHeader};
@@ -129,6 +131,24 @@ impl RequestHead {
     /// The path without escapes, except those of `%`, `/` and `+`.
     pub(crate) fn path(&self) -> &str {
         self.url.path()
+    }
+
+    /// What the caller needs for a route. For a run, the roles of its owner in other workspaces do not count.
+    pub(crate) fn need(&self, route: &Route) -> RouteNeed {
+        match (route.need, self.caller.as_ref().and_then(Caller::attempt)) {
+            (RouteNeed::Anywhere(role), Some(_)) => RouteNeed::InWorkspace(role),
+            (need, _) => need,
+        }
+    }
+
+    /// Whether the work can be stopped when its caller has left.
+    pub(crate) fn only_reads(&self) -> bool {
+        table::find(&self.method, self.path()).is_none_or(Route::only_reads)
+    }
+
+    /// Against whose shares the request counts.
+    pub(crate) fn holder(&self) -> ShareHolder {
+        self.caller.as_ref().map_or(ShareHolder::Anonymous, Caller::holder)
     }
 
     /// The workspace that the request names. If it names none, the one to which a list is limited for this user, and `true`.

@@ -26,6 +26,8 @@ use tidegate_scheduler::access::AccessRole;
 /// The most bytes of JSON in a request: a full batch of parameters, with every character escaped.
 pub(crate) const MAX_BODY: usize = 8 << 20;
 
+pub(crate) const GRAPHQL: &str = "/graphql";
+
 /// The release of MLflow whose API this is.
 const VERSION: &str = "3.19.0";
 
@@ -43,7 +45,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         artifacts::routes(),
         registry::routes(),
         traces::routes(),
-        vec![route(Method::POST, "/graphql", AccessRole::Reader, graphql::answer)],
+        vec![route(Method::POST, GRAPHQL, AccessRole::Reader, graphql::answer)],
         vec![open("/health", "OK"), open("/version", VERSION)],
     ]
     .into_iter()
@@ -72,7 +74,7 @@ fn has_json(method: &Method, path: &str) -> bool {
 pub(crate) fn is_path(path: &str) -> bool {
     let folders = ["/api/2.0/", "/api/3.0/", "/ajax-api/", "/mlflow/", "/model-versions/"];
     folders.iter().any(|folder| path.starts_with(folder))
-        || ["/get-artifact", "/graphql", "/health", "/version"].contains(&path)
+        || ["/get-artifact", GRAPHQL, "/health", "/version"].contains(&path)
 }
 
 /// The one spelling of a request by which its route and role are chosen. MLflow's clients cannot add a query parameter, so they

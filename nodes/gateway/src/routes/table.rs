@@ -3,11 +3,13 @@
 mod path_pattern;
 
 use crate::guard::RouteNeed;
+use crate::idempotency_key;
 use crate::problem::{ApiError, bad_request};
 use actix_web::http::Method;
 use actix_web::web;
 use path_pattern::PathPattern;
 use std::sync::OnceLock;
+use tidegate_scheduler::access::AccessRole;
 use tidegate_spec::nearest;
 use utoipa::openapi::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterIn, PathItem};
@@ -97,6 +99,13 @@ impl Route {
 
     pub(crate) fn is_of_mlflow(&self) -> bool {
         self.dialect == Dialect::Mlflow
+    }
+
+    /// Whether the route changes nothing, as searches and dry runs that are sent by POST do.
+    pub(crate) fn only_reads(&self) -> bool {
+        !idempotency_key::is_change(&self.method)
+            || self.need.role() == Some(AccessRole::Reader)
+            || self.template.ends_with("dry-run")
     }
 
     /// Adds the handler, and no other, to a service.

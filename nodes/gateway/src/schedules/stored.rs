@@ -151,8 +151,9 @@ pub(crate) fn now() -> i64 {
 /// The run of a time, which its name tells in UTC unless `name` takes that place. Azure ML's macros are filled in.
 pub(crate) fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
     let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
+    // A name that is cut here is still refused as too long, but without a whole copy for each macro.
     let (name, mut job) =
-        (format!("{}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], ""))), job.clone());
+        (format!("{:.300}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], ""))), job.clone());
     let fill = |value: &mut Value| {
         if let Value::String(text) = value {
             *text = text.replace("${{name}}", &name).replace("${{creation_context.trigger_time}}", &time);

@@ -1,19 +1,22 @@
 //! Answers `/serve/WORKSPACE/ENDPOINT/...`: checks the key, chooses the deployment, and passes request and answer on.
 
 use super::exchange::Exchange;
-use super::stored::{KEY, StoredEndpoint};
+use super::stored::StoredEndpoint;
 use super::table::{RoutedDeployment, RoutingTable};
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
-use crate::problem::{ApiError, ApiResult, bad_request, no_leader, not_found, unauthorized};
+use crate::guard::{CallerCredential, Permit, RouteNeed};
+use crate::problem::{ApiError, ApiResult, bad_request, no_leader, not_found, too_large, unauthorized};
+use crate::request_memory;
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::web::{self, Bytes, BytesMut};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_admission::shares::{ShareHolder, budgets};
 use tidegate_api::DEPLOYMENT_HEADER;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -45,28 +48,53 @@ const NOT_PASSED: [&str; 13] = [
     "set-cookie",
 ];
 
-pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, mut body: Payload) -> HttpResponse {
+pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, body: Payload) -> HttpResponse {
     let rest = request.uri().path().strip_prefix(SERVED_PATH).unwrap_or_default();
     let mut parts = rest.splitn(3, '/');
     let [workspace, name, path] = [(); 3].map(|()| parts.next().unwrap_or_default());
     let table = app.serving.table();
-    let routed = match table.endpoints.get(&AssetKey::new(workspace, AssetKind::ENDPOINT, name)) {
-        Some(endpoint) => route(&app, &table, &endpoint.stored, request)
-            .inspect_err(|problem| endpoint.meter.count(problem.status, Duration::ZERO)),
-        None if app.controller.leadership().borrow().leader.is_none() => {
-            Err(no_leader("this controller knows no such endpoint, and may be behind; try another one"))
-        }
-        None => {
-            Err(not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`")))
-        }
+    let refuse = |problem: ApiError, body| {
+        abandon(body);
+        problem.error_response()
     };
-    let (deployment, mirrors) = match routed {
-        Ok(routed) => routed,
-        Err(problem) => {
-            abandon(body);
-            return problem.error_response();
-        }
+    let Some(endpoint) = table.endpoints.get(&AssetKey::new(workspace, AssetKind::ENDPOINT, name)) else {
+        return refuse(unknown_endpoint(&app, workspace, name), body);
     };
+    let mut is_routed = false;
+    let response = match authenticate(&app, &endpoint.stored, request).await {
+        Ok((permit, user)) => {
+            let answer = async |body| match route(&table, &endpoint.stored, request) {
+                Ok((deployment, mirrors)) => {
+                    is_routed = true;
+                    ask_deployment(app.clone(), deployment, mirrors, (request, path), body).await
+                }
+                Err(problem) => refuse(problem, body),
+            };
+            permit.pass(user.as_deref(), (request.headers(), body), true, answer).await
+        }
+        Err(problem) => refuse(problem, body),
+    };
+    // A deployment counts its own requests.
+    if !is_routed {
+        endpoint.meter.count(response.status().as_u16(), Duration::ZERO);
+    }
+    response
+}
+
+fn unknown_endpoint(app: &App, workspace: &str, name: &str) -> ApiError {
+    if app.controller.leadership().borrow().leader.is_none() {
+        return no_leader("this controller knows no such endpoint, and may be behind; try another one");
+    }
+    not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`"))
+}
+
+async fn ask_deployment(
+    app: web::Data<App>,
+    deployment: Chosen,
+    mirrors: Vec<Chosen>,
+    (request, path): (&HttpRequest, &str),
+    mut body: Payload,
+) -> HttpResponse {
     let named = HeaderValue::from_str(&deployment.stored.name);
     let passed = pass(app, deployment, mirrors, (request, path), &mut body).await;
     let mut response = passed.unwrap_or_else(|problem| {
@@ -85,12 +113,10 @@ type Chosen = Arc<RoutedDeployment>;
 
 /// The deployment that answers, and those that get a copy.
 fn route(
-    app: &App,
     table: &RoutingTable,
     endpoint: &StoredEndpoint,
     request: &HttpRequest,
 ) -> ApiResult<(Chosen, Vec<Chosen>)> {
-    authenticate(app, endpoint, request)?;
     let find = |name: &str| {
         table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()).cloned()
     };
@@ -129,28 +155,22 @@ pub(crate) fn ticket_target(workspace: &str, endpoint: &str) -> String {
     format!("{SERVED_PATH}{workspace}/{endpoint}")
 }
 
-/// Only digests are compared, so the time of the answer tells nothing about a key.
-fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> ApiResult<()> {
+/// The checked right of a request, and the user against whose rate it counts.
+async fn authenticate(
+    app: &web::Data<App>,
+    endpoint: &StoredEndpoint,
+    request: &HttpRequest,
+) -> ApiResult<(Permit, Option<String>)> {
     let header = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let given =
         header.and_then(|it| it.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let (given, name) = (given.map_or("", |(_, key)| key.trim()), &endpoint.key.name);
-    if let Some((id, _)) = given.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_')) {
-        let known = endpoint.asset.labels().get(&format!("{KEY}{id}")).filter(|_| endpoint.spec.takes_keys);
-        if known.is_some_and(|digest| *digest == Digest::of(given.as_bytes()).to_string()) {
-            return Ok(());
-        }
-    } else if !given.is_empty() {
-        let (sessions, mut headers) = (&app.guard.sessions, request.headers().clone());
-        if let Ok((grant, target)) = sessions.open_ticket(given)
-            && target == ticket_target(&endpoint.key.workspace, name)
-        {
-            headers.insert(header::AUTHORIZATION, sessions.bearer(&grant)?);
-        }
-        match app.guard.admit(&headers, None, &app.controller.users()) {
-            Ok(caller) => return app.require(&caller, AccessRole::Contributor, &endpoint.key.workspace),
-            Err(problem) if problem.status != 401 => return Err(problem),
-            Err(_) => {}
+    if !given.is_empty() {
+        let (credential, need) = credential(app, endpoint, request, given)?;
+        let permit = Permit::new(app.clone(), credential, need, Some(endpoint.key.workspace.clone()));
+        match permit.check().await {
+            Err(problem) if problem.status == 401 => {}
+            checked => return checked.map(|user| (permit, user)),
         }
     }
     let what = if given.is_empty() {
@@ -163,6 +183,36 @@ fn authenticate(app: &App, endpoint: &StoredEndpoint, request: &HttpRequest) -> 
     } else {
         format!("{what}; endpoint {name} takes only the tokens of users")
     }))
+}
+
+/// What the secret `given` is, and what its user needs.
+fn credential(
+    app: &App,
+    endpoint: &StoredEndpoint,
+    request: &HttpRequest,
+    given: &str,
+) -> ApiResult<(CallerCredential, RouteNeed)> {
+    if let Some((id, _)) = given.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_')) {
+        let key = CallerCredential::EndpointKey {
+            endpoint: endpoint.key.clone(),
+            id: id.to_owned(),
+            digest: Digest::of(given.as_bytes()),
+        };
+        // A key is a right of its own, which does not end with the role of the endpoint's owner.
+        return Ok((key, RouteNeed::User));
+    }
+    app.guard.check_host(request.headers())?;
+    let sessions = &app.guard.sessions;
+    let secret = match sessions.open_ticket(given) {
+        Ok((grant, target)) if target == ticket_target(&endpoint.key.workspace, &endpoint.key.name) => {
+            sessions.key(&grant)?
+        }
+        _ => given.to_owned(),
+    };
+    Ok((
+        CallerCredential::Bearer(Some(format!("Bearer {secret}"))),
+        RouteNeed::InWorkspace(AccessRole::Contributor),
+    ))
 }
 
 async fn pass(
@@ -180,6 +230,7 @@ async fn pass(
         // Its failures show in the metrics of its deployment.
         actix_rt::spawn(async move {
             copy.send(head, &body).await?;
+            drop(body);
             while copy.piece().await?.is_some() {}
             ApiResult::Ok(())
         });
@@ -230,18 +281,15 @@ fn head_of(request: &HttpRequest, path: &str) -> ApiResult<peer::HttpRequest> {
 }
 
 async fn read_body(exchange: &mut Exchange, request: &HttpRequest, body: &mut Payload) -> ApiResult<Bytes> {
-    let (limit, mut whole) = (exchange.limits.body_bytes, BytesMut::new());
-    let announced =
-        request.headers().get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    let limit = exchange.limits.body_bytes as usize;
+    let share =
+        (&budgets::ENDPOINT_BODIES, ShareHolder::Workspace(exchange.deployment.stored.key.workspace.clone()));
+    let too_long = || too_large(format!("takes bodies of up to {limit} bytes (`tidegate.max_body`)"));
     *body = paced(body.take());
-    while announced.unwrap_or(whole.len() as u64) <= limit {
-        match body.next().await {
-            None => return Ok(whole.freeze()),
-            Some(Ok(piece)) => whole.extend_from_slice(&piece),
-            Some(Err(error)) => {
-                return Err(exchange.fail(400, format!("did not get the whole request: {error}")));
-            }
-        }
-    }
-    Err(exchange.fail(413, format!("takes bodies of up to {limit} bytes (`tidegate.max_body`)")))
+    let received = request_memory::receive(share, request.headers(), body, limit, &too_long).await;
+    received.map_err(|problem| match problem.status {
+        400 => exchange.fail(400, format!("did not get the whole request: {}", problem.detail)),
+        413 => exchange.fail(413, &problem.detail),
+        _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
+    })
 }

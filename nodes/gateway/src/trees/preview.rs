@@ -96,6 +96,8 @@ async fn admit_steps(
 ) -> ApiResult<(Vec<StepPreview>, Vec<(Job, Option<RunResult>)>)> {
     let (mut views, mut jobs, mut reused) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (position, planned) in plan.steps.iter().enumerate() {
+        // There may be thousands of steps, and this thread serves other requests too.
+        tokio::task::yield_now().await;
         let unknown = planned.needs().into_iter().filter(|need| !reused.contains_key(need));
         let unknown: Vec<&str> = unknown.map(|need| plan.steps[need].name.as_str()).collect();
         let job =

@@ -24,6 +24,7 @@ mod same_answers;
 mod secrets;
 mod sessions;
 mod several;
+mod shares;
 mod soak;
 mod starting;
 mod static_pools;

@@ -74,9 +74,11 @@ impl ApiRelay {
                 _sent = send_body(send, body) => reply.await,
             }
         };
+        // Training must not fail over a call of MLflow, so the agent repeats that. Clients of our own API slow down themselves.
+        let repeated: &[u16] = if head.path_and_query.starts_with("/api/v1/") { &[503] } else { &[429, 503] };
         let PeerReply::Head(head) = reply? else { return Err(Unanswered::Starting) };
         let answer = RelayedAnswer { head, recv };
-        if matches!(answer.head.status, 429 | 503) {
+        if repeated.contains(&answer.head.status) {
             return Err(Unanswered::Later(answer.json().await?.message()));
         }
         Ok(answer)

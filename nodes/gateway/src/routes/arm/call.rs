@@ -4,9 +4,9 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::guard::SessionGrant;
 use crate::idempotency_key;
-use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::relay::{LocalRoutes, RequestHead};
-use crate::request_memory::TakenMemory;
+use crate::request_memory::received;
 use crate::routes::mlflow::check::is_workspace;
 use crate::routes::portal::sessions;
 use crate::routes::table;
@@ -38,7 +38,6 @@ pub(crate) struct ArmCall {
     pub(crate) body: Value,
     query: BTreeMap<String, String>,
     routes: LocalRoutes,
-    _memory: TakenMemory,
 }
 
 impl FromRequest for ArmCall {
@@ -61,14 +60,11 @@ impl ArmCall {
         }
         let query = web::Query::from_query(request.query_string());
         let query = query.map_err(|error| bad_request(format!("invalid query: {error}")))?.0;
-        let limit = app.config.limits.json;
-        let too_long = || too_large(format!("a request has at most {limit} bytes"));
-        let (bytes, _memory) =
-            app.memory.receive_to_translate(request.headers(), payload, limit, too_long).await?;
+        let bytes = received(payload).await?;
         let body =
             json_or_null(&bytes).map_err(|error| bad_request(format!("the body is no JSON: {error}")))?;
         let caller = Caller::extract(&request).await?;
-        Ok(ArmCall { app, caller, workspace, request, body, query, routes, _memory })
+        Ok(ArmCall { app, caller, workspace, request, body, query, routes })
     }
 
     /// The segment `{name}` of the route's template. Empty if it has none.

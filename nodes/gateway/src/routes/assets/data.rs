@@ -1,5 +1,6 @@
 //! What datastores and data assets have beyond other assets: a look at their files when they are added, and their runs.
 
+mod file_rights;
 pub(crate) mod files;
 pub(crate) mod source;
 
@@ -148,7 +149,7 @@ async fn list(
     }
     // The machines may have other files in a folder of this name.
     let is_folder = matches!(path.store, RemoteStore::Folder { .. });
-    match source::with_remote(app, workspace, path, |remote| remote.list(ListDepth::All)).await? {
+    match source::with_remote(app, caller, workspace, path, |remote| remote.list(ListDepth::All)).await? {
         Ok(listing) => {
             origin.files = Some(listing.entries.iter().filter(|entry| !entry.is_folder).count() as u64);
             (origin.bytes, origin.listing) = (Some(listing.bytes()), Some(listing.digest()));

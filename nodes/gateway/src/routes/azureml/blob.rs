@@ -27,7 +27,7 @@ use view::{FacadeBlob, FacadeContent};
 
 /// The datastore with the logs and outputs of jobs.
 pub(super) const ARTIFACT_STORE: &str = "workspaceartifactstore";
-const SERVICE: &str = "/blob/v1.0";
+pub(crate) const SERVICE: &str = "/blob/v1.0";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

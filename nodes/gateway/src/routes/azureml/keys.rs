@@ -74,7 +74,7 @@ async fn regenerate(call: ArmCall) -> ApiResult {
 
 /// Stands for the user at this endpoint alone. Returns its expiry too, in seconds.
 fn ticket(call: &ArmCall) -> ApiResult<(String, u64)> {
-    let grant = call.grant(true, Duration::from_hours(1))?;
+    let grant = call.grant(false, Duration::from_hours(1))?;
     let ticket =
         call.app.guard.sessions.ticket(&grant, &ticket_target(&call.workspace, call.part("name")))?;
     Ok((ticket, grant.expires.0 / 1_000_000))

@@ -1,9 +1,10 @@
 //! Uploads folders as archives.
 
-use crate::app::{App, blocking};
+use crate::app::App;
 use crate::body_stream::store_body;
 use crate::caller::Caller;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::request_memory;
 use crate::routes::parameters::UploadQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use tidegate_api::UploadedFolder;
@@ -35,13 +36,14 @@ pub(crate) async fn upload(
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
     let stored = store_body(&app, &request, body, ("an uploaded folder", limit), async |mut reader| {
-        let memory = app.memory.unpack(reader.peek().await?, request.headers()).await?;
+        let memory = request_memory::for_unpacking(reader.peek().await?, request.headers()).await?;
         // The thread keeps the memory, since it goes on if the client disconnects.
-        blocking(move || {
+        web::block(move || {
             let _memory = memory;
             on_own_thread(move || store.put_archive(reader, limit))?.map_err(ApiError::from)
         })
         .await
+        .map_err(problem::internal)?
     })
     .await?;
     app.controller.blobs().spread(&stored.contents).await?;

@@ -77,7 +77,7 @@ impl MlflowCall {
         let mut fields = if body.is_empty() {
             RequestFields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
         } else {
-            RequestFields::of_json(object(&body).map_err(|error| unreadable(&error))?)
+            RequestFields::of_json(object(&body)?)
         };
         // Only `load` undoes all escapes, and it cannot read the names.
         let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
@@ -133,12 +133,43 @@ impl MlflowCall {
 }
 
 /// Old clients send their JSON inside a JSON string.
-fn object(body: &[u8]) -> serde_json::Result<Map<String, Value>> {
-    match serde_json::from_slice(body)? {
+fn object(body: &[u8]) -> ApiResult<Map<String, Value>> {
+    let unreadable = |error: serde_json::Error| bad_request(format!("the request cannot be read: {error}"));
+    check_value_count(body)?;
+    match serde_json::from_slice(body).map_err(unreadable)? {
         Value::Object(fields) => Ok(fields),
-        Value::String(text) => serde_json::from_str(&text),
+        Value::String(text) => {
+            check_value_count(text.as_bytes())?;
+            serde_json::from_str(&text).map_err(unreadable)
+        }
         _ => Ok(Map::new()),
     }
+}
+
+/// Refuses JSON with too many values, before it is parsed. MLflow's bodies may be long for the sake of long texts; as many bytes
+/// of tiny objects would take far more memory than a user's share.
+pub(super) fn check_value_count(json: &[u8]) -> ApiResult<()> {
+    const MAX_VALUES: usize = 200_000;
+    if json.len() <= MAX_VALUES {
+        return Ok(());
+    }
+    let mut values = 0;
+    let mut is_in_text = false;
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_text = !is_in_text,
+            b',' | b'[' | b'{' if !is_in_text => values += 1,
+            _ => {}
+        }
+        if values > MAX_VALUES {
+            return Err(invalid(format!(
+                "A request has at most {MAX_VALUES} JSON values. Send several smaller ones."
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Changes an item for a user or an attempt, and returns its id.
@@ -172,7 +203,7 @@ pub(super) fn json_response(json: String) -> HttpResponse {
     HttpResponse::Ok().content_type("application/json").body(json)
 }
 
-fn as_protobuf(mut value: Value) -> String {
+pub(super) fn as_protobuf(mut value: Value) -> String {
     fn prune(value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(prune),

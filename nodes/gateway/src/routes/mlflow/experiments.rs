@@ -132,10 +132,11 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
     call.answer_from(move |history, workspace| {
         let mut found = BTreeSet::new();
         for id in &ids {
-            for (_, values) in
-                history.with_values(history.tracked_items(workspace, ItemKind::Run, Some(id))?)?
-            {
-                found.extend(values.datasets().map(|dataset| (id, dataset)));
+            for run in history.tracked_items(workspace, ItemKind::Run, Some(id))? {
+                // One run at a time, since the values of all may not fit into memory.
+                for (_, values) in history.with_values(vec![run])? {
+                    found.extend(values.datasets().map(|dataset| (id, dataset)));
+                }
             }
         }
         let found = found.into_iter().take(1000).map(|(id, [name, digest, context])| {

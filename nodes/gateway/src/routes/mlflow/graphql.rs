@@ -3,6 +3,7 @@
 mod query;
 
 use super::call::{MlflowCall, RequestFields, json_response};
+use super::error::invalid;
 use super::fields::snake_case;
 use super::{artifacts, experiments, history, registry, runs};
 use crate::problem::{ApiResult, internal};
@@ -11,6 +12,9 @@ use query::WantedField;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+
+/// Aliases repeat the parts of an answer, and their names stand in each item of a list.
+const MAX_ANSWER_BYTES: usize = 48 << 20;
 
 /// The fields of an object as their JSON, so that numbers keep their digits.
 type RawFields<'a> = HashMap<&'a str, &'a RawValue>;
@@ -26,8 +30,9 @@ pub(super) async fn answer(call: MlflowCall) -> ApiResult {
         Err(error) => return Ok(json_response(json!({"data": null, "errors": [error.detail]}).to_string())),
     };
     let (mut data, mut errors) = (Vec::new(), Vec::new());
+    let mut bytes = 0;
     for field in &wanted {
-        let json = match select(&call, kind, field, &RawFields::new()).await {
+        let json = match select(&call, kind, field, &RawFields::new(), &mut bytes).await {
             Err(error) if [400, 404].contains(&error.status) => {
                 errors.push(error.detail.clone());
                 "null".to_owned()
@@ -69,13 +74,15 @@ async fn ask(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<Strin
     String::from_utf8(to_bytes(response?.into_body()).await.map_err(internal)?.into()).map_err(internal)
 }
 
-/// The JSON of one field of an object of the type `of`.
+/// The JSON of one field of an object of the type `of`. `bytes` is the size of the whole answer so far.
 async fn select(
     call: &MlflowCall,
     of: &str,
     field: &WantedField,
     object: &RawFields<'_>,
+    bytes: &mut usize,
 ) -> ApiResult<String> {
+    count(bytes, &field.key)?;
     let argument = |name| field.arguments.get(name).cloned().unwrap_or_default();
     let (key, answer) = (
         snake_case(&field.name),
@@ -83,11 +90,16 @@ async fn select(
             (_, "__typename") => return Ok(json!(of).to_string()),
             (_, "apiError") => return Ok("null".to_owned()),
             (_, "test" | "testMutation") => {
-                return shape(call, field, Some(&json!({"output": argument("inputString")}).to_string()))
-                    .await;
+                return shape(
+                    call,
+                    field,
+                    Some(&json!({"output": argument("inputString")}).to_string()),
+                    bytes,
+                )
+                .await;
             }
             ("Query" | "Mutation", name) => {
-                return shape(call, field, Some(&ask(call, name, argument("input")).await?)).await;
+                return shape(call, field, Some(&ask(call, name, argument("input")).await?), bytes).await;
             }
             ("MlflowRunExtension", name @ ("experiment" | "modelVersions")) => {
                 let info: Value =
@@ -107,19 +119,27 @@ async fn select(
         answer.as_deref().map(serde_json::from_str).transpose().map_err(internal)?;
     let json = linked.as_ref().unwrap_or(object).get(key.as_str()).map(|json| json.get());
     if !field.is_list {
-        return shape(call, field, json).await;
+        return shape(call, field, json, bytes).await;
     }
     let mut items = Vec::new();
     for item in serde_json::from_str::<Vec<&RawValue>>(json.unwrap_or("[]")).map_err(internal)? {
-        items.push(shape(call, field, Some(item.get())).await?);
-        // A list can be long, and this thread serves other requests too.
+        items.push(shape(call, field, Some(item.get()), bytes).await?);
+        // A list can be long, and the work can end here if its caller has left.
         tokio::task::yield_now().await;
     }
     Ok(format!("[{}]", items.join(",")))
 }
 
 /// A value in the form of the field's type. An absent one has protobuf's default.
-async fn shape(call: &MlflowCall, field: &WantedField, json: Option<&str>) -> ApiResult<String> {
+async fn shape(
+    call: &MlflowCall,
+    field: &WantedField,
+    json: Option<&str>,
+    bytes: &mut usize,
+) -> ApiResult<String> {
+    if field.inner.is_empty() {
+        count(bytes, json.unwrap_or_default())?;
+    }
     Ok(match field.kind {
         "String" => json.unwrap_or("\"\"").to_owned(),
         "Boolean" => json.unwrap_or("false").to_owned(),
@@ -133,10 +153,21 @@ async fn shape(call: &MlflowCall, field: &WantedField, json: Option<&str>) -> Ap
                 parts.push(format!(
                     "\"{}\":{}",
                     inner.key,
-                    Box::pin(select(call, kind, inner, &object)).await?
+                    Box::pin(select(call, kind, inner, &object, bytes)).await?
                 ));
             }
             format!("{{{}}}", parts.join(","))
         }
     })
+}
+
+/// Adds a key or a value to the size of the answer, with its punctuation.
+fn count(bytes: &mut usize, text: &str) -> ApiResult<()> {
+    *bytes += text.len() + 3;
+    if *bytes > MAX_ANSWER_BYTES {
+        return Err(invalid(format!(
+            "The answer has more than {MAX_ANSWER_BYTES} bytes. Select fewer fields, or lower 'maxResults'."
+        )));
+    }
+    Ok(())
 }

@@ -213,6 +213,7 @@ async fn log_outputs(call: MlflowCall) -> ApiResult {
 async fn log_model(call: MlflowCall) -> ApiResult {
     const NEEDED: [&str; 4] = ["artifact_path", "flavors", "run_id", "utc_time_created"];
     let (run, text) = (call.run().await?, call.required("model_json")?);
+    super::call::check_value_count(text.as_bytes())?;
     let mut model: serde_json::Map<String, Value> = serde_json::from_str(text)
         .map_err(|_| invalid(format!("Malformed model info. \n {text} \n is not a valid JSON.")))?;
     let absent: Vec<&str> = NEEDED.into_iter().filter(|field| !model.contains_key(*field)).collect();

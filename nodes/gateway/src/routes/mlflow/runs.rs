@@ -1,6 +1,8 @@
 //! MLflow's routes that create, show, change and search runs.
 
-use super::call::{MlflowCall, answer, lifecycle_stage, new_id, object_of, pairs};
+use super::call::{
+    MlflowCall, answer, as_protobuf, json_response, lifecycle_stage, new_id, object_of, pairs,
+};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::app::App;
@@ -11,11 +13,15 @@ use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_store::RunHistory;
 use tidegate_store::tracking::ItemKind::Run;
 use tidegate_store::tracking::{
     DEFAULT_EXPERIMENT, ItemValues, NewItem, RUN_NAME_TAG, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder,
     TrackedItem, TrackingChange, TrackingRefusal, ValueKind, job_of_run_id, job_run_id,
 };
+
+/// A page of a search ends after the run with which it reaches this size. MLflow allows a page to be shorter than was asked for.
+const PAGE_BYTES: usize = 32 << 20;
 
 const STATUSES: [&str; 5] = ["RUNNING", "SCHEDULED", "FINISHED", "FAILED", "KILLED"];
 
@@ -178,12 +184,35 @@ pub(super) async fn search(call: MlflowCall) -> ApiResult {
         is_deleted: call.view("run_view_type")?,
         ..RunScope::default()
     };
-    call.answer_from(move |history, _| {
+    let json = call.query(move |history, _| {
         let (runs, next) = history.search_runs(&scope, &filter, &order, (page.offset, page.size))?;
-        Ok(object_of([
-            ("runs", history.with_values(runs)?.iter().map(view).collect()),
-            ("next_page_token", next.map(|next| next.to_string()).into()),
-        ]))
-    })
-    .await
+        page_of_runs(history, runs, page.offset, next)
+    });
+    json.await.map(json_response)
+}
+
+/// Writes one run after the other, because parsed values take many times the memory of their text.
+fn page_of_runs(
+    history: &RunHistory,
+    runs: Vec<TrackedItem>,
+    offset: usize,
+    mut next: Option<usize>,
+) -> ApiResult<String> {
+    if runs.is_empty() {
+        return Ok(as_protobuf(json!({"next_page_token": next.map(|next| next.to_string())})));
+    }
+    let mut page = String::from(r#"{"runs":["#);
+    for (position, run) in runs.into_iter().enumerate() {
+        if page.len() >= PAGE_BYTES {
+            next = Some(offset + position);
+            break;
+        }
+        if position > 0 {
+            page.push(',');
+        }
+        page.extend(history.with_values(vec![run])?.iter().map(view).map(as_protobuf));
+    }
+    page.push(']');
+    page.extend(next.map(|next| format!(r#","next_page_token":"{next}""#)));
+    Ok(page + "}")
 }

@@ -13,18 +13,15 @@ use serde::Deserialize;
 use std::io;
 use std::process::{Output, Stdio};
 use std::time::Duration;
+use tidegate_admission::shares::budgets;
 use tidegate_api::{PlanAnswer, PlanOrder, PlanReply};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
 const TIME_LIMIT: Duration = Duration::from_mins(5);
 const MAX_QUESTION_BYTES: usize = 500;
-
-/// A controller plans for one request at a time; the others wait.
-static TURN: Semaphore = Semaphore::const_new(1);
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -84,7 +81,7 @@ pub(crate) async fn ask(
 }
 
 async fn plan(order: &PlanOrder) -> io::Result<Output> {
-    let _turn = TURN.acquire().await.map_err(io::Error::other)?;
+    let _turn = budgets::PLANNERS.take_in_turn(1).await;
     let mut command = Command::new("/proc/self/exe");
     command.arg0("tidegate").arg("plan-for-server").env_clear().kill_on_drop(true);
     let mut planner = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

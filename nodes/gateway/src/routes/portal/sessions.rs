@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::caller::Caller;
-use crate::guard::{RouteNeed, SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
+use crate::guard::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::arm::escape;
@@ -15,7 +15,6 @@ use serde::Serialize;
 use tidegate_api::{
     SessionCreate, SessionView, SignInCode, SignInRequest, TicketCreate, TicketView, Timestamp, format_wall,
 };
-use tidegate_scheduler::access::AccessRole;
 
 pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
@@ -118,23 +117,14 @@ pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResul
 
 /// Refuses what a session may not do, although its user may.
 pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiResult<()> {
-    let role = match route.need {
-        RouteNeed::Open => return Ok(()),
-        RouteNeed::User => AccessRole::Reader,
-        RouteNeed::Anywhere(role)
-        | RouteNeed::InWorkspace(role)
-        | RouteNeed::InWorkspaces(role)
-        | RouteNeed::InCluster(role) => role,
-    };
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some(session) = app.guard.sessions.of(authorization)? else { return Ok(()) };
     let path = route.template.strip_prefix("/api/v1").unwrap_or_default();
-    let detail = if route.method == Method::POST && NEED_A_TOKEN.contains(&path) {
-        "a session makes nothing that would outlast it; use the command line, or a token"
-    } else if session.read_only && role > AccessRole::Reader {
-        "this session is read-only; `tidegate ui` without `--read-only` opens one with all your roles"
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::new(403, "not-allowed", "The session may not do this", detail))
+    if route.method == Method::POST
+        && NEED_A_TOKEN.contains(&path)
+        && app.guard.sessions.of(authorization)?.is_some()
+    {
+        let detail = "a session makes nothing that would outlast it; use the command line, or a token";
+        return Err(ApiError::new(403, "not-allowed", "The session may not do this", detail));
+    }
+    app.guard.check_read_only(authorization, route.need)
 }

@@ -6,7 +6,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
-use crate::request_memory::receive;
+use crate::request_memory::{PARSED_BYTES, received};
 use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
@@ -15,9 +15,11 @@ use serde::Deserialize;
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
+use tidegate_admission::shares::budgets;
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
 
+pub(crate) const PATH: &str = "/api/v1/runs:batch";
 /// Largest number of runs in a batch.
 const MAX_RUNS: usize = 10_000;
 /// Runs that are submitted to the core at once. They share log entries, and so a single disk sync.
@@ -38,20 +40,16 @@ pub(crate) async fn submit_batch(
     key: IdempotencyKey,
     scope: web::Query<WorkspaceQuery>,
     request: HttpRequest,
-    mut body: web::Payload,
+    body: web::Payload,
 ) -> ApiResult {
-    let limit = app.config.limits.batch;
-    let too_long =
-        || problem::too_large(format!("a batch has at most {limit} bytes; send several smaller ones"));
-    let (bytes, _memory) =
-        receive(&app.memory.batches, request.headers(), &mut body, limit, too_long).await?;
+    let bytes = received(body).await?;
     let runs = split(&bytes, app.config.limits.json, &request)?;
     let submissions = &Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let (app, caller, scope) = (&app, &caller, &scope);
     // Runs take their memory one after another, so that none waits for memory that a later one holds.
     let runs = stream::iter(runs).then(async |run| {
         let bytes = run.as_ref().map_or(0, |run| run.job.get().len());
-        (run, app.memory.parse(bytes).await)
+        (run, budgets::PARSED.take_in_turn(bytes * PARSED_BYTES).await)
     });
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {

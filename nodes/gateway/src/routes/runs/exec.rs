@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::caller::Caller;
 use crate::exec_session;
-use crate::guard::{Permit, RouteNeed};
+use crate::guard::{CallerCredential, Permit, RouteNeed};
 use crate::live_view::{self, ElementPosition};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
@@ -63,7 +63,7 @@ pub(crate) async fn exec(
     };
     let (response, client, to_client) = websocket::accept(&request, body)?;
     // The session asks the core for more than this.
-    let permit = Permit::new(app.clone(), request.headers(), RouteNeed::User, None);
+    let permit = Permit::new(app.clone(), CallerCredential::bearer(request.headers()), RouteNeed::User, None);
     actix_web::rt::spawn(exec_session::attend(
         app,
         (caller, permit),

@@ -5,10 +5,10 @@ use crate::body_stream::blob_body;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view;
 use crate::problem::{self, ApiError, ApiResult};
-use crate::request_memory::TakenMemory;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
+use tidegate_admission::shares::TakenShare;
 use tidegate_api::{OutputList, OutputView};
 use tidegate_scheduler::ids::Slot;
 use tidegate_store::{Digest, FileTimes, FolderTree, TreeKind};
@@ -129,7 +129,7 @@ async fn attempts(
     Ok((run.name, slot, chosen.cloned(), others))
 }
 
-pub(crate) async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {
+pub(crate) async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenShare), ApiError> {
     app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))
 }
 

@@ -111,7 +111,8 @@ pub(crate) async fn list(
             let depth = if is_recursive { ListDepth::All } else { ListDepth::One };
             let recorded = path.listing.clone().filter(|_| is_recursive);
             let found =
-                source::with_remote(&app, &workspace, *path, move |remote| remote.list(depth)).await?;
+                source::with_remote(&app, &caller, &workspace, *path, move |remote| remote.list(depth))
+                    .await?;
             let found = found.map_err(|error| source::problem(&error))?;
             listing.is_file = found.is_file;
             listing.has_changed = recorded.is_some_and(|recorded| recorded != found.digest());
@@ -168,7 +169,7 @@ pub(crate) async fn content(
     };
     let (pieces, mut arriving) = mpsc::channel(4);
     let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces));
-    let reading = source::start(&app, &scope.name(), path, read).await?;
+    let reading = source::start(&app, &caller, &scope.name(), path, read).await?;
     let end = async move { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
     let Some(first) = arriving.recv().await else {
         return end.await.map(|()| HttpResponse::Ok().content_type(BINARY).finish());
@@ -218,7 +219,7 @@ pub(crate) async fn copy(
         }
         DataPlace::Remote(path) => {
             check_reachable(&app, &caller, &path)?;
-            upload(&app, &workspace, (tree, file), *path).await?
+            upload(&app, &caller, &workspace, (tree, file), *path).await?
         }
     };
     Ok(HttpResponse::Ok().json(DataCopied { to, files, bytes, warnings }))
@@ -233,6 +234,7 @@ pub(crate) fn conflict(error: TreeError) -> AdmissionError {
 
 async fn upload(
     app: &App,
+    caller: &Caller,
     workspace: &str,
     (tree, file): (FolderTree, Option<String>),
     path: RemotePath,
@@ -256,7 +258,7 @@ async fn upload(
         let from = file.map_or_else(|| folder.path().to_owned(), |file| folder.path().join(file));
         remote.upload(&from, &mut |_| {})
     };
-    source::with_remote(app, workspace, path, send).await?.map_err(|error| source::problem(&error))
+    source::with_remote(app, caller, workspace, path, send).await?.map_err(|error| source::problem(&error))
 }
 
 /// Removes a file or folder of `workspaceblobstore`. Tidegate deletes no file of another datastore.

@@ -1,5 +1,6 @@
 //! Finds the files at an address, and reaches datastores for users, who never get their credentials.
 
+use super::file_rights;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult, bad_request, internal, not_found};
@@ -10,6 +11,7 @@ use crate::{history_view, live_view};
 use actix_web::web;
 use std::path::Path;
 use std::time::Duration;
+use tidegate_admission::shares::{self, ShareHolder, budgets};
 use tidegate_admission::{ContentReference, DataPlace};
 use tidegate_api::{ModelDefinition, RunState};
 use tidegate_remote::{Remote, RemoteAccess, RemoteError, RemoteFault};
@@ -17,12 +19,9 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
 use tidegate_store::FolderTree;
-use tokio::sync::Semaphore;
 
 /// A request waits this long for a silent store.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Each takes a thread, and most start a program.
-static OPEN_STORES: Semaphore = Semaphore::const_new(16);
 
 pub(crate) enum FoundFiles {
     /// With `true`, the only file of the folder is meant.
@@ -136,11 +135,12 @@ pub(super) fn only_for_nodes(app: &App, caller: &Caller, store: &RemoteStore) ->
 /// Works with a store on another thread.
 pub(super) async fn with_remote<T: Send + 'static>(
     app: &App,
+    caller: &Caller,
     workspace: &str,
     path: RemotePath,
     work: impl FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
 ) -> ApiResult<Result<T, RemoteError>> {
-    start(app, workspace, path, work).await?.await.map_err(internal)
+    start(app, caller, workspace, path, work).await?.await.map_err(internal)
 }
 
 /// The same work, which goes on without its future.
@@ -149,6 +149,7 @@ pub(super) async fn start<
     W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
 >(
     app: &App,
+    caller: &Caller,
     workspace: &str,
     path: RemotePath,
     work: W,
@@ -165,9 +166,14 @@ pub(super) async fn start<
         })?;
         access.secrets.insert(name, value.0);
     }
-    let turn = OPEN_STORES.acquire().await.map_err(internal)?;
+    if matches!(path.store, RemoteStore::Folder { .. }) {
+        access.user = file_rights::without_unix_user(app, caller).await?;
+    }
+    let of_user = budgets::OPEN_STORES.take(1).await?;
+    let holder = ShareHolder::Workspace(workspace.to_owned());
+    let of_workspace = budgets::OPEN_STORES_OF_WORKSPACE.take_for(holder, 1, shares::PATIENCE).await?;
     Ok(web::block(move || {
-        let _turn = turn;
+        let _shares = [of_user, of_workspace];
         work(&Remote::open(&path, &access)?)
     }))
 }

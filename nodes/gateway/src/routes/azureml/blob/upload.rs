@@ -17,6 +17,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Instant;
+use tidegate_admission::shares::budgets;
 use tidegate_store::tracking::StoredFile;
 use tidegate_store::{BlobReader, BlobStore, Digest, FolderTree, TreeKind};
 
@@ -123,14 +124,10 @@ pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
 
 async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiResult<(Digest, u64)> {
     let too_long = || too_large(format!("a list of blocks has at most {BLOCK_LIST_BYTES} bytes"));
-    let (list, _memory) = request_memory::receive(
-        &call.app.memory.batches,
-        call.request.headers(),
-        &mut body,
-        BLOCK_LIST_BYTES,
-        too_long,
-    )
-    .await?;
+    let share = (&budgets::BATCHES, call.caller.holder());
+    let list = request_memory::receive(share, call.request.headers(), &mut body, BLOCK_LIST_BYTES, &too_long)
+        .await?;
+    let _thread = budgets::TRANSFERS.take(1).await?;
     let list = String::from_utf8_lossy(&list);
     let ids = list.split('<').filter_map(|element| {
         ["Latest>", "Uncommitted>", "Committed>"].iter().find_map(|tag| element.strip_prefix(tag))

@@ -52,6 +52,8 @@ const MAX_LENGTH: usize = 20_000;
 const MAX_SELECTIONS: usize = 300;
 /// Each alias can repeat the whole answer.
 const MAX_ALIASES: usize = 10;
+/// Each use of a variable or a fragment copies its values.
+const MAX_ARGUMENT_BYTES: usize = 256 << 10;
 
 /// A field that the answer is to have.
 pub(super) struct WantedField {
@@ -95,18 +97,40 @@ pub(super) fn read(
         ));
     };
     for variable in declared {
-        let default = variable.default_value.as_ref().map(|value| as_json(value, &Map::new())).transpose()?;
+        let default =
+            variable.default_value.as_ref().map(|value| as_json(value, &Map::new(), &mut 0)).transpose()?;
         variables.entry(variable.name).or_insert(default.unwrap_or_default());
     }
     let (mut expansion, mut wanted) = (
-        QueryExpansion { definitions: &document.definitions, variables, selections: 0, aliases: 0 },
+        QueryExpansion {
+            definitions: &document.definitions,
+            variables,
+            selections: 0,
+            aliases: 0,
+            argument_bytes: 0,
+        },
         Vec::new(),
     );
     expansion.add(kind, set, &mut wanted).map(|()| (kind, wanted))
 }
 
-fn as_json<'a>(value: &query::Value<'a, &'a str>, variables: &Map<String, Value>) -> ApiResult<Value> {
+/// Adds the size of the result to `bytes`, before anything is copied.
+fn as_json<'a>(
+    value: &query::Value<'a, &'a str>,
+    variables: &Map<String, Value>,
+    bytes: &mut usize,
+) -> ApiResult<Value> {
     use query::Value::*;
+    *bytes += match value {
+        Variable(name) => variables.get(*name).map_or(0, |given| given.to_string().len()),
+        String(text) => text.len() + 1,
+        _ => 1,
+    };
+    if *bytes > MAX_ARGUMENT_BYTES {
+        return Err(invalid(format!(
+            "The arguments of a query have at most {MAX_ARGUMENT_BYTES} bytes. Each use of a variable counts."
+        )));
+    }
     Ok(match value {
         Variable(name) => variables
             .get(*name)
@@ -118,10 +142,11 @@ fn as_json<'a>(value: &query::Value<'a, &'a str>, variables: &Map<String, Value>
         Boolean(flag) => (*flag).into(),
         Null => Value::Null,
         Enum(word) => (*word).into(),
-        List(items) => items.iter().map(|item| as_json(item, variables)).collect::<ApiResult<_>>()?,
+        List(items) => items.iter().map(|item| as_json(item, variables, bytes)).collect::<ApiResult<_>>()?,
         Object(fields) => {
-            let fields =
-                fields.iter().map(|(name, value)| Ok::<_, ApiError>((*name, as_json(value, variables)?)));
+            let fields = fields
+                .iter()
+                .map(|(name, value)| Ok::<_, ApiError>((*name, as_json(value, variables, bytes)?)));
             fields.collect::<ApiResult<_>>()?
         }
     })
@@ -133,6 +158,7 @@ struct QueryExpansion<'d, 'a> {
     variables: Map<String, Value>,
     selections: usize,
     aliases: usize,
+    argument_bytes: usize,
 }
 
 impl<'a> QueryExpansion<'_, 'a> {
@@ -205,10 +231,9 @@ impl<'a> QueryExpansion<'_, 'a> {
                 "Field '{name}' of type '{whole}' must have a selection of subfields."
             )));
         }
-        let arguments = field
-            .arguments
-            .iter()
-            .map(|(name, value)| Ok(((*name).to_owned(), as_json(value, &self.variables)?)));
+        let arguments = field.arguments.iter().map(|(name, value)| {
+            Ok(((*name).to_owned(), as_json(value, &self.variables, &mut self.argument_bytes)?))
+        });
         let arguments = arguments.collect::<ApiResult<Map<_, _>>>()?;
         // Fields with one key are merged.
         let at = wanted.iter().position(|other| other.key == key).unwrap_or(wanted.len());

@@ -1,0 +1,182 @@
+//! Divides the memory and the threads of this process, so that nobody can take them from the others.
+//!
+//! A request waits first for its holder's share, and then for the total. So what one holder asks for beyond its share never stands
+//! in the queue of the others.
+
+pub mod budgets;
+#[cfg(test)]
+mod tests;
+
+use crate::error::{AdmissionError, AdmissionFault};
+use crate::request_scope::RequestScope;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tidegate_os::erased::ErasedResult;
+use tidegate_os::locked;
+use tidegate_store::cancellation::CancelOnDrop;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a request waits for its share before it is refused.
+pub const PATIENCE: Duration = Duration::from_secs(20);
+/// How long one search or other computation of a request that only reads may take.
+pub(crate) const LONGEST_READ: Duration = Duration::from_mins(1);
+
+/// Who has a share.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ShareHolder {
+    User(String),
+    Workspace(String),
+    /// All callers without a token together.
+    Anonymous,
+    /// The server, for work that is no part of a request.
+    Server,
+}
+
+impl ShareHolder {
+    pub fn of_user(user: Option<String>) -> ShareHolder {
+        user.map_or(ShareHolder::Anonymous, ShareHolder::User)
+    }
+
+    fn current() -> ShareHolder {
+        RequestScope::current().map_or(ShareHolder::Server, |scope| ShareHolder::of_user(scope.user))
+    }
+}
+
+impl fmt::Display for ShareHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ShareHolder::User(name) => write!(f, "user {name}"),
+            ShareHolder::Workspace(name) => write!(f, "workspace {name}"),
+            ShareHolder::Anonymous => f.write_str("callers without a token"),
+            ShareHolder::Server => f.write_str("the server itself"),
+        }
+    }
+}
+
+/// Why a request does not get what it needs now.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ShareRefusal {
+    #[error(
+        "other requests of {holder} use their whole share of {resource}; send fewer at once, or try again when some have ended"
+    )]
+    OverShare { holder: ShareHolder, resource: &'static str },
+    #[error("the requests of several users take all of this controller's {resource}")]
+    Exhausted { resource: &'static str },
+}
+
+/// An amount of one resource, of which each holder may use a share.
+pub struct SharedBudget {
+    resource: &'static str,
+    share: u32,
+    total: Semaphore,
+    shares: Mutex<BTreeMap<ShareHolder, Weak<Semaphore>>>,
+}
+
+/// A part of a budget, which is given back when this is dropped.
+#[derive(Debug)]
+pub struct TakenShare {
+    of_share: OwnedSemaphorePermit,
+    of_total: SemaphorePermit<'static>,
+}
+
+impl TakenShare {
+    /// Gives back all but this amount.
+    pub fn shrink_to(&mut self, amount: usize) {
+        let excess = self.of_share.num_permits().saturating_sub(amount);
+        drop(self.of_share.split(excess));
+        drop(self.of_total.split(excess));
+    }
+}
+
+/// A request that needs more than a whole share gets the whole share.
+impl SharedBudget {
+    const fn new(resource: &'static str, share: u32, total: u32) -> SharedBudget {
+        assert!(share < total, "one holder leaves something for the others");
+        SharedBudget {
+            resource,
+            share,
+            total: Semaphore::const_new(total as usize),
+            shares: Mutex::new(BTreeMap::new()),
+        }
+    }
+
+    /// Takes an amount for the user of the current request. Waits for at most [`PATIENCE`].
+    pub async fn take(&'static self, amount: usize) -> Result<TakenShare, ShareRefusal> {
+        self.take_for(ShareHolder::current(), amount, PATIENCE).await
+    }
+
+    /// Takes an amount in the middle of a request. A change may be half made by then, so it waits for its turn without a limit.
+    pub async fn take_midway(&'static self, amount: usize) -> Result<TakenShare, ShareRefusal> {
+        if RequestScope::current().is_some_and(|scope| scope.only_reads) {
+            return self.take(amount).await;
+        }
+        Ok(self.take_in_turn(amount).await)
+    }
+
+    /// Takes an amount for the user of the current request, however long that takes.
+    pub async fn take_in_turn(&'static self, amount: usize) -> TakenShare {
+        let of_share = self.wait_for_share(&ShareHolder::current(), amount).await;
+        self.wait_for_total(of_share).await
+    }
+
+    /// Takes an amount for any holder.
+    pub async fn take_for(
+        &'static self,
+        holder: ShareHolder,
+        amount: usize,
+        patience: Duration,
+    ) -> Result<TakenShare, ShareRefusal> {
+        let deadline = Instant::now() + patience;
+        let resource = self.resource;
+        let of_share = timeout_at(deadline, self.wait_for_share(&holder, amount)).await;
+        let of_share = of_share.map_err(|_| ShareRefusal::OverShare { holder, resource })?;
+        timeout_at(deadline, self.wait_for_total(of_share))
+            .await
+            .map_err(|_| ShareRefusal::Exhausted { resource })
+    }
+
+    async fn wait_for_share(&self, holder: &ShareHolder, amount: usize) -> OwnedSemaphorePermit {
+        let amount = u32::try_from(amount).unwrap_or(u32::MAX).min(self.share);
+        self.share_of(holder).acquire_many_owned(amount).await.expect("the semaphore is never closed")
+    }
+
+    async fn wait_for_total(&'static self, of_share: OwnedSemaphorePermit) -> TakenShare {
+        let of_total = self.total.acquire_many(of_share.num_permits() as u32).await;
+        TakenShare { of_share, of_total: of_total.expect("the semaphore is never closed") }
+    }
+
+    fn share_of(&self, holder: &ShareHolder) -> Arc<Semaphore> {
+        let mut shares = locked(&self.shares);
+        if let Some(share) = shares.get(holder).and_then(Weak::upgrade) {
+            return share;
+        }
+        shares.retain(|_, share| share.strong_count() > 0);
+        let share = Arc::new(Semaphore::new(self.share as usize));
+        shares.insert(holder.clone(), Arc::downgrade(&share));
+        share
+    }
+}
+
+/// Does work on a thread of the current user's share. The work is [cancelled](tidegate_store::cancellation) if this future is
+/// dropped, and counts against the share until it has really ended.
+pub async fn on_thread(
+    threads: &'static SharedBudget,
+    work: Box<dyn FnOnce() -> ErasedResult + Send>,
+) -> Result<ErasedResult, AdmissionError> {
+    let scope = RequestScope::current();
+    let turn = if scope.is_some() { Some(Box::pin(threads.take_midway(1)).await?) } else { None };
+    let interest = CancelOnDrop::default();
+    let working = tokio::task::spawn_blocking(interest.attach(move || {
+        let _turn = turn;
+        work()
+    }));
+    let done = if scope.is_some_and(|scope| scope.only_reads) {
+        timeout(LONGEST_READ, working).await.map_err(|_| AdmissionFault::TakesTooLong)?
+    } else {
+        working.await
+    };
+    done.map_err(AdmissionError::internal)
+}

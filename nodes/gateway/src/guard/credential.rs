@@ -1,0 +1,68 @@
+//! The kinds of proof that callers have, and whether one is still valid.
+
+use crate::app::App;
+use crate::problem::{ApiResult, unauthorized};
+use crate::serving::stored::KEY;
+use actix_web::http::header::{self, HeaderMap};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::asset::AssetKey;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_store::Digest;
+
+/// What a request has shown at its door.
+#[derive(Clone)]
+pub(crate) enum CallerCredential {
+    /// The header `Authorization`, with a user's token or a session's key. Tickets and signatures become such keys.
+    Bearer(Option<String>),
+    /// The token of a run, which the agent of this node has checked.
+    Attempt { node: NodeId, fence: Fence },
+    /// A key of an endpoint, by its digest.
+    EndpointKey { endpoint: AssetKey, id: String, digest: Digest },
+}
+
+impl CallerCredential {
+    pub(crate) fn bearer(headers: &HeaderMap) -> CallerCredential {
+        let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        CallerCredential::Bearer(authorization.map(str::to_owned))
+    }
+
+    /// The user who answers for its requests, if it is valid now. That of a run or an endpoint is its owner.
+    pub(crate) async fn user(&self, app: &App) -> ApiResult<String> {
+        match self {
+            CallerCredential::Bearer(authorization) => {
+                app.guard.user(authorization.as_deref(), &app.controller.users())
+            }
+            CallerCredential::Attempt { node, fence } => Ok(owner_of_attempt(app, *node, *fence).await?.0),
+            CallerCredential::EndpointKey { endpoint, id, digest } => {
+                let table = app.serving.table();
+                let stored = table.endpoints.get(endpoint).map(|routed| &routed.stored);
+                // Only digests are compared, so the time of the answer tells nothing about a key.
+                let opened = stored.filter(|stored| {
+                    let known = stored.asset.labels().get(&format!("{KEY}{id}"));
+                    stored.spec.takes_keys && known == Some(&digest.to_string())
+                });
+                opened
+                    .map(|stored| stored.owner.clone())
+                    .ok_or_else(|| unauthorized("the key is wrong, or was revoked"))
+            }
+        }
+    }
+}
+
+/// The owner and the workspace of a run, while this attempt of it is on this node.
+pub(crate) async fn owner_of_attempt(app: &App, node: NodeId, fence: Fence) -> ApiResult<(String, String)> {
+    let find = move |core: &Core| {
+        let state = core.state();
+        let run = state.attempt(fence).filter(|attempt| attempt.node == node)?.slot.run;
+        Some((state.owner(run).to_owned(), state.workspace_name(state.run(run)?.workspace).to_owned()))
+    };
+    let mut found = app.read(find).await?;
+    if found.is_none() {
+        // A node can hear of an attempt before this controller does.
+        app.catch_up().await?;
+        found = app.read(find).await?;
+    }
+    found.ok_or_else(|| {
+        unauthorized("the token is that of an attempt that has ended or was replaced by a later one")
+    })
+}

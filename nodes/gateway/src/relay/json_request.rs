@@ -1,0 +1,148 @@
+//! Receives the JSON of a request within its user's shares, and chooses the thread on which the handler works.
+//!
+//! Few threads serve all connections. While one of them parsed and checked a large body, the requests of all other users there
+//! would wait. So such a request gets a thread of its own.
+
+use super::local_routes::{LocalRoutes, RouteCall};
+use crate::config::BodyLimits;
+use crate::problem::{ApiError, ApiResult, internal, too_large};
+use crate::request_memory::{PARSED_BYTES, receive};
+use crate::routes::table::{Dialect, Route};
+use crate::routes::{azureml, mlflow, runs};
+use actix_web::HttpResponse;
+use actix_web::body::MessageBody;
+use actix_web::dev::Payload;
+use actix_web::http::header::HeaderMap;
+use actix_web::http::{Method, StatusCode};
+use actix_web::web::Bytes;
+use tidegate_admission::shares::{SharedBudget, TakenShare, budgets};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::LocalSet;
+use tracing::{Instrument, Span};
+
+/// A body up to this size is parsed without a budget, so that a metric never waits behind a large request of its user.
+const TINY_BODY: usize = 2 << 10;
+/// A request with a longer body gets a thread of its own.
+const LARGE_BODY: usize = 32 << 10;
+
+/// What the JSON of a route counts against.
+pub(super) struct JsonRules {
+    limit: usize,
+    arriving: &'static SharedBudget,
+    /// `None` if the handler parses piece by piece, and takes that memory itself.
+    parsed: Option<&'static SharedBudget>,
+}
+
+impl JsonRules {
+    /// `None` for a route whose body is a file, or is not read.
+    pub(super) fn of(route: &Route, limits: BodyLimits) -> Option<JsonRules> {
+        let usual =
+            JsonRules { limit: limits.json, arriving: &budgets::BODIES, parsed: Some(&budgets::PARSED) };
+        match route.dialect {
+            Dialect::Azure
+                if route.method == Method::PUT && route.template.starts_with(azureml::blob::SERVICE) =>
+            {
+                None
+            }
+            // These become other requests, and so must keep nothing of the budgets that those need.
+            Dialect::Azure => {
+                Some(JsonRules { arriving: &budgets::BATCHES, parsed: Some(&budgets::TRANSLATED), ..usual })
+            }
+            _ if !route.takes_json => None,
+            Dialect::Mlflow => Some(JsonRules { limit: mlflow::MAX_BODY, ..usual }),
+            Dialect::Own if route.template == runs::batch::PATH => {
+                Some(JsonRules { limit: limits.batch, arriving: &budgets::BATCHES, parsed: None })
+            }
+            Dialect::Own => Some(usual),
+        }
+    }
+}
+
+/// Every request takes its shares in the same order, so that requests do not wait for each other in a circle.
+pub(super) async fn answer(
+    routes: &LocalRoutes,
+    call: RouteCall,
+    rules: JsonRules,
+    mut body: Payload,
+) -> ApiResult {
+    let path = call.route.template.as_str();
+    let advice = if path == runs::batch::PATH { "; send several smaller batches" } else { "" };
+    let too_long = || too_large(format!("{path} accepts at most {} bytes{advice}", rules.limit));
+    let share = (rules.arriving, call.request.holder());
+    let bytes = receive(share, &call.request.headers, &mut body, rules.limit, &too_long).await?;
+    let is_graphql = path == mlflow::GRAPHQL;
+    let needs_thread = (bytes.len() > LARGE_BODY || is_graphql) && !routes.has_own_thread;
+    let mut shares = Vec::new();
+    if needs_thread {
+        shares.push(budgets::LARGE_REQUESTS.take(1).await?);
+    }
+    if let Some(parsed) = rules.parsed.filter(|_| bytes.len() > TINY_BODY) {
+        shares.push(parsed.take(bytes.len() * PARSED_BYTES).await?);
+    }
+    if is_graphql {
+        shares.push(budgets::EXPANSIONS.take(1).await?);
+    }
+    if needs_thread {
+        return on_own_thread(routes, call, bytes, shares).await;
+    }
+    routes.call_handler(&call, Payload::from(bytes)).await
+}
+
+/// A response that can be sent to another thread.
+struct DetachedResponse {
+    status: StatusCode,
+    headers: HeaderMap,
+    body: Bytes,
+}
+
+impl DetachedResponse {
+    fn of(response: HttpResponse) -> ApiResult<DetachedResponse> {
+        if let Some(problem) = response.error().and_then(|error| error.as_error::<ApiError>()) {
+            return Err(problem.clone());
+        }
+        let (head, body) = response.into_parts();
+        let too_long = || too_large(format!("a request for a download has at most {LARGE_BODY} bytes"));
+        let body = body.try_into_bytes().map_err(|_| too_long())?;
+        Ok(DetachedResponse { status: head.status(), headers: head.headers().clone(), body })
+    }
+
+    fn into_response(self) -> HttpResponse {
+        let mut response = HttpResponse::with_body(self.status, self.body);
+        *response.headers_mut() = self.headers;
+        response.map_into_boxed_body()
+    }
+}
+
+/// The handler is dropped with this future, as it would be on this thread. It keeps its shares until then.
+async fn on_own_thread(
+    routes: &LocalRoutes,
+    call: RouteCall,
+    body: Bytes,
+    shares: Vec<TakenShare>,
+) -> ApiResult {
+    let (mut sender, receiver) = oneshot::channel();
+    let app = routes.app.clone();
+    let answer = move || async move {
+        let _shares = shares;
+        let routes = LocalRoutes::on_own_thread(app);
+        let response = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            response = call.scope.clone().enter(routes.call_handler(&call, Payload::from(body))) => response,
+        };
+        // The caller may have left a moment ago.
+        drop(sender.send(response.and_then(DetachedResponse::of)));
+    };
+    let runtime = Handle::current();
+    let span = Span::current();
+    let work = move || {
+        // The set ends with the last task that the handler has spawned on this thread.
+        let tasks = LocalSet::new();
+        tasks.spawn_local(answer().instrument(span));
+        runtime.block_on(tasks);
+    };
+    std::thread::Builder::new().name("large-request".to_owned()).spawn(work).map_err(internal)?;
+    let response = receiver.await.map_err(|_| internal("the thread of a large request has panicked"))?;
+    Ok(response.map_or_else(HttpResponse::from_error, DetachedResponse::into_response))
+}
