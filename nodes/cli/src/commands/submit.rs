@@ -56,7 +56,13 @@ use tidegate_spec::{
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
+/// Sweeps share `--time` but not this alias, because their `--timeout` limits the whole sweep.
+fn with_timeout(arg: clap::Arg) -> clap::Arg {
+    if arg.get_id() == "time" { arg.alias("timeout") } else { arg }
+}
+
 #[derive(Debug, Default, Args)]
+#[command(mut_args = with_timeout)]
 pub(crate) struct SubmitArgs {
     /// Job file or Slurm script, or `-` for standard input
     #[arg(required_unless_present_any = ["file_option", "like", "words"])]

@@ -32,7 +32,7 @@ pub(super) struct JobKeyOptions {
     #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), aliases = ["num-nodes", "instances", "instance-count"])]
     nodes: Option<u32>,
     /// Time limit per attempt, such as `90m` or `01:30:00`
-    #[arg(short, long, value_name = "TIME", aliases = ["timeout", "time-limit"])]
+    #[arg(short, long, value_name = "TIME", alias = "time-limit")]
     time: Option<String>,
     /// Number of times to retry a failed command
     #[arg(long, value_name = "N")]
