@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A provider whose VMs are User-Mode Linux guests: `uml_provider.py FOLDER BRIDGE ACTION`. See docs/clouds.md."""
+"""A provider whose VMs are User-Mode Linux guests: `uml_provider.py FOLDER BRIDGE ACTION`. See docs/reference/clouds.md."""
 
 import json
 import shutil
