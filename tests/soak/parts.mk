@@ -29,8 +29,8 @@ SOAK_FILTER.flaml-cancer := $(call soak_modules,flaml)
 SOAK_FILTER.others := all() $(foreach part,$(SOAK_PLACES),and not ($(SOAK_FILTER.$(part))))
 
 SOAK_NEXTEST_PARTS := $(addprefix soak-,$(SOAK_PLACES) others)
-SOAK_PARTS := soak-simulator soak-portal soak-kubernetes $(SOAK_NEXTEST_PARTS)
-.PHONY: soak test-kubernetes $(SOAK_PARTS)
+SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-trainers $(SOAK_NEXTEST_PARTS)
+.PHONY: soak test-kubernetes test-trainers $(SOAK_PARTS)
 
 # The control plane of Kubernetes, from conda-forge.
 KUBERNETES := $(TOOLS)/kubernetes/installed
@@ -52,6 +52,7 @@ soak-portal: $(PROGRAM) $(PORTAL_TOOLS) ## Test the portal with 100,000 runs, an
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
 
 soak-kubernetes: test-kubernetes ## Run `make test-kubernetes`
+soak-trainers: test-trainers ## Run `make test-trainers`
 soak-crashes: ## Give real processes random faults, for SOAK_MINUTES
 soak-faults: ## Test partitions, slow networks, full disks and paused controllers
 soak-replicas: ## Test fail-overs, restarts, backups and large data on several controllers
@@ -96,6 +97,15 @@ test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifes
 	else \
 		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
+
+test-trainers: program $(TOOLS)/trainers/installed ## Evict trainings with the real Trainer, Lightning and torchrun (ONLY=lightning selects some)
+	TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/trainers/bin/pytest -p no:cacheprovider tests/trainers -k '$(ONLY)'
+
+$(TOOLS)/trainers/installed: tests/requirements-trainers.txt | $(PYTHON_TOOLS)
+	rm -rf $(@D)
+	micromamba create --yes --prefix $(@D) --override-channels --channel conda-forge python=3.12 pip pytorch-cpu=2.13.0 >/dev/null
+	$(INSTALL_REQUIREMENTS)
+	touch $@
 
 $(KUBERNETES):
 	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \

@@ -8,9 +8,8 @@ import lightning
 import torch
 from lightning.pytorch.callbacks import ModelCheckpoint
 from lightning.pytorch.loggers import TensorBoardLogger
-from torch.utils.data import DataLoader
-
 from text import BATCH, EPOCHS, HELD_OUT, TRAINING, NextByte
+from torch.utils.data import DataLoader
 
 CHECKPOINTS = os.environ.get("TIDEGATE_CHECKPOINT_DIR", "checkpoints")
 RANKS = int(os.environ.get("WORLD_SIZE", "1"))

@@ -10,11 +10,10 @@ from pathlib import Path
 import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
+from text import BATCH, EPOCHS, HELD_OUT, TRAINING, NextByte
 from torch.distributed.checkpoint.state_dict import get_state_dict, set_state_dict
 from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, DistributedSampler
-
-from text import BATCH, EPOCHS, HELD_OUT, TRAINING, NextByte
 
 CHECKPOINTS = Path(os.environ.get("TIDEGATE_CHECKPOINT_DIR", "checkpoints"))
 

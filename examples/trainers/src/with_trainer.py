@@ -7,10 +7,9 @@ from pathlib import Path
 
 import torch
 import torch.distributed as dist
+from text import BATCH, EPOCHS, HELD_OUT, TRAINING
 from transformers import GPT2Config, GPT2LMHeadModel, Trainer, TrainerCallback, TrainingArguments, set_seed
 from transformers.trainer_utils import get_last_checkpoint
-
-from text import BATCH, EPOCHS, HELD_OUT, TRAINING
 
 CHECKPOINTS = os.environ.get("TIDEGATE_CHECKPOINT_DIR", "checkpoints")
 RANKS = int(os.environ.get("WORLD_SIZE", "1"))
