@@ -54,7 +54,8 @@ fn typed_bounds_are_values_and_a_terminal_shows_the_table_live() -> Result<()> {
     let wait = format!("until [ -e {} ]; do sleep 0.05; done; tidegate metric loss=$1", gate.display());
     cluster.home().write("work/wait.sh", wait)?;
     let line = "sweep --detach -n s --cpus 1 --minimize loss --trials 3 -- sh wait.sh {log:1e-5..1e-1} --layers {2..4}";
-    typed(&cluster, line)?.succeeded()?;
+    let submitted = typed(&cluster, line)?.succeeded()?;
+    assert_eq!(submitted.stderr.matches(" scale").count(), 1, "the range is printed once: {submitted}");
     // The trials end only once the terminal has shown one of them running.
     let watch = "import os, pty, sys\n\
                  def read(fd):\n  seen = os.read(fd, 65536)\n  if b'TRIAL' in seen and b'Running' in seen: open(sys.argv[1], 'w')\n  return seen\n\

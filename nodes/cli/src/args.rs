@@ -4,6 +4,7 @@ mod other_tools;
 mod reading;
 pub(crate) mod tips;
 
+pub(crate) use other_tools::run_states;
 #[cfg(test)]
 pub(crate) use reading::completed;
 pub(crate) use reading::{TypedLine, program, read, short_forms};

@@ -9,12 +9,13 @@ use tidegate_os::env_vars;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GlobalOptions {
-    /// Output format
+    /// Output format: `table`, `json` or `yaml`
     #[arg(
         short,
         long,
         global = true,
         value_enum,
+        hide_possible_values = true,
         value_name = "FORMAT",
         default_value_t,
         help_heading = "Global options"

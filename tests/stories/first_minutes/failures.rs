@@ -45,7 +45,7 @@ fn a_guess_works_or_names_the_command_that_does() -> Result<()> {
         says(&sh(&cluster, &format!("tidegate {guess}"))?.ended_with(2)?.stderr, &[wanted]);
     }
     printed(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
-    assert_eq!(cluster.state("held")?, "Queued");
+    assert_eq!(printed(&cluster, "tidegate ls -q --state R,PENDING --since 1-00:00:00")?, "held\n");
     printed(&cluster, "tidegate cancel --me -y")?;
     assert_eq!(cluster.state("held")?, "Canceled");
     Ok(())

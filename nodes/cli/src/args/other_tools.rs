@@ -1,5 +1,7 @@
 //! What users of Slurm, SkyPilot, Kubernetes and Azure ML are used to typing, and its counterpart here.
 
+use tidegate_api::RunState;
+
 /// Words that other tools put before the verbs for runs, or their own names.
 pub(super) const PREFIXES: [&str; 9] = ["sky", "az", "ml", "job", "jobs", "run", "runs", "scontrol", "task"];
 
@@ -8,25 +10,29 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("squeue, sacct, queue, qstat, bjobs, ps, history, job, jobs, runs, experiments, sprio", "list", ""),
     ("get jobs, list jobs, list runs, get pods", "list", ""),
     ("srun", "submit --stream", "-- python3 train.py"),
-    ("launch, start, train, qsub, bsub, job create, run create", "submit", "-- python3 train.py"),
+    ("launch, start, train, qsub, bsub, run create", "submit", "-- python3 train.py"),
     ("batch", "sbatch", "job.sbatch"),
-    ("salloc, alloc, interactive", "submit --name dev --time 2h -- sleep infinity", "&& tidegate exec dev"),
+    (
+        "salloc, srun --pty, alloc, interactive",
+        "submit --name dev --time 2h -- sleep infinity",
+        " # once it runs: tidegate exec dev",
+    ),
     ("scancel, qdel, bkill, kill, stop, abort, terminate, down", "cancel", "NAME"),
-    ("status, info, inspect, seff, scontrol, show job, describe job", "show", "NAME"),
+    ("status, info, inspect, seff, sacct -j, squeue -j, scontrol, show job, describe job", "show", "NAME"),
     ("log, output", "logs", "NAME"),
     ("tail, follow, stream, watch, attach, sattach", "logs --follow", "NAME"),
-    ("ssh, shell, bash", "exec", "NAME"),
+    ("ssh, shell", "exec", "NAME"),
     ("scp, rsync, sbcast", "cp", "NAME:PATH ."),
     ("jupyter, notebook, port-forward", "open", "NAME jupyter"),
     ("fetch, pull, outputs, results, artifacts", "download", "NAME"),
     ("why, pending", "explain", "NAME"),
     ("requeue, restart, resume", "retry", "NAME"),
     ("rerun, resubmit", "submit --like", "NAME"),
-    ("suspend, scontrol suspend", "hold", "NAME"),
+    ("suspend", "hold", "NAME"),
     ("scontrol update, job update, run update", "run set", "NAME time=2h priority=80"),
     ("sstat, stats", "top", ""),
-    ("sinfo, partitions, show partition, clusters, cluster, compute", "pool list", ""),
-    ("machines, workers, gpus, gpus list, show-gpus", "node list", ""),
+    ("sinfo, partitions, show partition, show partitions, clusters, cluster, compute", "pool list", ""),
+    ("sinfo -N, machines, workers, gpus, gpus list, show-gpus", "node list", ""),
     ("prices, catalog, instance-types", "size list", ""),
     ("autostop, autodown, scale", "pool apply", "--name POOL --set idle_time_before_scale_down=600"),
     ("sshare, sacctmgr, limits", "quota list", ""),
@@ -45,7 +51,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("upload", "data register", "NAME PATH"),
     ("env, envs, image, images, module", "environment", "list"),
     ("tune, hpo", "sweep", "--minimize loss -- python3 train.py --lr '{0.1,0.01}'"),
-    ("pipeline", "submit", "pipeline.yml"),
+    ("pipeline, job create", "submit", "job.yml"),
+    ("drain", "node drain", "NODE"),
     ("init, setup, server, api start, local up", "up", ""),
     ("api stop, local down, shutdown", "down", ""),
     ("api, api info, api status, ping", "status", ""),
@@ -69,11 +76,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "environment",
         "name packages as in `--environment requirements.txt`",
     ),
-    (
-        "--dependency --depends-on -d",
-        "after",
-        "`--after RUN` waits for another run; `submit` itself returns at once",
-    ),
+    ("--dependency --depends-on", "after", "`--after RUN` starts this run once another has completed"),
     ("--constraint -C --nodelist -w", "require", "choose machines by label, as in `--require gpu=A100`"),
     (
         "--cloud --infra --region --zone --cluster --compute --queue",
@@ -81,6 +84,17 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "use `--pool NAME`; `tidegate pool list` shows the pools",
     ),
     ("--instance-type --size", "spot", "choose a VM size with `--set resources.instance_type=SIZE`"),
+    ("-d", "after", "`submit` returns at once by default; for a dependency, use `--after RUN`"),
+    (
+        "--cpus",
+        "spot",
+        "give a whole number, as in `--cpus 4`; `--name` names the run, and `--pool` says where it runs",
+    ),
+    (
+        "--gpus --num-nodes --env",
+        "tty",
+        "`exec` enters a running run; to start one, use `tidegate submit --gpus 1 -- COMMAND`",
+    ),
     ("--account -A", "team", "use `--team TEAM`"),
     ("--qos --nice", "priority", "use `--priority`"),
     ("--export --env-file -e", "env", "use `--env NAME=VALUE` for each variable"),
@@ -113,3 +127,15 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--json --format", "output", "for JSON, use `-o json`"),
     ("--yes -y", "output", "leave it out: this command does not ask for confirmation"),
 ];
+
+/// Replaces their names of run states by ours, in each value of `--state`.
+pub(crate) fn run_states(typed: &[String]) -> Vec<String> {
+    let ours = |state: &str| match state.to_lowercase().as_str() {
+        "pending" | "pd" => RunState::Queued.to_string(),
+        "r" => RunState::Running.to_string(),
+        "succeeded" => RunState::Completed.to_string(),
+        "cancelled" => RunState::Canceled.to_string(),
+        _ => state.to_owned(),
+    };
+    typed.iter().flat_map(|states| states.split(',')).map(ours).collect()
+}

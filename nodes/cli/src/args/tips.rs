@@ -1,14 +1,14 @@
 //! Finds out what a refused command line was meant to do. Clap's own tips go by spelling alone, and name hidden commands.
 
-use super::TypedLine;
 use super::other_tools::{COMMANDS, OPTIONS, PREFIXES};
+use super::{TypedLine, short_forms};
 use crate::help::{full_name, help_command, listed_commands, pages};
 use crate::printable::one_line;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::path::Path;
 use tidegate_os::search_path::find_program;
-use tidegate_spec::{is_batch_script, nearest};
+use tidegate_spec::{is_batch_script, nearest, read_file};
 
 /// Replaces clap's tips by our own.
 pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Error {
@@ -40,7 +40,7 @@ fn tip(error: &clap::Error, line: &TypedLine<'_>) -> Option<String> {
         }
         ErrorKind::UnknownArgument => line.meant(&line.words()).map(did_you_mean).or_else(example),
         ErrorKind::MissingRequiredArgument => example(),
-        ErrorKind::InvalidValue => advice_for(line.command, refused),
+        ErrorKind::InvalidValue | ErrorKind::ValueValidation => advice_for(line.command, refused),
         _ => None,
     }
 }
@@ -82,22 +82,38 @@ fn misspelt<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a 
 pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
     let unknown = line.rest.first().copied().unwrap_or_default();
     let similar = || {
-        let name = misspelt(unknown, listed_commands(line.command).map(Command::get_name))?;
+        let short = short_forms(line.command).map(|(_, verb)| verb);
+        let name = misspelt(unknown, listed_commands(line.command).chain(short).map(Command::get_name))?;
         Some(format!("{} {name}", full_name(line.command)))
     };
     let with_nouns = || {
         let verbs = listed_commands(line.command).filter_map(|noun| noun.find_subcommand(unknown));
-        let names: Vec<String> = verbs.take(4).map(|verb| format!("`{}`", full_name(verb))).collect();
+        let names: Vec<String> = verbs.take(3).map(|verb| format!("`{}`", full_name(verb))).collect();
         (!names.is_empty()).then(|| format!("put the kind of resource first, as in {}", names.join(" or ")))
     };
     line.meant(&line.words())
         .map(did_you_mean)
         .or_else(with_nouns)
         .or_else(|| line.as_submission().or_else(similar).map(did_you_mean))
+        .or_else(|| advice_for(line.command, unknown))
         .unwrap_or_else(|| match line.path[..] {
             ["run"] => "`tidegate submit -- COMMAND` starts a run, and `tidegate help run` lists what you can do with one".to_owned(),
             _ => format!("`{}` lists the commands", help_command(line.command)),
         })
+}
+
+/// Whether an argument of another tool's command can be passed on to ours.
+fn means_the_same(word: &str) -> bool {
+    // `-n` counts tasks in Slurm, and is the name here.
+    let is_other_letter =
+        word.starts_with('-') && !word.starts_with("--") && !["-u", "-p", "-N", "-f"].contains(&word);
+    let is_slurm_setting = word.starts_with(char::is_uppercase) && word.contains('=');
+    let is_other_file = is_document(word) && read_file(Path::new(word)).is_err();
+    !is_other_letter && !is_slurm_setting && !is_other_file
+}
+
+fn is_document(word: &str) -> bool {
+    Path::new(word).extension().is_some_and(|ending| ending == "yml" || ending == "yaml" || ending == "json")
 }
 
 impl<'a> TypedLine<'a> {
@@ -135,12 +151,11 @@ impl<'a> TypedLine<'a> {
         let split_at = |at: usize| [command, &rest[..at], &["--"], &rest[at..]].concat();
         let is_word = |at: &usize| rest.get(*at).is_some_and(|word| !word.starts_with('-'));
         let first = (0..rest.len()).filter(is_word).find(|at| self.accepts(&split_at(*at)))?;
-        let file = Path::new(rest[first]);
-        if file.extension().is_some_and(|ending| ending == "yml" || ending == "yaml" || ending == "json") {
+        if is_document(rest[first]) {
             return None;
         }
         // A script for Slurm is a job file, and what follows are its arguments.
-        Some(first + usize::from(is_batch_script(file))).filter(is_word).map(split_at)
+        Some(first + usize::from(is_batch_script(Path::new(rest[first])))).filter(is_word).map(split_at)
     }
 
     /// Our command with the arguments that were typed, if it accepts them.
@@ -170,13 +185,15 @@ impl<'a> TypedLine<'a> {
         if !PREFIXES.contains(prefix) {
             return None;
         }
-        let as_ours = || {
-            let of_run = self.program.find_subcommand("run")?.find_subcommand(verb);
-            let command = of_run
-                .or_else(|| listed_commands(self.program).find(|command| command.get_name() == *verb))?;
-            self.with_arguments(&[*verb], rest).or_else(|| first_example(command))
+        let without_arguments = || {
+            let command = self.program.find_subcommand("run")?.find_subcommand(verb)?;
+            Some(format!("{}{}", full_name(command), if command.get_name() == "list" { "" } else { " NAME" }))
         };
-        self.with_arguments(&["run", *verb], rest).or_else(|| self.meant(&words[1..])).or_else(as_ours)
+        let is_listed = listed_commands(self.program).any(|command| command.get_name() == *verb);
+        self.meant(&words[1..])
+            .or_else(|| self.with_arguments(&["run", *verb], rest))
+            .or_else(|| self.with_arguments(&[*verb], rest).filter(|_| is_listed))
+            .or_else(without_arguments)
     }
 
     /// Our counterpart of another tool's command, which consists of the first `length` words.
@@ -186,9 +203,8 @@ impl<'a> TypedLine<'a> {
         let (_, ours, usual) =
             COMMANDS.iter().find(|(theirs, ..)| theirs.split(", ").any(|known| known == typed))?;
         let ours: Vec<&str> = ours.split(' ').collect();
-        // Letters mean something else in each tool: `-n` counts tasks in Slurm, and is the name here.
-        let has_letters = rest.iter().any(|word| word.starts_with('-') && !word.starts_with("--"));
-        let exact = self.with_arguments(&ours, rest).filter(|_| !has_letters && !ours.contains(&"--"));
+        let keeps_arguments = rest.iter().all(|word| means_the_same(word)) && !ours.contains(&"--");
+        let exact = self.with_arguments(&ours, rest).filter(|_| keeps_arguments);
         Some(exact.unwrap_or_else(|| format!("{} {usual}", self.written(&ours)).trim_end().to_owned()))
     }
 
@@ -236,6 +252,11 @@ mod tests {
             ("--context lab --token secret kill a", "`tidegate --context lab --token TOKEN cancel a`"),
             ("srun -n 4 hostname", "`tidegate submit --stream -- python3 train.py`"),
             ("scontrol show job 7", "`tidegate show 7`"),
+            ("scontrol show nodes", "`tidegate node list`"),
+            ("scontrol update JobId=7 TimeLimit=9", "`tidegate run set NAME time="),
+            ("launch task.yaml", "`tidegate submit -- python3 train.py`"),
+            ("jobs cancel -n a", "`tidegate run cancel NAME`"),
+            ("wiat a", "`tidegate wait`"),
             ("jobs queue", "`tidegate list`"),
             ("down mine", "`tidegate cancel mine`"),
             ("list pools", "`tidegate pool list`"),

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
     /// Directory for the pages, one for each command; it is created if it does not exist
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 

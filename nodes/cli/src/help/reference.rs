@@ -17,7 +17,7 @@ fn row(arg: &Arg) -> String {
     if arg.get_action().takes_values() {
         let values: Vec<String> =
             arg.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
-        if !values.is_empty() {
+        if !values.is_empty() && !arg.is_hide_possible_values_set() {
             meaning += &format!(" [values: {}]", values.join(", "));
         }
         meaning.extend(

@@ -32,6 +32,7 @@ pub(crate) enum BackupCommand {
 #[derive(Debug, Args)]
 pub(crate) struct BackupFolderArgs {
     /// Directory of the backup
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 

@@ -112,7 +112,7 @@ impl RunCancelArgs {
         // Without a state, the server would list the whole history.
         let states: Vec<String> = match self.state.as_slice() {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),
-            states => states.to_vec(),
+            states => crate::args::run_states(states),
         };
         let (pool, experiment, tag) = (self.pool.clone(), self.experiment.clone(), self.tag.clone());
         let open = RunSelection {

@@ -70,7 +70,7 @@ impl RunListArgs {
             return self.run_measured(format, client);
         }
         let filters = RunSelection {
-            states: self.state.clone(),
+            states: crate::args::run_states(&self.state),
             since: self.since.as_deref().map(crate::duration::for_server),
             experiment: self.experiment.clone(),
             pool: self.pool.clone(),
