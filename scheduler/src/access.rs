@@ -10,6 +10,9 @@ use std::str::FromStr;
 /// The user of the token that the first controller made. It owns the cluster until its token is revoked.
 pub const SERVER_USER: &str = "admin";
 
+/// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
+pub(crate) const FORMER: char = '~';
+
 /// What a user may do. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -119,7 +122,7 @@ pub struct User {
 }
 
 impl User {
-    /// The workspaces whose team the user belongs to. Whoever owns them all can replace the user's token and delete the user.
+    /// The workspaces whose team the user belongs to. An owner of them all can replace the user's token and delete the user.
     /// A role that the owner of another workspace gives does not add to them, and a user who loses the last role keeps them.
     pub fn home(&self) -> BTreeSet<String> {
         if self.home.is_empty() { self.roles.workspaces.keys().cloned().collect() } else { self.home.clone() }

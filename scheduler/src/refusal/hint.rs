@@ -74,6 +74,9 @@ impl Refusal {
             ),
             Self::NotAMachine(_) => around("use ", DrainNode, ", or change its pool"),
             Self::NotEvictable(_) => around("use ", DrainNode, ""),
+            Self::NotAllowed { user, .. } if user.contains(crate::access::FORMER) => {
+                Hint::plain("this user was deleted, so its runs have no rights; submit the job again")
+            }
             Self::NotAllowed { user, role, workspace } => {
                 // The request has probably named no workspace.
                 let other = match workspace.as_deref() {

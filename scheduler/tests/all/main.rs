@@ -20,7 +20,6 @@ mod lowered_quota;
 mod machines;
 mod manual_cluster;
 mod membership;
-mod owners;
 mod placement;
 mod preemption;
 mod promised_names;

@@ -1,5 +1,7 @@
 //! Users, their roles, the audit log and the use that is counted for them.
 
+mod owners;
+
 use crate::manual_cluster::{ManualCluster, pool, run, select};
 use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Act, Requester, Roles, UserChange};
@@ -18,11 +20,11 @@ use tidegate_scheduler::{Outcome, Refusal, State};
 
 const DONE: Result<Outcome, Refusal> = Ok(Outcome::Done);
 
-pub(crate) fn by(user: &str, command: ClientCommand) -> ClientCommand {
+fn by(user: &str, command: ClientCommand) -> ClientCommand {
     command.requested_by(Some(Requester { user: user.into(), from: "10.0.0.9".into() }))
 }
 
-pub(crate) fn add(
+fn add(
     name: &str,
     token: u8,
     cluster: Option<AccessRole>,
@@ -305,6 +307,7 @@ fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
     }
     let (node, fence) = cluster.attempt_of("ended");
     cluster.end(node, fence, End::Succeeded);
+    let (_, used_before) = cluster.core.state().usage().pop_first().unwrap();
     let remove = ClientCommand::ChangeUser(UserChange::Remove { name: "contributor".into() });
     let again = add("contributor", 20, None, &[("default", AccessRole::Contributor)]);
     for command in [remove, again, map("contributor", Some("ben"))] {
@@ -315,8 +318,9 @@ fn a_run_keeps_its_unix_user_and_its_usage_when_the_name_is_given_again() {
     assert_eq!(state.assignment(fence).unwrap().unix_user.as_deref(), Some("ann"));
     assert!(state.may_enter("contributor", "default", "open").is_err());
     let (key, used) = state.usage().pop_first().unwrap();
-    assert!(key.user.starts_with("contributor~") && used.attempts == 2, "{key:?} {used:?}");
-    assert_eq!(state.users().role(&key.user, Some("default")), None, "the run's token has no rights");
+    assert!(key.user.starts_with("contributor~") && used == used_before, "{key:?} {used:?}");
+    let refused = cluster.execute(submit(&key.user, "child")).unwrap_err().to_string();
+    assert!(refused.contains("this user was deleted"), "{refused}");
 }
 
 #[test]

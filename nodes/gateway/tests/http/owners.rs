@@ -1,4 +1,4 @@
-//! What belongs to whom: the things of users, the users of workspaces, and the pools of Batch AI.
+//! Ownership: the things of users, the users of workspaces, and the pools of Batch AI.
 
 use crate::harness::{TestGateway, job};
 use crate::models;

@@ -114,7 +114,7 @@ fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Op
         ("POST", "/users", json!({"name": "x", "role": "reader"}), None),
         ("PUT", "/users/reader/limit", json!({"requests_per_second": 1}), None),
         ("PUT", "/users/reader/unix-user", json!({"unix_user": "root"}), None),
-        ("DELETE", "/users/stranger", Value::Null, None),
+        ("DELETE", "/users/admin", Value::Null, None),
         ("PUT", "/workspaces/default", json!({"max_open": 5}), None),
         ("PUT", "/quotas", json!({"family": "standardDSv2Family", "limit": 8}), None),
         ("POST", "/controllers", nothing(), None),

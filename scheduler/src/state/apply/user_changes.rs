@@ -1,16 +1,13 @@
 //! Applies changes of users, with what follows for their homes, their roles and the things that they own.
 
 use super::{ApplyContext, State, audit};
-use crate::access::{SERVER_USER, User, UserChange};
+use crate::access::{FORMER, SERVER_USER, User, UserChange};
 use crate::command::{ClientCommand, Outcome};
 use crate::event::What;
 use crate::refusal::Refusal;
 use crate::state::users::Users;
 use crate::version;
 use std::collections::BTreeSet;
-
-/// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
-const FORMER: char = '~';
 
 impl State {
     /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
@@ -54,7 +51,7 @@ impl State {
         context.event(What::OwnerRenamed { from: name.to_owned(), to: former });
     }
 
-    /// Only who manages a user adds a workspace to that user's home.
+    /// A new role adds its workspace to the home only if the requester manages the user.
     fn update_home(&mut self, change: &UserChange, before: &Users, requester: &str) -> Result<(), Refusal> {
         let UserChange::SetRole { name, workspace: Some(workspace), role } = change else { return Ok(()) };
         let mut home = before.get(name).map(User::home).unwrap_or_default();

@@ -38,9 +38,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         ClientCommand::SetSecret { workspace, name, value, .. } => {
             stored_secret(workspace, name, value, before, after)
         }
-        ClientCommand::DeleteSecret { workspace, name } => {
-            (Difference::default(), after.secrets().get(workspace, name).is_none())
-        }
+        ClientCommand::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
         ClientCommand::Asset(_)
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
@@ -80,6 +78,10 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     };
     differs.no_more_than(&allowed)?;
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bool) {
+    (Difference::default(), after.secrets().get(workspace, name).is_none())
 }
 
 /// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.

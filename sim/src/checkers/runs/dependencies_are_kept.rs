@@ -110,6 +110,15 @@ impl DependenciesAreKept {
         }
     }
 
+    fn forget(&mut self, runs: &[RunId]) {
+        for run in runs {
+            self.ended.remove(run);
+            self.conditions.remove(run);
+            self.waits.remove(run);
+            self.not_needed.remove(run);
+        }
+    }
+
     fn follow(
         &mut self,
         what: &What,
@@ -147,14 +156,7 @@ impl DependenciesAreKept {
                     self.begins(*run, broken);
                 }
             }
-            What::Forgotten { runs } => {
-                for run in runs {
-                    self.ended.remove(run);
-                    self.conditions.remove(run);
-                    self.waits.remove(run);
-                    self.not_needed.remove(run);
-                }
-            }
+            What::Forgotten { runs } => self.forget(runs),
             What::Ended { .. }
             | What::Requeued { .. }
             | What::Canceled { .. }

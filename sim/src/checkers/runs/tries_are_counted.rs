@@ -127,6 +127,11 @@ impl TriesAreCounted {
         self.tries.retain(|slot, _| !(asked(slot) && over(slot)));
     }
 
+    fn forget(&mut self, runs: &[RunId]) {
+        self.runs.retain(|run, _| !runs.contains(run));
+        self.tries.retain(|slot, _| !runs.contains(&slot.run));
+    }
+
     fn follow(&mut self, what: &What, at: &AppliedEntry<'_>) -> Option<String> {
         match what {
             What::Submitted { run, submit, .. } => {
@@ -171,10 +176,7 @@ impl TriesAreCounted {
             }
             What::RunEnded { run, .. } => self.runs.get_mut(run)?.is_over = true,
             What::Retried { run, element } => self.retried(*run, *element, at),
-            What::Forgotten { runs } => {
-                self.runs.retain(|run, _| !runs.contains(run));
-                self.tries.retain(|slot, _| !runs.contains(&slot.run));
-            }
+            What::Forgotten { runs } => self.forget(runs),
             What::PrerequisiteNotMet { .. }
             | What::Promoted { .. }
             | What::ReportedLate { .. }

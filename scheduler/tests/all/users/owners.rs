@@ -1,7 +1,7 @@
 //! The rule of ownership, for every kind of asset, and for what earlier releases have stored.
 
+use super::{add, by};
 use crate::assets::{ask_with, raise};
-use crate::users::{add, by};
 use tidegate_scheduler::access::AccessRole::{Contributor, Operator};
 use tidegate_scheduler::access::UserChange;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, Labels, OWNER, Ownership, WORKSPACE_DATASTORE};
