@@ -123,6 +123,24 @@ pub enum RunSetting {
     MaxConcurrent(Option<u32>),
     /// Also for attempts that run, and for a run that has ended and can be retried. 0 is no limit.
     TimeLimit(Millis),
+    /// What one element, or each, resumes from until it stores another checkpoint. Also for a run that can be retried.
+    Resume { element: Option<u32>, from: ResumeFrom },
+}
+
+/// Which of its stored checkpoints an element resumes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResumeFrom {
+    #[default]
+    Latest,
+    Previous,
+    /// It starts with an empty checkpoint directory.
+    Nothing,
+}
+
+impl ResumeFrom {
+    pub fn is_latest(&self) -> bool {
+        *self == ResumeFrom::Latest
+    }
 }
 
 /// What every run says about itself. `body` holds what the scheduler does not need.

@@ -2,7 +2,7 @@
 
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, Slot};
-use crate::job::{AttemptSettings, OnDisconnect};
+use crate::job::{AttemptSettings, OnDisconnect, ResumeFrom};
 use crate::resources::Resources;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,16 @@ pub struct Assignment {
     pub unix_user: Option<Box<str>>,
     #[serde(default)]
     pub settings: AttemptSettings,
+    #[serde(default)]
+    pub resume: ResumeOrder,
+}
+
+/// What an agent needs, besides [`Assignment::checkpoint`], to fill the checkpoint directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResumeOrder {
+    pub from: ResumeFrom,
+    /// For a gang, the rank and the checkpoint of each member that has one.
+    pub members: Vec<(u32, ContentId)>,
 }
 
 /// How the members of a gang find each other. An element's number is its rank.

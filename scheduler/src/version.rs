@@ -125,6 +125,9 @@ pub const TREES: u32 = 3;
 /// From this version on runs prefer nodes that have their data and environment.
 pub const LOCALITY: u32 = 3;
 
+/// From this version on a run can resume from an earlier checkpoint, and a completed member of a gang keeps its own.
+pub const LASTING_CHECKPOINTS: u32 = 4;
+
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;
 

@@ -4,3 +4,4 @@ mod buying;
 mod evictions;
 mod gangs;
 mod planner;
+mod resuming;

@@ -107,5 +107,7 @@ class Journal:
     def publish(self, target: Path) -> None:
         """The checkpoint stays whole, because the attempt may still be lost."""
         for name in ["segments", "outputs"]:
+            # An attempt that resumes finds what the last one has published.
+            shutil.rmtree(target / name, ignore_errors=True)
             if (self.folder / name).exists():
                 shutil.copytree(self.folder / name, target / name, copy_function=link_or_copy)

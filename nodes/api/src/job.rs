@@ -483,6 +483,9 @@ struct JobSettings {
     /// How long a datastore may be silent while files move. Default: 2 minutes.
     #[schema(required = false)]
     data_timeout: JobDuration,
+    /// A directory in a datastore that keeps the run's checkpoints in place of the controllers. Default: that of the pool.
+    #[schema(required = false)]
+    checkpoint_store: String,
 }
 
 /// A mount, with either `path` or `command`.

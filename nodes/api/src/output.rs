@@ -18,7 +18,8 @@ pub struct OutputList {
     pub other_attempts: Vec<u32>,
     /// The outputs. `default` holds the folders `outputs/` and `logs/`; the job names the others.
     pub items: Vec<OutputView>,
-    /// The newest checkpoint, unless the element has completed. Its tree also has the file `.tidegate-times`.
+    /// The latest whole checkpoint, with the files of all instances. Its tree also has the file `.tidegate-times`. Files that
+    /// are in a datastore are not in the tree: `.tidegate-record` lists them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<OutputView>,
 }

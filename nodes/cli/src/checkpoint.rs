@@ -1,4 +1,4 @@
-//! The checkpoints of runs that have not completed: how to go on from them, and new runs that do.
+//! The checkpoints of runs: how to go on from them, and new runs that do.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -17,7 +17,7 @@ pub(crate) fn note_after_end(client: &Client, name: &str) {
     let run = format!("{name}{}", client.workspace_option());
     note(format_args!(
         "its checkpoint is kept ({}, {}): `tidegate run retry {run}` continues from it, with more time after \
-         `tidegate run set {run} timeout=TIME`; `tidegate run download {run} --checkpoint` fetches it",
+         `tidegate run set {run} time=TIME`; `tidegate run download {run} --checkpoint` fetches it",
         count(kept.files as usize, "file"),
         size(kept.bytes)
     ));
@@ -71,6 +71,6 @@ pub(crate) fn addresses(
 
 pub(crate) fn none(name: &str) -> CliError {
     CliError::Usage(format!(
-        "run {name} has no checkpoint for these elements: its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has completed"
+        "run {name} has no checkpoint for these elements: its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired"
     ))
 }

@@ -18,6 +18,21 @@ pub struct ServerBlobs<'a> {
     pub received: &'a dyn Fn(u64),
 }
 
+impl ServerBlobs<'_> {
+    /// Reads a file of a datastore like a blob. The server passes it on from its first byte.
+    pub fn read_data_file(
+        &self,
+        path: &str,
+        below: &str,
+        offset: u64,
+    ) -> Result<Box<dyn Read + '_>, StoreError> {
+        let failed = |error| StoreError::Source(Arc::new(error));
+        let mut bytes = self.client.data_file(path, below).map_err(io::Error::other).map_err(failed)?;
+        io::copy(&mut bytes.by_ref().take(offset), &mut io::sink()).map_err(failed)?;
+        Ok(Box::new(CountingReader { bytes, count: self.received }))
+    }
+}
+
 impl ResumableSource for ServerBlobs<'_> {
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
         match BlobDownload::open(self.client, digest, offset) {

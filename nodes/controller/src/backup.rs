@@ -43,6 +43,7 @@ impl Controller {
     pub async fn backup(&self, token: String) -> Result<BackupSource, NoBackup> {
         // Before the state: a controller follows a renewal that its CA lacks, but not one that its state lacks.
         let ca = self.authority();
+        let kept = self.blobs().local().keep_for_backup();
         let (writer, (reply, pinned)) = (self.0.handles.history_writer.clone(), oneshot::channel());
         // From the core's thread, so that history gets this after the last event of the fork, and before any later one.
         let fork = move |core: &Core| {
@@ -70,7 +71,7 @@ impl Controller {
         let (store, blobs) = blocking(list).await?;
         let keys = ClusterKeys { ca: ca.certificates(), ca_key: ca.key_pem(), token };
         let keys = rmp_serde::to_vec(&keys).map_err(TransferError::from)?;
-        Ok(BackupSource { subject, keys, state, history, store, blobs, lost })
+        Ok(BackupSource { subject, keys, state, history, store, blobs, lost, kept })
     }
 
     /// Fetches the blobs that only other controllers have, and returns those that none has.

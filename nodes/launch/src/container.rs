@@ -30,4 +30,4 @@ pub(crate) use inside::Container;
 pub use inside::shell_in;
 pub use launcher::{NOT_STARTED, run_contained};
 pub use own_program::PROGRAM_FOLDER;
-pub use plan::{ContainerFiles, ContainerPlan};
+pub use plan::{CheckpointMount, ContainerFiles, ContainerPlan};

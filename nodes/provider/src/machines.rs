@@ -27,6 +27,9 @@ pub struct MachineSettings {
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
+    /// Where runs keep their checkpoints. Admission reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_store: Option<String>,
 }
 
 /// The value of `kind`, which names the provider.

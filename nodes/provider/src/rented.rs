@@ -26,6 +26,9 @@ pub struct RentedSettings {
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
+    /// Where runs keep their checkpoints. Admission reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_store: Option<String>,
 }
 
 impl Default for RentedSettings {
@@ -40,6 +43,7 @@ impl Default for RentedSettings {
             containers: None,
             accelerator: None,
             mounts: serde_json::Map::new(),
+            checkpoint_store: None,
         }
     }
 }

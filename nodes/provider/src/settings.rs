@@ -39,6 +39,17 @@ impl ProviderSettings {
         }
     }
 
+    /// Where runs keep their checkpoints, unless their job says so.
+    pub fn checkpoint_store(&self) -> Option<String> {
+        match self {
+            ProviderSettings::Local(LocalSettings { checkpoint_store, .. })
+            | ProviderSettings::Rented(RentedSettings { checkpoint_store, .. })
+            | ProviderSettings::Machines(MachineSettings { checkpoint_store, .. }) => {
+                checkpoint_store.clone()
+            }
+        }
+    }
+
     /// What is mounted for each run, by name.
     pub fn mounts(self) -> serde_json::Map<String, serde_json::Value> {
         match self {

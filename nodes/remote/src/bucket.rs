@@ -163,6 +163,12 @@ impl Rclone {
         Ok(run("deletefile").is_err().then_some(name))
     }
 
+    pub(crate) fn delete(&self, names: &[String]) -> Result<(), RemoteFault> {
+        let mut command = self.command(&["delete", "--files-from-raw=-", "--", &self.folder], None)?;
+        command.stdin(in_memory(&names.join("\n"))?);
+        self.run(command, &mut RcloneReport::default(), &mut |_| (), discard)
+    }
+
     pub(crate) fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteFault> {
         let copy = |printed: &mut dyn Read| io::copy(printed, to).map(drop).map_err(RemoteFault::failed);
         self.run(

@@ -157,6 +157,12 @@ impl FolderStore {
         sent.map_err(|cause| RemoteFault::Unsent { files: files.collect(), cause: Box::new(cause) })
     }
 
+    pub(crate) fn delete(&self, names: &[String]) -> Result<(), RemoteFault> {
+        let (_, real) = self.resolve()?;
+        let _acting = self.access.act().map_err(RemoteFault::at(&real))?;
+        names.iter().try_for_each(|name| fs::remove_file(real.join(name))).map_err(RemoteFault::at(&real))
+    }
+
     pub(crate) fn read(&self, to: &mut dyn Write) -> Result<(), RemoteFault> {
         let (mut file, real) = self.open_checked(&self.resolve()?.1, libc::O_NONBLOCK)?;
         io::copy(&mut file, to).map(drop).map_err(RemoteFault::at(&real))

@@ -1,4 +1,4 @@
-//! Lists and moves the files of datastores. All calls block, and none deletes a file that it has not written itself.
+//! Lists and moves the files of datastores. All calls block, and only [`Remote::delete`] deletes a file that it has not written.
 //!
 //! ```text
 //! Remote ─┬─ bucket ── rclone ── proxy ──▶ S3, Azure, GCS, SFTP    the proxy checks each connection

@@ -145,6 +145,20 @@ impl Remote {
         upload().map_err(|fault| self.error(fault))
     }
 
+    /// Deletes the files with these names in the directory at the path.
+    pub fn delete(&self, names: &[String]) -> Result<(), RemoteError> {
+        if let Some(name) = names.iter().find(|name| !is_plain(name) || name.contains(['/', '\n'])) {
+            return Err(self.error(RemoteFault::Name(name.clone())));
+        }
+        let deleted = match &self.driver {
+            _ if names.is_empty() => Ok(()),
+            StoreDriver::Folder(folder) => folder.delete(names),
+            StoreDriver::Web(_) => return self.cannot("written"),
+            StoreDriver::Rclone(rclone) => rclone.delete(names),
+        };
+        deleted.map_err(|fault| self.error(fault))
+    }
+
     /// Writes the content of a file.
     pub fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteError> {
         let read = match &self.driver {

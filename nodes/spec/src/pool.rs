@@ -257,6 +257,11 @@ impl PoolSpec {
         &self.sharing.mounts
     }
 
+    /// The directory in a datastore for the checkpoints of runs that name none.
+    pub fn checkpoint_store(&self) -> Option<&str> {
+        self.sharing.checkpoint_store.as_deref()
+    }
+
     /// The mounts as a pool stores them among the settings of its provider.
     pub fn stored_mounts(&self) -> Map<String, Value> {
         self.mounts().iter().map(|(name, mount)| (name.clone(), serde_json::json!(mount))).collect()
@@ -311,13 +316,14 @@ impl PoolSpec {
         &self.sharing.policy
     }
 
-    /// The provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`], and the mounts.
+    /// The provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`], and those that name datastores.
     pub fn provider(&self) -> Option<Map<String, Value>> {
         let own = self.tidegate.as_ref()?.iter().filter(|(key, _)| !POOL_SETTINGS.contains(&key.as_str()));
         let mut own: Map<String, Value> = own.map(|(key, value)| (key.clone(), value.clone())).collect();
         if !self.mounts().is_empty() {
             own.insert("mounts".to_owned(), self.stored_mounts().into());
         }
+        own.extend(self.checkpoint_store().map(|address| ("checkpoint_store".to_owned(), address.into())));
         (!own.is_empty()).then_some(own)
     }
 }

@@ -14,7 +14,7 @@ const IN_CHECKPOINT: &str = ".tidegate-times";
 
 /// Nanoseconds since 1970, in the order of the tree's entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileTimes(Vec<i64>);
+pub struct FileTimes(pub(crate) Vec<i64>);
 
 impl FileTimes {
     /// The most bytes of encoded times.

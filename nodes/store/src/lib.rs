@@ -4,6 +4,7 @@
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and [`MissingEntries`]
 //!   resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
+//! - [`checkpoint`] describes what a run has saved, and chooses what it resumes from.
 //! - [`event_files`] reads and writes the files of TensorBoard.
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
 //! - [`tracking`] is the part of history that holds what runs measured.
@@ -13,6 +14,7 @@ mod backup;
 mod beneath;
 mod blobs;
 pub mod cancellation;
+pub mod checkpoint;
 mod code_files;
 mod complete;
 pub mod event_files;

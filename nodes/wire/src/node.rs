@@ -56,6 +56,9 @@ pub const ATTEMPT_SETTINGS_PROTOCOL: u32 = 6;
 /// From this protocol version of a link on, its agent reads jobs with data in datastores.
 pub const DATASTORES_PROTOCOL: u32 = 6;
 
+/// From this protocol version on, an agent reads `Assignment::resume`, and keeps checkpoints in datastores.
+pub const CHECKPOINTS_PROTOCOL: u32 = 7;
+
 /// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.
 pub const CONTROLLER_URL: &str = "# url ";
 

@@ -463,9 +463,9 @@ impl Attempts {
     fn finish(&mut self, fence: Fence, ending: AttemptEnding) {
         let Some(attempt) = self.known.get_mut(&fence) else { return };
         attempt.enter(AttemptStage::Finalizing, self.now.wall);
-        let may_resume = attempt.can_be_resumed(&ending.end);
+        let keeps_checkpoint = attempt.keeps_checkpoint(&ending.end);
         let finish = Finish {
-            may_resume,
+            keeps_checkpoint,
             assignment: attempt.assignment.clone(),
             record: attempt.record.clone(),
             notes: attempt.notes(&ending),

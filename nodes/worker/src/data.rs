@@ -1,7 +1,7 @@
 //! Inputs, outputs and mounts in datastores.
 //!
-//! An attempt that has some gets a process of its own, `tidegate transfer`. It outlives the agent, and it alone touches a
-//! store or a mount. So a restart of the agent ends no transfer, and a store that hangs holds up no other run.
+//! An attempt that has some gets a process of its own, `tidegate transfer`. It outlives the agent, and it alone touches their
+//! stores and mounts. So a restart of the agent ends no transfer, and a store that hangs holds up no other run.
 //!
 //! ```text
 //! client ── orders, in a FIFO ──▶ process ── staging ─┬─ cache    downloads, once for the machine
@@ -17,7 +17,7 @@ mod process;
 mod staging;
 mod unsent;
 
-pub(crate) use client::{finish, is_staged, release, stage, watch};
+pub(crate) use client::{UNSENT, finish, is_staged, rclone, release, stage, watch};
 pub(crate) use files::{MOUNTS, TransferStatus, output_key};
 pub use process::run_transfers;
 pub(crate) use unsent::UnsentOutput;

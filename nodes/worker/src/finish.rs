@@ -1,7 +1,6 @@
 //! Stores what an attempt left behind, and makes its report.
 
 mod beside;
-mod checkpoint;
 mod disk_filled;
 mod logs;
 mod outputs;
@@ -11,6 +10,5 @@ mod unsent;
 mod upload;
 
 pub(crate) use beside::size;
-pub(crate) use checkpoint::{LastCheckpoint, collect_checkpoint};
 pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
 pub(crate) use upload::store;

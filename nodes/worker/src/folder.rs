@@ -40,6 +40,7 @@ use tidegate_scheduler::ids::Fence;
 
 mod access;
 mod disk_space;
+mod links;
 mod plain;
 mod read;
 mod remove;
@@ -47,10 +48,12 @@ mod spare;
 mod temporary;
 mod untouched;
 
-pub(crate) use access::{closed_folder, let_pass};
+pub(crate) use access::{closed_folder, give, let_pass};
 pub(crate) use disk_space::DiskSpace;
+pub(crate) use links::{relative_target, way_to};
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};
+pub(crate) use remove::ignore_absent;
 
 /// A node's folder.
 #[derive(Debug, Clone)]
@@ -89,6 +92,11 @@ impl WorkerFolder {
         self.root.join("spare")
     }
 
+    /// Where checkpoints arrive from datastores.
+    pub(crate) fn restoring(&self) -> PathBuf {
+        self.root.join("restoring")
+    }
+
     pub(crate) fn usage(&self) -> PathBuf {
         self.root.join("usage")
     }
@@ -106,7 +114,7 @@ impl WorkerFolder {
     pub(crate) fn install_program(&self, program: &Path) -> io::Result<()> {
         let link = self.programs().join("tidegate");
         fs::create_dir_all(self.programs())?;
-        remove::ignore_absent(fs::remove_file(&link))?;
+        ignore_absent(fs::remove_file(&link))?;
         std::os::unix::fs::symlink(program, link)
     }
 
@@ -239,9 +247,14 @@ impl AttemptFolder {
         self.files.join("checkpoint")
     }
 
-    /// Where the files of a checkpoint are linked while they are stored. `last`: the checkpoint of a command that has ended.
-    pub(crate) fn linked(&self, last: bool) -> PathBuf {
-        self.files.join(if last { "checkpoint.last" } else { "checkpoint.linked" })
+    /// Where the files of a checkpoint are linked while they are stored.
+    pub(crate) fn linked(&self) -> PathBuf {
+        self.files.join("checkpoint.linked")
+    }
+
+    /// Says what is stored of the checkpoint directory.
+    pub(crate) fn ledger(&self) -> PathBuf {
+        self.root.join("checkpoint.ledger")
     }
 
     pub(crate) fn notice(&self) -> PathBuf {

@@ -5,6 +5,7 @@
 //!                           │ attempts   decides what to do about each attempt: values in, values out
 //!                           │ actors     own the attempts, and the links to controllers
 //!                           │ contract   files by which a command and its node exchange messages
+//!                           │ checkpoint stores and restores the checkpoint directory
 //!                           │ prepare    makes an attempt's folder: environment, code, inputs
 //!                           │ containers fetches, builds and unpacks images
 //!                           │ data       fetches, mounts and sends what is in datastores
@@ -21,6 +22,7 @@
 
 mod actors;
 mod attempts;
+mod checkpoint;
 mod clock;
 mod config;
 mod containers;

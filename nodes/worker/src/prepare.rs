@@ -20,6 +20,7 @@ use tidegate_wire::bulk::SecretText;
 
 use crate::{
     attempts::{AttemptRecord, Finish, PreparationFailure, Prepared},
+    checkpoint::{FetchedCheckpoint, NodeCheckpoints},
     config::WorkerConfig,
     data::{self, TransferStatus},
     environments::{ChosenEnvironment, NodeEnvironments},
@@ -29,7 +30,8 @@ use crate::{
     run_api::RunApi,
 };
 
-use contents::{FetchedContents, FolderFailure};
+use contents::FetchedContents;
+pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
 use secrets::SecretValues;
 
 /// What all preparations share.
@@ -42,6 +44,7 @@ pub(crate) struct Preparer {
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) bodies: Mutex<JobCache>,
     pub(crate) cache: Cache,
+    pub(crate) checkpoints: NodeCheckpoints,
     pub(crate) remote: LeaderClient,
     pub(crate) api: Arc<RunApi>,
     /// The worker is root, so its runs can change even read-only files.
@@ -69,6 +72,7 @@ pub(crate) struct AttemptInputs {
     secrets: SecretValues,
     gang_key: Option<SecretText>,
     data: TransferStatus,
+    checkpoint: FetchedCheckpoint,
 }
 
 impl Preparer {
@@ -81,6 +85,7 @@ impl Preparer {
             .ok()
             .filter(|job| job.is_self_contained() && job.spec.secrets().is_empty())?;
         if job.checkpoint(assignment).is_some()
+            || assignment.checkpoint.is_some()
             || assignment.gang.is_some()
             || job.spec.tidegate.data.is_some()
         {
@@ -95,6 +100,7 @@ impl Preparer {
             secrets,
             gang_key: None,
             data: TransferStatus::default(),
+            checkpoint: FetchedCheckpoint::default(),
         })
     }
 
@@ -111,13 +117,20 @@ impl Preparer {
         let chosen = self.choose_environment(assignment, &job.spec).await?;
         let fetch = async {
             let contents = contents::fetch(self, job, assignment).await?;
+            let checkpoint = FetchedCheckpoint::fetch(self, job, assignment).await?;
             let data = data::stage(self, assignment, &job.spec).await?;
             let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await?;
-            Ok::<_, End>((contents, secrets, secrets::gang_key(&self.remote, assignment).await?, data))
+            Ok::<_, End>((
+                contents,
+                secrets,
+                secrets::gang_key(&self.remote, assignment).await?,
+                data,
+                checkpoint,
+            ))
         };
         match fetch.await {
-            Ok((contents, secrets, gang_key, data)) => {
-                Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data })
+            Ok((contents, secrets, gang_key, data, checkpoint)) => {
+                Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data, checkpoint })
             }
             Err(end) => Err(GatherFailure { end, chosen: Some(chosen) }),
         }
@@ -252,5 +265,6 @@ fn record(
         environment: chosen.name.clone(),
         notes: chosen.note.iter().cloned().collect(),
         knows_code_files: true,
+        checkpoint_caveat: None,
     }
 }

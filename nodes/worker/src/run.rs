@@ -199,6 +199,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
         accounts: Arc::new(Accounts::new(
             std::env::var(env_vars::TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty()),
         )),
+        checkpoints: crate::checkpoint::NodeCheckpoints::default(),
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),
         remote,

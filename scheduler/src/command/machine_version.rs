@@ -25,6 +25,11 @@ impl ClientCommand {
             ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
             ClientCommand::SetRun { settings, .. }
+                if settings.iter().any(|setting| matches!(setting, RunSetting::Resume { .. })) =>
+            {
+                version::LASTING_CHECKPOINTS
+            }
+            ClientCommand::SetRun { settings, .. }
                 if settings.iter().any(|setting| matches!(setting, RunSetting::TimeLimit(_))) =>
             {
                 version::ATTEMPT_SETTINGS

@@ -8,8 +8,9 @@ use crate::demand::{Demand, rounded};
 use crate::event::Ending;
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot, WorkspaceId};
+use crate::job::ResumeFrom;
 use crate::limits::agreed;
-use crate::message::StopCause;
+use crate::message::{ResumeOrder, StopCause};
 use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
 pub use crate::policy::Band;
@@ -97,12 +98,26 @@ pub struct RunExtras {
     pub past: PastAttempts,
 }
 
+impl RunExtras {
+    /// Chooses what one element, or each, resumes from. The members of a gang resume together.
+    pub(crate) fn resume_from(&mut self, only: Option<u32>, from: ResumeFrom) {
+        for (element, checkpoint) in &mut self.checkpoints {
+            if self.gang.is_some() || only.is_none_or(|only| only == *element) {
+                checkpoint.resume = from;
+            }
+        }
+    }
+}
+
 /// The newest checkpoint of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The attempt that saved it. Attempts with lower numbers cannot replace it.
     pub fence: Fence,
     pub content: ContentId,
+    /// The content also has the checkpoint before it, and a client can choose that.
+    #[serde(default, skip_serializing_if = "ResumeFrom::is_latest")]
+    pub resume: ResumeFrom,
 }
 
 /// How long a run waits until it rises to the next band.
@@ -217,6 +232,20 @@ impl Run {
             || self.gang().filter(|_| !mutants::is(Mutant::LoneCheckpoint)).and_then(|_| kept.get(&0));
         let found = kept.get(&element).or_else(of_first);
         found.map(|checkpoint| checkpoint.content)
+    }
+
+    /// How an element resumes. In a gang, a new checkpoint of any member ends a client's choice for all.
+    pub(crate) fn resume_order(&self, element: u32) -> ResumeOrder {
+        let Some(kept) = self.terms.as_ref().map(|terms| &terms.checkpoints) else {
+            return ResumeOrder::default();
+        };
+        let (deciding, members) = if self.gang().is_some() {
+            let members = kept.iter().map(|(rank, checkpoint)| (*rank, checkpoint.content));
+            (kept.values().max_by_key(|checkpoint| checkpoint.fence), members.collect())
+        } else {
+            (kept.get(&element), Vec::new())
+        };
+        ResumeOrder { from: deciding.map(|checkpoint| checkpoint.resume).unwrap_or_default(), members }
     }
 
     /// How many elements may start now.

@@ -6,7 +6,7 @@
 
 use crate::access::User;
 use crate::job::JobSettings;
-use crate::message::Assignment;
+use crate::message::{Assignment, ResumeOrder};
 use crate::state::State;
 use crate::state::elements::Elements;
 use crate::state::failures::PastAttempts;
@@ -102,6 +102,7 @@ layout!(Assignment always {
     is_leased if *is_leased,
     unix_user if unix_user.is_some(),
     settings if !settings.is_empty(),
+    resume if *resume != ResumeOrder::default(),
 });
 
 #[cfg(test)]
@@ -166,6 +167,7 @@ mod tests {
             resources: Resources::default(),
             devices: Devices::default(),
             checkpoint: None,
+            resume: Default::default(),
             gang: None,
             body: ContentId([0; 32]),
             on_disconnect: OnDisconnect::Continue,

@@ -8,6 +8,7 @@ fn assignment(number: u64, on_disconnect: OnDisconnect) -> Box<Assignment> {
     Box::new(Assignment {
         devices: tidegate_scheduler::gpus::Devices::default(),
         checkpoint: None,
+        resume: Default::default(),
         gang: None,
         fence: Fence(number),
         slot: Slot { run: RunId(1), element: 0 },

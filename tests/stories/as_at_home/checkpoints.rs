@@ -32,10 +32,7 @@ fn the_checkpoint_of_a_run_out_of_time_is_not_lost() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let told = run_out_of_time(&cluster, "slow", &[], &["0"])?;
-    assert!(
-        told.contains("limits.timeout") && told.contains("`tidegate run set slow timeout=TIME`"),
-        "{told}"
-    );
+    assert!(told.contains("limits.timeout") && told.contains("`tidegate run set slow time=TIME`"), "{told}");
 
     let all = cluster.tidegate(["run", "download", "slow", "--all"])?.succeeded()?;
     assert!(all.stderr.contains("`tidegate run download slow --checkpoint`"), "{all}");
@@ -57,8 +54,7 @@ fn the_checkpoint_of_a_run_out_of_time_is_not_lost() -> Result<()> {
     cluster.tidegate(["run", "retry", "slow"])?.succeeded()?;
     assert_eq!(cluster.wait_for_end_of("slow")?, "Completed");
     assert_eq!(cluster.tidegate(["run", "logs", "slow"])?.stdout.trim_end(), CONTINUED);
-    let none = cluster.tidegate(["run", "download", "slow", "--checkpoint"])?.ended_with(2)?;
-    assert!(none.stderr.contains("has no checkpoint"), "{none}");
+    cluster.tidegate(["run", "download", "slow", "--checkpoint"])?.succeeded()?;
 
     run_out_of_time(&cluster, "two", &["--count", "2"], &["0", "1"])?;
     let more = ["--name", "more", "--set", "limits.timeout=0", "--wait"];

@@ -27,8 +27,16 @@ fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
         nodes: 0,
     };
     let (keys, state) = (b"keys".to_vec(), format!("state at {entry}").into_bytes());
-    let source =
-        BackupSource { subject, keys, state, history, store: store.clone(), blobs, lost: Vec::new() };
+    let source = BackupSource {
+        subject,
+        keys,
+        state,
+        history,
+        store: store.clone(),
+        blobs,
+        lost: Vec::new(),
+        kept: store.keep_for_backup(),
+    };
     source.send(&BackupReceiver::open(folder)?.present(), &mut bytes)?;
     Ok(bytes)
 }

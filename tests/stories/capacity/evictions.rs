@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use tidegate_tests::{TestCluster, wait};
 
-const POOL: &str =
+pub(super) const POOL: &str =
     "{name: cheap, type: amlcompute, size: Standard_D2s_v3, tier: low_priority, max_instances: 2}";
 
 /// The training program from the examples. Attempts before the last one pause after each epoch, so that there is time
@@ -28,7 +28,7 @@ fn training(cluster: &TestCluster, attempts: u32) -> Result<String> {
 }
 
 /// The folder of a node, below that of its pool.
-fn node_folder(cluster: &TestCluster, node: &str) -> Result<PathBuf> {
+pub(super) fn node_folder(cluster: &TestCluster, node: &str) -> Result<PathBuf> {
     let number = node.trim_start_matches(|c: char| !c.is_ascii_digit());
     let pools = fs::read_dir(cluster.data().join("nodes"))?;
     let mut folders = pools.flatten().map(|pool| pool.path().join(number));

@@ -12,7 +12,7 @@ use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_scheduler::{Core, Refusal};
+use tidegate_scheduler::{Core, Refusal, version};
 use tidegate_spec::{
     CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobOutput, MountMode, MountRequest,
     OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
@@ -29,7 +29,7 @@ pub(crate) fn may_have_data(job: &Value) -> bool {
     let is_address = |path: &Value| path.as_str().and_then(DataAddress::parse).is_some();
     entries("inputs").any(|(_, input)| is_address(&input["path"]) || input["mode"] == "direct")
         || entries("outputs").any(|(_, output)| output.get("path").or(output.get("name")).is_some())
-        || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts")
+        || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts" || key == "checkpoint_store")
         || entries("properties")
             .any(|(key, _)| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
 }
@@ -95,6 +95,10 @@ pub(crate) async fn pin(
             .and_then(|wanted| mount(admission, &pinner.places, &wanted))
             .map_err(at(format!("tidegate.mounts.{name}")))?;
         pinner.remote.mounts.insert(name.clone(), mount);
+    }
+    if let Some(address) = &job.tidegate.checkpoint_store {
+        let found = checkpoint_store(admission, &pinner.places, address).await;
+        pinner.remote.checkpoints = Some(found.map_err(at("tidegate.checkpoint_store".to_owned()))?);
     }
     if pinner.remote.paths().next().is_some() {
         admission.check_secrets(&pinner.places.workspace, pinner.remote.secrets()).await?;
@@ -359,12 +363,47 @@ fn mount(
     Ok(RemoteMount { source, is_writable: wanted.mode == MountMode::RwMount })
 }
 
-/// The name and the mounts of a pool, if it has any.
-type PoolMounts = Arc<OnceCell<Option<(String, Map<String, Value>)>>>;
+/// The place for checkpoints at an address. Agents copy to it, so it cannot be a store that is only mounted.
+async fn checkpoint_store(
+    admission: &Admission,
+    places: &DataPlaces,
+    address: &str,
+) -> Result<RemotePath, AdmissionError> {
+    if admission.controller.read(|core| core.state().version()).await? < version::LASTING_CHECKPOINTS {
+        return Err(wrong("checkpoints can go to a datastore once all controllers are upgraded"));
+    }
+    if address.contains("${{") {
+        return Err(wrong("each run gets a directory of its own below this path; remove the expression"));
+    }
+    match places.place(address, true)? {
+        DataPlace::Remote(path)
+            if path.store.needs_rclone() || matches!(path.store, RemoteStore::Folder { .. }) =>
+        {
+            Ok(*path)
+        }
+        DataPlace::Remote(_) => Err(wrong(
+            "checkpoints cannot be copied to this kind of store; use a bucket, SFTP, or a directory that all nodes have mounted",
+        )),
+        DataPlace::Own(_) => Err(wrong(format!(
+            "{OWN_DATASTORE} is on the controllers, where checkpoints go by default; name another datastore, or remove the key"
+        ))),
+    }
+}
+
+/// What a pool adds to the data of its runs.
+#[derive(Clone)]
+pub(crate) struct PoolData {
+    pool: String,
+    mounts: Map<String, Value>,
+    checkpoints: Option<String>,
+}
+
+/// `None` for a pool that adds nothing.
+type PoolMounts = Arc<OnceCell<Option<PoolData>>>;
 /// By the workspace and the pool that a job names. So a batch asks the core once, and not for each run.
 pub(crate) type KnownPoolMounts = Mutex<HashMap<(String, Option<String>), PoolMounts>>;
 
-/// Adds the mounts of the run's pool to its body. One of the job with the same name takes its place.
+/// Adds the mounts and the checkpoint store of the run's pool to its body. Those of the job take precedence.
 pub(crate) async fn add_pool_mounts(
     admission: &Admission,
     known: &KnownPoolMounts,
@@ -384,17 +423,26 @@ pub(crate) async fn add_pool_mounts(
         let (state, workspace) = (core.state(), core.state().workspace(&of)?);
         let (id, pool) =
             pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
-        let mounts = ProviderSettings::of(state, id).ok()?.mounts();
-        (!mounts.is_empty()).then(|| (pool.settings.name.clone(), mounts))
+        let settings = ProviderSettings::of(state, id).ok()?;
+        let checkpoints = settings.checkpoint_store();
+        let data = PoolData { pool: pool.settings.name.clone(), mounts: settings.mounts(), checkpoints };
+        (!data.mounts.is_empty() || data.checkpoints.is_some()).then_some(data)
     };
-    let Some((pool, wanted)) = once.get_or_try_init(|| admission.controller.read(find)).await?.clone() else {
+    let Some(PoolData { pool, mounts, checkpoints }) =
+        once.get_or_try_init(|| admission.controller.read(find)).await?.clone()
+    else {
         return Ok(());
     };
     let places = admission.data_places(&submit.workspace).await?;
     let mut job = CommandJob::from_json_bytes(&submit.body).map_err(AdmissionError::internal)?;
     let remote = job.tidegate.data.get_or_insert_default();
     remote.allowed = places.allowed.clone();
-    for (name, wanted) in wanted {
+    if let Some(address) = checkpoints.filter(|_| remote.checkpoints.is_none()) {
+        let in_pool =
+            |error| wrong(format!("the `checkpoint_store` of pool {pool}: {error}")).at("job.compute");
+        remote.checkpoints = Some(checkpoint_store(admission, &places, &address).await.map_err(in_pool)?);
+    }
+    for (name, wanted) in mounts {
         if !remote.mounts.contains_key(&name) {
             let wanted = &serde_json::from_value(wanted).map_err(AdmissionError::internal)?;
             let in_pool =
@@ -416,8 +464,12 @@ impl Admission {
         Ok(crate::try_out::try_out(&state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))?)
     }
 
-    /// Refuses a mount with which the pool would refuse every run.
+    /// Refuses a mount or a checkpoint store with which the pool would refuse every run.
     pub async fn check_pool_mounts(&self, workspace: &str, pool: &PoolSpec) -> Result<(), AdmissionError> {
+        if let Some(address) = pool.checkpoint_store() {
+            let found = checkpoint_store(self, &self.data_places(workspace).await?, address).await;
+            found.map_err(|error| error.at("tidegate.checkpoint_store"))?;
+        }
         for (name, wanted) in pool.mounts() {
             let found = mount(self, &self.data_places(workspace).await?, wanted);
             found.map_err(|error| error.at(format!("tidegate.mounts.{name}")))?;

@@ -196,6 +196,17 @@ impl Client {
 
     /// Queues one element again, or all that have failed or were cancelled.
     pub fn retry_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
-        self.post(&format!("/runs/{}/retry", segment(name)), &of_element(element), &json!({}))
+        self.retry_run_from(name, element, None)
+    }
+
+    /// The same, from the checkpoint `latest`, `previous` or `none`.
+    pub fn retry_run_from(
+        &self,
+        name: &str,
+        element: Option<u32>,
+        checkpoint: Option<&str>,
+    ) -> Result<Touched, ClientError> {
+        let query = [of_element(element), present([("checkpoint", checkpoint.map(str::to_owned))])].concat();
+        self.post(&format!("/runs/{}/retry", segment(name)), &query, &json!({}))
     }
 }

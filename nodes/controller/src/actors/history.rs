@@ -1,6 +1,7 @@
 //! The actor that writes run history, on its own thread. Events that wait together share one transaction.
 
 use super::pending_events::PendingEvents;
+use crate::blobs::replaced_checkpoints::{self, ReplacedCheckpoint};
 use crate::controller::IncompleteHistory;
 use crate::messages::{CopyHistory, FlushHistory, PinHistory, RecordEvent, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::event::Event;
 use tidegate_store::RunHistory;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 /// How often blobs without a run are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
@@ -44,6 +46,8 @@ pub(crate) struct HistoryActor {
     copying: bool,
     /// Whether the disk is full. Events wait until it has space, and new runs are refused meanwhile.
     disk_full: bool,
+    /// Leads to the task that frees checkpoints, once the actor has started.
+    replaced: Option<UnboundedSender<ReplacedCheckpoint>>,
 }
 
 impl HistoryActor {
@@ -61,6 +65,7 @@ impl HistoryActor {
             pending: PendingEvents::default(),
             copying: false,
             disk_full: false,
+            replaced: None,
         }
     }
 
@@ -90,8 +95,13 @@ impl HistoryActor {
         if self.pending.events().is_empty() || self.copying {
             return;
         }
-        match self.history.apply(self.pending.events()) {
-            Ok(()) => {
+        let replaced = replaced_checkpoints::replaced_by(self.pending.events(), &self.history);
+        match replaced.and_then(|replaced| self.history.apply(self.pending.events()).map(|()| replaced)) {
+            Ok(replaced) => {
+                if let Some(freeing) = &self.replaced {
+                    // Without that task the sweep frees them.
+                    let _has_ended = replaced.into_iter().try_for_each(|checkpoint| freeing.send(checkpoint));
+                }
                 self.pending.clear();
                 if std::mem::take(&mut self.disk_full) {
                     tracing::info!("run history is written again");
@@ -145,6 +155,11 @@ impl Actor for HistoryActor {
 
     fn started(&mut self, ctx: &mut Context<HistoryActor>) {
         ctx.set_mailbox_capacity(1 << 16);
+        let (replaced, arriving) = unbounded_channel();
+        self.replaced = Some(replaced);
+        ctx.spawn(
+            replaced_checkpoints::free(arriving, self.history.clone(), self.blobs.clone()).into_actor(self),
+        );
         ctx.run_interval(RETRY_EVERY, |actor, ctx| {
             if actor.disk_full || !actor.pending.is_settled() {
                 actor.retry(ctx);

@@ -8,16 +8,18 @@ use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler,
 use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_scheduler::Input;
-use tidegate_scheduler::ids::{ContentId, NodeId};
+use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
 use tidegate_scheduler::job::AttemptSettings;
-use tidegate_scheduler::message::{End, FromWorker, Report, ToWorker};
+use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, ToWorker};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::CommandJob;
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
-use tidegate_wire::node::{ATTEMPT_SETTINGS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, ToNode};
+use tidegate_wire::node::{
+    ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, ToNode,
+};
 use tokio::sync::oneshot;
 
 /// The most job specifications that a link remembers as sent. Beyond, it forgets all and sends them again.
@@ -108,6 +110,14 @@ impl Handler<SendToNode> for NodeLinkActor {
                 _ => {}
             }
         }
+        if let ToWorker::Start(assignment) = &mut message
+            && self.link.protocol() < CHECKPOINTS_PROTOCOL
+        {
+            if !assignment.resume.from.is_latest() {
+                return self.end_for_age(assignment.fence, "the choice of a checkpoint");
+            }
+            assignment.resume = ResumeOrder::default();
+        }
         if let ToWorker::Start(assignment) = &message
             && !self.sent.contains(&assignment.body)
         {
@@ -125,15 +135,23 @@ impl Handler<SendToNode> for NodeLinkActor {
 impl NodeLinkActor {
     /// Ends an attempt whose datastores the agent does not know. It would call the job invalid, and no other node would get it.
     fn is_too_old(&self, message: &ToWorker, spec: &[u8]) -> bool {
-        let has_data = || CommandJob::from_json_bytes(spec).is_ok_and(|job| job.tidegate.data.is_some());
         let ToWorker::Start(assignment) = message else { return false };
-        if self.link.protocol() >= DATASTORES_PROTOCOL || !has_data() {
+        if self.link.protocol() >= CHECKPOINTS_PROTOCOL {
             return false;
         }
-        let reason =
-            format!("the agent of {} is too old for datastores and mounts; upgrade its machine", self.node);
+        let unknown = match CommandJob::from_json_bytes(spec).ok().and_then(|job| job.tidegate.data) {
+            Some(_) if self.link.protocol() < DATASTORES_PROTOCOL => "datastores and mounts",
+            Some(data) if data.checkpoints.is_some() => "checkpoints in a datastore",
+            _ => return false,
+        };
+        self.end_for_age(assignment.fence, unknown);
+        true
+    }
+
+    fn end_for_age(&self, fence: Fence, unknown: &str) {
+        let reason = format!("the agent of {} is too old for {unknown}; upgrade its machine", self.node);
         let report = Report {
-            fence: assignment.fence,
+            fence,
             end: End::System { reason },
             started: WallMicros(0),
             ended: crate::clock::wall(),
@@ -145,7 +163,6 @@ impl NodeLinkActor {
         self.handles
             .core
             .input(Input::Worker { node: self.node, message: FromWorker::Ended(Box::new(report)) });
-        true
     }
 
     fn send_spec(&mut self, id: ContentId, bytes: &[u8], ctx: &mut Context<NodeLinkActor>) {

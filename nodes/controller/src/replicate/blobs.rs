@@ -105,6 +105,11 @@ impl ReplicatedBlobs {
         self.local.check_disk_space_for(needed).err().map(|error| error.to_string())
     }
 
+    /// Notes that blobs were removed, so that they are spread again if they come back.
+    pub(crate) fn forget(&self, digests: &[Digest]) {
+        self.majorities.forget(digests);
+    }
+
     /// Stores blobs, and returns their digests in the same order once a majority has them.
     pub async fn put_many(&self, blobs: Vec<Vec<u8>>) -> Result<Vec<Digest>, BlobError> {
         let local = self.local.clone();

@@ -31,6 +31,13 @@ impl MajorityCache {
         digests.iter().filter(|digest| !known(digest)).copied().collect()
     }
 
+    pub(crate) fn forget(&self, digests: &[Digest]) {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for digest in digests {
+            cached.seen.remove(digest);
+        }
+    }
+
     /// Adds blobs that a majority of these voters has.
     pub(crate) fn add(&self, voters: Vec<u64>, digests: &[Digest], now: Instant) {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);

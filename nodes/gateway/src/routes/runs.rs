@@ -3,6 +3,7 @@
 pub(crate) mod artifacts;
 pub(crate) mod batch;
 pub(crate) mod change;
+pub(crate) mod checkpoints;
 pub(crate) mod control;
 pub(crate) mod dry_run;
 pub(crate) mod element_summary;

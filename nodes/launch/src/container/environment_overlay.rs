@@ -8,7 +8,7 @@ use std::{
 };
 
 use rustix::{
-    mount::{MountPropagationFlags, OpenTreeFlags, mount_change},
+    mount::{MountFlags, MountPropagationFlags, OpenTreeFlags, mount, mount_change},
     process::{geteuid, parent_process_death_signal, set_parent_process_death_signal},
     thread::{UnshareFlags, unshare_unsafe},
 };
@@ -17,7 +17,7 @@ use super::{
     host_part::{HostPart, attach_mount, open_mount},
     launcher::{RefusedStep, doing},
     layers,
-    plan::ContainerPlan,
+    plan::{CheckpointMount, ContainerPlan},
 };
 
 /// Whether runs without an image can have an overlay. Tries one in a new folder `scratch`, which the caller deletes.
@@ -36,10 +36,14 @@ pub fn can_overlay(scratch: &Path) -> bool {
     geteuid().is_root() && std::thread::scope(|scope| matches!(scope.spawn(attempt).join(), Ok(Ok(()))))
 }
 
-/// Moves this process onto the overlay of a run without an image.
+/// Moves this process onto the mounts of a run without an image.
 pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
-    unshare_mounts().map_err(doing("make a file system for the run alone"))?;
+    let unshared = if geteuid().is_root() { unshare_mounts() } else { layers::make_namespaces() };
+    unshared.map_err(doing("make a file system for the run alone"))?;
+    if let Some(checkpoint) = &plan.checkpoint {
+        mount_checkpoint(checkpoint).map_err(doing("mount the checkpoint directory"))?;
+    }
     if let Some(environment) = &plan.environment {
         let attach = |both: PathBuf| attach_mount(&open_mount(&both, OpenTreeFlags::empty())?, environment);
         lay(plan, environment).and_then(attach).map_err(doing("make a writable layer on the environment"))?;
@@ -50,6 +54,13 @@ pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     // A process that changes its user loses it.
     set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
     std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
+}
+
+/// Covers the directory above the path too. Another attempt may have the path on the host, and would take a mount with it.
+fn mount_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io::Result<()> {
+    let part = HostPart::open(directory, path)?;
+    mount("tmpfs", path.parent().unwrap_or(path), "tmpfs", MountFlags::empty(), Some(c"mode=755,size=1m"))?;
+    part.attach()
 }
 
 /// The environment with its layer, for a container.

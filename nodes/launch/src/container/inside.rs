@@ -60,12 +60,16 @@ impl Container {
         let has_image = root.join(own_program::PROGRAM_FOLDER.trim_start_matches('/')).is_dir();
         let mounts = |process: &str| fs::read_link(format!("{process}/ns/mnt")).ok();
         let has_own_mounts = mounts(&place).is_some_and(|own| Some(own) != mounts("/proc/self"));
-        if !(has_image || has_own_mounts && rustix::process::geteuid().is_root()) {
+        if !(has_image || has_own_mounts) {
             return Ok(None);
         }
         let open = |name: &str| File::open(format!("{place}/{name}")).map(OwnedFd::from);
         let users = |process: &str| fs::metadata(format!("{process}/ns/user")).map(|found| found.ino());
         let has_own_users = users(&place)? != users("/proc/self")?;
+        // An ordinary user can enter only the mounts of a user namespace of their own.
+        if !(has_image || has_own_users || rustix::process::geteuid().is_root()) {
+            return Ok(None);
+        }
         Ok(Some(Self {
             users: has_own_users.then(|| open("ns/user")).transpose()?,
             mounts: open("ns/mnt")?,

@@ -108,6 +108,9 @@ fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     if let Some(link) = &plan.temporary {
         parts.push(HostPart::open(link, link)?);
     }
+    if let Some(checkpoint) = &plan.checkpoint {
+        parts.push(HostPart::open(&checkpoint.directory, &checkpoint.path)?);
+    }
     for folder in &plan.read_only {
         parts.push(HostPart::open(folder, folder)?.read_only()?);
     }

@@ -57,6 +57,15 @@ pub struct ContainerPlan {
     /// The host's short path to the run's temporary folder. The command finds the folder at that path.
     #[serde(default)]
     pub temporary: Option<PathBuf>,
+    #[serde(default)]
+    pub checkpoint: Option<CheckpointMount>,
+}
+
+/// Shows an attempt's own checkpoint directory at the path that all attempts of its run use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointMount {
+    pub directory: PathBuf,
+    pub path: PathBuf,
 }
 
 /// The places of a container's files in an attempt's folder.

@@ -75,6 +75,7 @@ impl TestImage {
             image_user: None,
             driver: None,
             temporary: None,
+            checkpoint: None,
         }
     }
 

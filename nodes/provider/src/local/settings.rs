@@ -58,6 +58,9 @@ pub struct LocalSettings {
     /// What is mounted for each run, by name. Admission reads it.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
+    /// Where runs keep their checkpoints. Admission reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_store: Option<String>,
 }
 
 /// 30 seconds, as in Azure.
@@ -90,6 +93,7 @@ impl Default for LocalSettings {
             containers: None,
             setup: None,
             mounts: serde_json::Map::new(),
+            checkpoint_store: None,
         }
     }
 }
@@ -203,7 +207,10 @@ mod tests {
                 .contains("unknown field `boot_dely_s`, expected one of")
         );
         assert!(refused(r#"{"kind":"cloud"}"#).contains("unknown variant `cloud`, expected `local`"));
-        let keys = format!("expected one of `{}`, `mounts` at", LocalSettings::KEYS.join("`, `"));
+        let keys = format!(
+            "expected one of `{}`, `mounts`, `checkpoint_store` at",
+            LocalSettings::KEYS.join("`, `")
+        );
         assert!(refused(r#"{"x":1}"#).contains(&keys));
         assert!(refused("{}").contains("missing field `kind`"));
         assert!(refused("x").contains("expected value"));

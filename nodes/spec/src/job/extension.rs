@@ -96,6 +96,9 @@ pub struct TidegateSettings {
     /// What is mounted while the command runs, by name.
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     pub mounts: IndexMap<String, MountRequest>,
+    /// A directory in a datastore that keeps the run's checkpoints in place of the controllers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint_store: Option<String>,
     /// Seconds for which a datastore may be silent while files move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_timeout: Option<u64>,
@@ -144,6 +147,7 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "code_times",
         "mounts",
         "data_timeout",
+        "checkpoint_store",
     ],
     read_only: &["data"],
 };
@@ -185,6 +189,7 @@ impl TidegateSettings {
             checkpoints: fields.read("checkpoints", checkpoints)?.unwrap_or_default(),
             code_times: fields.read("code_times", |field| address(field, "blob:"))?,
             mounts: fields.read("mounts", read_mounts)?.unwrap_or_default(),
+            checkpoint_store: fields.text("checkpoint_store")?,
             data_timeout: fields.read("data_timeout", |field| field.duration(1))?,
             data: fields.read("data", RemoteData::read)?,
         })

@@ -21,6 +21,9 @@ pub struct RemoteData {
     /// Those of the pool, and those of the job.
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     pub mounts: IndexMap<String, RemoteMount>,
+    /// Where the files of checkpoints are kept, in a directory for each run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoints: Option<RemotePath>,
     pub allowed: AllowedPlaces,
 }
 
@@ -130,10 +133,10 @@ impl RemoteData {
         serde_json::from_value(field.node.to_json()).map_err(|error| field.contradiction(error.to_string()))
     }
 
-    /// The inputs, the outputs and the mounts.
+    /// The inputs, the outputs, the mounts and the place of checkpoints.
     pub fn paths(&self) -> impl Iterator<Item = &RemotePath> {
         let mounts = self.mounts.values().map(|mount| &mount.source);
-        self.inputs.values().chain(self.outputs.values()).chain(mounts)
+        self.inputs.values().chain(self.outputs.values()).chain(mounts).chain(&self.checkpoints)
     }
 
     /// The names of the secrets of all stores.
@@ -168,6 +171,14 @@ impl RemoteStore {
 }
 
 impl RemotePath {
+    /// What is at a relative path in this directory.
+    #[must_use]
+    pub fn join(&self, below: &str) -> RemotePath {
+        let join = |above: &str| format!("{}/{below}", above.trim_end_matches('/'));
+        let path = join(&self.path).trim_start_matches('/').to_owned();
+        RemotePath { address: join(&self.address), store: self.store.clone(), path, listing: None }
+    }
+
     /// The address that other tools understand, for the mode `direct`.
     pub fn url(&self) -> String {
         let root = match &self.store {

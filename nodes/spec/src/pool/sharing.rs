@@ -11,7 +11,7 @@ use crate::job::{MountRequest, read_mounts};
 use crate::nearest::nearest;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 9] = [
+pub const POOL_SETTINGS: [&str; 10] = [
     "provider",
     "team",
     "order",
@@ -20,6 +20,7 @@ pub const POOL_SETTINGS: [&str; 9] = [
     "min_run_time",
     "headroom",
     "fallbacks",
+    "checkpoint_store",
     "mounts",
 ];
 
@@ -42,6 +43,7 @@ pub(crate) struct PoolSharing {
     pub(crate) order: QueueOrder,
     pub(crate) policy: PoolPolicy,
     pub(crate) mounts: IndexMap<String, MountRequest>,
+    pub(crate) checkpoint_store: Option<String>,
 }
 
 impl PoolSharing {
@@ -65,6 +67,7 @@ impl PoolSharing {
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = pools(&value)?,
+                "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
                 "mounts" => sharing.mounts = read_mounts(&value)?,
                 _ => {}
             }

@@ -20,6 +20,8 @@ pub struct BackupSource {
     pub blobs: Vec<BlobInfo>,
     /// The blobs that are referred to, and that no controller has.
     pub lost: Vec<Digest>,
+    /// From [`BlobStore::keep_for_backup`].
+    pub kept: std::sync::Arc<()>,
 }
 
 struct BackupStream<'a, W> {

@@ -1,13 +1,13 @@
 //! Stores large blobs in one file each.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Condvar, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::error::check_room;
 use super::writer::TOUCH_AFTER;
@@ -27,9 +27,16 @@ pub(super) struct BlobFiles {
     released: Condvar,
     /// The first bytes of digests whose subfolder is known to be durable.
     subfolders: Mutex<HashSet<u8>>,
+    /// When somebody last learned that a blob is stored already, and so did not send it.
+    wanted: Mutex<HashMap<Digest, Instant>>,
+    /// A clone exists for each backup that is being sent.
+    pub(super) backups: Arc<()>,
     pub(super) blobs: AtomicU64,
     pub(super) bytes: AtomicU64,
 }
+
+/// How long it may take from finding a blob in the store to referring to it.
+const WANTED_FOR: Duration = Duration::from_secs(3600);
 
 /// The free space is checked again after this many bytes of a stream.
 const CHECK_ROOM_EVERY: u64 = 16 << 20;
@@ -46,6 +53,8 @@ impl BlobFiles {
             claimed: Mutex::default(),
             released: Condvar::new(),
             subfolders: Mutex::default(),
+            wanted: Mutex::default(),
+            backups: Arc::default(),
             blobs: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
         };
@@ -134,6 +143,7 @@ impl BlobFiles {
         if length.is_some_and(|length| length != metadata.len()) {
             return Ok(false);
         }
+        self.note_wanted(*digest);
         if age(&metadata) > TOUCH_AFTER {
             let file = File::open(&place).map_err(|e| StoreError::io("open", &place, e))?;
             file.set_times(fs::FileTimes::new().set_modified(SystemTime::now()))
@@ -142,9 +152,36 @@ impl BlobFiles {
         Ok(true)
     }
 
+    fn note_wanted(&self, digest: Digest) {
+        let mut wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        if wanted.len() == wanted.capacity() {
+            wanted.retain(|_, since| since.elapsed() < WANTED_FOR);
+        }
+        wanted.insert(digest, Instant::now());
+    }
+
+    pub(super) fn is_wanted(&self, digest: &Digest) -> bool {
+        let wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::strong_count(&self.backups) > 1
+            || wanted.get(digest).is_some_and(|since| since.elapsed() < WANTED_FOR)
+    }
+
+    /// Returns whether the blob is gone.
+    pub(super) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
+        let _claim = self.claim(*digest);
+        if self.is_wanted(digest) {
+            return Ok(false);
+        }
+        self.remove_claimed(digest, Duration::ZERO).map(|_| true)
+    }
+
     /// Removes the blob unless it was stored again within `untouched_for`. Returns the size of a removed blob.
     pub(super) fn remove(&self, digest: &Digest, untouched_for: Duration) -> Result<Option<u64>, StoreError> {
         let _claim = self.claim(*digest);
+        self.remove_claimed(digest, untouched_for)
+    }
+
+    fn remove_claimed(&self, digest: &Digest, untouched_for: Duration) -> Result<Option<u64>, StoreError> {
         let place = self.place(digest);
         let Some(metadata) = self.metadata(&place)? else {
             return Ok(None);

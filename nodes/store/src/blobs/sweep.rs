@@ -133,6 +133,21 @@ impl BlobStore {
         Ok(removed)
     }
 
+    /// Whether somebody may be about to refer to a large blob, or a backup may be about to send it.
+    pub(crate) fn is_wanted(&self, digest: &Digest) -> bool {
+        self.inner.files.is_wanted(digest)
+    }
+
+    /// Removes a large blob, however young it is. Returns whether it is gone.
+    pub(crate) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
+        self.inner.files.remove_unless_wanted(digest)
+    }
+
+    /// Only sweeps remove blobs until the result is dropped.
+    pub fn keep_for_backup(&self) -> std::sync::Arc<()> {
+        self.inner.files.backups.clone()
+    }
+
     /// Removes all blobs for which `keep` is false, except those that were stored within `untouched_for`.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The newest checkpoint of each element, until the element completes.
+//! The newest checkpoint of each element.
 
 use rusqlite::OptionalExtension;
 use tidegate_scheduler::ids::{RunId, Slot};
@@ -21,28 +21,26 @@ const NOT_COMPLETED: &str = "NOT EXISTS (SELECT 1 FROM elements e
     WHERE e.run = c.run AND e.element = c.element AND e.ending = 'Completed')";
 
 impl RunHistory {
-    /// The newest checkpoint of an element that has not completed.
+    /// The newest checkpoint of an element.
     ///
     /// # Errors
     /// When the database cannot be read.
     pub fn checkpoint(&self, slot: Slot) -> Result<Option<CheckpointRow>, HistoryError> {
-        let query = format!(
-            "SELECT wall, content FROM checkpoints c WHERE run = ?1 AND element = ?2 AND {NOT_COMPLETED}"
-        );
+        let query = "SELECT wall, content FROM checkpoints WHERE run = ?1 AND element = ?2";
         Ok(self.inner.readers.read(|db| {
             let row = |row: &rusqlite::Row<'_>| {
                 Ok(CheckpointRow { wall: WallMicros(row.get(0)?), tree: Digest::from_bytes(row.get(1)?) })
             };
-            db.prepare_cached(&query)?.query_row((slot.run.0, slot.element), row).optional()
+            db.prepare_cached(query)?.query_row((slot.run.0, slot.element), row).optional()
         })?)
     }
 
-    /// The checkpoints of all elements of a run that have not completed.
-    pub(super) fn checkpoints(&self, run: RunId) -> Result<Vec<Digest>, HistoryError> {
-        let query = format!("SELECT content FROM checkpoints c WHERE run = ?1 AND {NOT_COMPLETED}");
+    /// The checkpoints of the elements of a run.
+    pub(super) fn checkpoints(&self, run: RunId, with_completed: bool) -> Result<Vec<Digest>, HistoryError> {
+        let query = format!("SELECT content FROM checkpoints c WHERE run = ?1 AND (?2 OR {NOT_COMPLETED})");
         Ok(self.inner.readers.read(|db| {
             let content = |row: &rusqlite::Row<'_>| Ok(Digest::from_bytes(row.get(0)?));
-            db.prepare_cached(&query)?.query_map([run.0], content)?.collect()
+            db.prepare_cached(&query)?.query_map((run.0, with_completed), content)?.collect()
         })?)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::message::Report;
 
 use super::holdings::Holdings;
@@ -69,6 +70,49 @@ impl RunHistory {
             Some(error) => Err(error),
             None => Ok(self.inner.blobs.sweep(untouched_for, |digest| found.digests.contains(digest))?),
         }
+    }
+
+    /// The large files of these checkpoints, as far as they are stored here.
+    ///
+    /// # Errors
+    /// When the blob store cannot be read.
+    pub fn large_files_of(&self, checkpoints: &[Digest]) -> Result<HashSet<Digest>, HistoryError> {
+        let (blobs, mut files) = (&self.inner.blobs, HashSet::new());
+        for digest in checkpoints {
+            // What this controller lacks, or cannot read, is left to the sweep.
+            let tree =
+                blobs.get(digest)?.and_then(|bytes| FolderTree::decode(&bytes).ok()).unwrap_or_default();
+            files.extend(
+                tree.contents().into_iter().chain([*digest]).filter(|file| blobs.file_of(file).is_some()),
+            );
+        }
+        Ok(files)
+    }
+
+    /// Removes those of the `candidates` that nothing refers to, without the delay of a sweep, and returns them. Those that somebody
+    /// may be about to refer to stay in `candidates`.
+    ///
+    /// # Errors
+    /// As [`sweep_blobs`](Self::sweep_blobs).
+    pub fn free_blobs(&self, candidates: &mut HashSet<Digest>) -> Result<Vec<Digest>, HistoryError> {
+        let blobs = &self.inner.blobs;
+        if candidates.iter().all(|digest| blobs.is_wanted(digest)) {
+            return Ok(Vec::new());
+        }
+        self.writer().check_gap()?;
+        let found = self.find_referenced()?;
+        if let Some(error) = found.unreadable {
+            return Err(error);
+        }
+        candidates.retain(|digest| !found.digests.contains(digest));
+        let mut freed = Vec::new();
+        for digest in candidates.clone() {
+            if blobs.remove_unless_wanted(&digest)? {
+                candidates.remove(&digest);
+                freed.push(digest);
+            }
+        }
+        Ok(freed)
     }
 
     /// All blobs that runs of this history refer to and that are not stored here. After a copy they are fetched from other
@@ -151,8 +195,12 @@ impl ReferencedBlobs<'_> {
                 .query_map([run.0], rows::attempt)?
                 .collect::<rusqlite::Result<Vec<_>>>()
         })?;
-        // A retry of the run continues from its checkpoints, so they do not expire with the outputs.
-        self.history.checkpoints(run)?.into_iter().for_each(|tree| self.tree(tree, true));
+        // The checkpoint of a completed element expires with its outputs. A retry needs the others, and all those of a gang.
+        let may_restart_gang = row.submit.scheduling.gang.is_some() && row.ending != Some(Ending::Completed);
+        self.history
+            .checkpoints(run, with_outputs || may_restart_gang)?
+            .into_iter()
+            .for_each(|tree| self.tree(tree, true));
         let reports = attempts.into_iter().filter_map(|attempt| attempt.report);
         reports.for_each(|report| self.report(&report, with_outputs));
         Ok(())

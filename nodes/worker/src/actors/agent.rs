@@ -327,7 +327,10 @@ impl Handler<AgentEvent> for AgentActor {
 impl AgentActor {
     fn on_controller(&mut self, now: Moment, link: LinkId, message: ToNode, ctx: &mut Context<AgentActor>) {
         match message {
-            ToNode::Say(message) => self.attempts.on_controller(now, link, message),
+            ToNode::Say(message) => {
+                self.preparer.checkpoints.on_controller(&message);
+                self.attempts.on_controller(now, link, message);
+            }
             ToNode::Controllers { addresses } => self.link.do_send(UseControllers(addresses)),
             // The digest proves the content, whichever controller sends it.
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),

@@ -23,9 +23,10 @@ use super::{
 };
 use crate::{
     attempts::{Finish, PreparationFailure, Prepared},
+    checkpoint,
     contract::Notice,
     data,
-    finish::{self, CollectedResults, Effort, FinishedReport, LastCheckpoint},
+    finish::{self, CollectedResults, Effort, FinishedReport},
     folder::read_report,
     health::{CheckOccasion, OperatorCheck},
     prepare::Preparer,
@@ -84,6 +85,14 @@ impl AgentActor {
 
     /// Begins to watch attempts that run now. It is called once a tick, so most short runs are never watched.
     pub(super) fn watch_running(&mut self, agent: &Addr<AgentActor>) {
+        for (assignment, ..) in self.attempts.commands() {
+            if !self.watched.contains_key(&assignment.fence) {
+                // Not on another thread, where it could come after the end of the attempt.
+                self.preparer
+                    .checkpoint_paths()
+                    .link_back(assignment, &self.preparer.node.attempt(assignment.fence));
+            }
+        }
         for fence in self.attempts.running() {
             self.watched.entry(fence).or_insert_with(|| {
                 let (keep, over) = oneshot::channel();
@@ -125,12 +134,17 @@ impl AgentActor {
             finish.notes.extend(reasons);
             finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);
+            let has_checkpoint = checkpoint::take_back(&finisher.preparer, &mut finish);
             let has_logged = finisher.preparer.api.has_logged(finish.assignment.fence);
             let has_data = data::is_staged(&finisher.preparer, &finish);
-            match if has_logged || has_data { Err(finish) } else { finisher.collect(finish, Effort::Light) } {
+            match if has_logged || has_data || has_checkpoint {
+                Err(finish)
+            } else {
+                finisher.collect(finish, Effort::Light)
+            } {
                 Ok(found) => finisher.make_report(found),
                 // Large, or waits for a controller: in a task of its own, so that short runs need not wait for it.
-                Err(finish) => drop(runtime.spawn(finisher.store(finish).in_current_span())),
+                Err(finish) => drop(runtime.spawn(finisher.store(finish, has_checkpoint).in_current_span())),
             }
         });
     }
@@ -160,6 +174,7 @@ impl AgentActor {
                     tracing::warn!(%fence, %error, "cannot delete the whole folder of an attempt");
                 }
                 api.forget(*fence);
+                preparer.checkpoints.forget(*fence);
             }
             agent.do_send(AgentEvent::Removed(fences));
         });
@@ -228,10 +243,15 @@ impl AttemptFinisher {
         catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault.to_string())))
     }
 
-    async fn store(self, mut finish: Box<Finish>) {
+    async fn store(self, mut finish: Box<Finish>, has_checkpoint: bool) {
         let fence = finish.assignment.fence;
         if data::is_staged(&self.preparer, &finish) {
             data::finish(&self.preparer, &mut finish).await;
+        }
+        // Before the other results: the node may have little time left.
+        if has_checkpoint {
+            let announce = |content| self.agent.do_send(AgentEvent::Saved { fence, content });
+            checkpoint::store_last(&self.preparer, &mut finish, &announce).await;
         }
         let collect = move || {
             let collected = self.collect(finish, Effort::Full);
@@ -239,13 +259,6 @@ impl AttemptFinisher {
         };
         // `collect` catches panics.
         let Ok((mut found, finisher)) = spawn_blocking(collect).await else { return };
-        if let Some(LastCheckpoint { tree, contents, .. }) = &found.checkpoint {
-            match finisher.preparer.remote.put(contents).await {
-                Ok(()) => finisher.agent.do_send(AgentEvent::Saved { fence, content: (*tree).into() }),
-                Err(error) => found.notes.push(format!("the last checkpoint was not stored: {error}")),
-            }
-            found.checkpoint = None;
-        }
         // Before the report: once the attempt has ended, controllers take nothing from it.
         found.notes.extend(finisher.preparer.api.finish(fence).await);
         if !found.is_small() {

@@ -108,8 +108,8 @@ pub(crate) struct Finish {
     /// `None` if the attempt was not prepared.
     pub(crate) record: Option<Arc<AttemptRecord>>,
     pub(crate) ending: AttemptEnding,
-    /// Whether another attempt may continue from this one's checkpoint.
-    pub(crate) may_resume: bool,
+    /// Whether its last checkpoint is stored.
+    pub(crate) keeps_checkpoint: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<String>,
     /// What has not arrived in its datastores. Finishing the attempt finds it.
@@ -139,4 +139,7 @@ pub(crate) struct AttemptRecord {
     /// False if an earlier release prepared it: then its code cannot be told from what it has written.
     #[serde(default)]
     pub(crate) knows_code_files: bool,
+    /// What the user should know about the path of the checkpoint directory, once the command saves there.
+    #[serde(default)]
+    pub(crate) checkpoint_caveat: Option<String>,
 }

@@ -106,10 +106,10 @@ impl AgentAttempt {
         self.since = now;
     }
 
-    /// Whether another attempt may continue from this one's checkpoint. A run that is cancelled can be retried.
-    pub(super) fn can_be_resumed(&self, end: &End) -> bool {
-        let over = matches!(end, End::Succeeded | End::CannotStart { .. });
-        !over && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
+    /// Whether its last checkpoint is stored: for a later attempt, a retry, or as a result.
+    pub(super) fn keeps_checkpoint(&self, end: &End) -> bool {
+        !matches!(end, End::CannotStart { .. })
+            && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
     }
 
     /// Makes the failure of a gang's member after a thaw one of the system, which costs no retry: ranks take a freeze for a timeout.

@@ -52,12 +52,8 @@ fn a_command_that_ends_after_its_notice_counts_as_stopped() {
         stopped_for(&mut bench, 1, cause);
         let exit = Exit { ended_unix_us: ended, ..exit(1, CommandOutcome::Code(code), Cause::Natural) };
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
-        let may_resume = cause != StopCause::Canceled && ended == 300;
         let done = bench.attempts.take();
-        assert!(
-            matches!(&done[0], Action::Finish(finish) if finish.may_resume == may_resume),
-            "{cause:?} {ended}"
-        );
+        assert!(matches!(&done[0], Action::Finish(finish) if finish.keeps_checkpoint), "{cause:?} {ended}");
         assert!(text(&done[0]).starts_with(&format!("finish 1 {expected}")), "{cause:?} {ended}");
     }
 }

@@ -157,6 +157,7 @@ fn assignment(fence: u64, on_disconnect: OnDisconnect) -> Assignment {
     Assignment {
         devices: Devices::default(),
         checkpoint: None,
+        resume: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(fence), element: 0 },
@@ -177,6 +178,7 @@ fn assignment(fence: u64, on_disconnect: OnDisconnect) -> Assignment {
 fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
         knows_code_files: true,
+        checkpoint_caveat: None,
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],
         environment: "host".into(),

@@ -39,7 +39,7 @@ const WATCH: Duration = Duration::from_millis(500);
 /// How often a running attempt asks whether its secrets were replaced.
 const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
 /// The exit code of a command that has succeeded, but whose files have not arrived: `EX_IOERR`.
-const UNSENT: i32 = 74;
+pub(crate) const UNSENT: i32 = 74;
 const DIED: &str = "the process that moves the run's data has died";
 
 fn folder_of(preparer: &Preparer, fence: Fence) -> TransferFolder {
@@ -55,7 +55,12 @@ pub(crate) async fn stage(
     assignment: &Assignment,
     job: &CommandJob,
 ) -> Result<TransferStatus, End> {
-    let Some(data) = &job.tidegate.data else { return Ok(TransferStatus::default()) };
+    // The agent moves checkpoints itself.
+    let has_items =
+        |data: &&RemoteData| !(data.inputs.is_empty() && data.outputs.is_empty() && data.mounts.is_empty());
+    let Some(data) = job.tidegate.data.as_deref().filter(has_items) else {
+        return Ok(TransferStatus::default());
+    };
     let system = |error: io::Error| End::System { reason: format!("cannot prepare the run's data: {error}") };
     let (folder, attempt) =
         (folder_of(preparer, assignment.fence), preparer.node.new_attempt(assignment.fence, false));
@@ -154,7 +159,7 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
 }
 
 /// The machine's rclone, or else one from conda-forge, which the node makes as it makes any environment.
-async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
+pub(crate) async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
     let system =
         |error: &dyn std::error::Error| End::System { reason: format!("cannot get rclone: {error}") };
     let lack = match spawn_blocking(|| find_rclone(None)).await.map_err(|error| system(&error))? {

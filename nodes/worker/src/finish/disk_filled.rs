@@ -75,7 +75,7 @@ mod tests {
             assignment,
             record: None,
             ending,
-            may_resume: false,
+            keeps_checkpoint: false,
             notes: Vec::new(),
             unsent: Vec::new(),
         };

@@ -6,7 +6,7 @@ use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
 use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
-use super::{LastCheckpoint, beside, checkpoint, logs, outputs};
+use super::{beside, logs, outputs};
 use crate::{
     attempts::{Finish, Parcel},
     folder::{AttemptFolder, DiskSpace, StoredReport, WorkerFolder},
@@ -28,8 +28,6 @@ pub(crate) struct CollectedResults {
     pub(super) finish: Box<Finish>,
     pub(crate) artifacts: Artifacts,
     pub(crate) contents: UploadContents,
-    /// The last checkpoint, from which the next attempt continues. It is stored first: the node may have little time left.
-    pub(crate) checkpoint: Option<LastCheckpoint>,
     pub(crate) notes: Vec<String>,
     /// A log was too large for [`Effort::Light`].
     too_much: bool,
@@ -85,7 +83,6 @@ pub(crate) fn collect(
             ..Artifacts::default()
         },
         contents: UploadContents::default(),
-        checkpoint: None,
         notes: finish.notes.clone(),
         too_much: false,
         has_filled_disk: false,
@@ -117,10 +114,9 @@ pub(crate) fn collect(
     };
     let rest = outputs::not_empty(&folder, &mut found.notes);
     let much = has_beside || !rest.is_empty() || !record.outputs.is_empty() || found.too_much;
-    if effort == Effort::Light && (much || checkpoint::exists(&found.finish, &folder)) {
+    if effort == Effort::Light && much {
         return Err(found.finish);
     }
-    found.checkpoint = checkpoint::collect(&found.finish, &folder, &mut found.notes);
     let limit = found.finish.assignment.settings.keep_bytes;
     let beside =
         if has_beside { beside::select(&folder.work(), &code, limit, &mut found.notes) } else { Vec::new() };
@@ -202,7 +198,6 @@ pub(crate) fn without_results(finish: Box<Finish>, fault: &str) -> CollectedResu
     let mut found = CollectedResults {
         artifacts: Artifacts::default(),
         contents: UploadContents::default(),
-        checkpoint: None,
         notes: finish.notes.clone(),
         too_much: false,
         has_filled_disk: false,

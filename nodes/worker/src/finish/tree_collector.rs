@@ -17,7 +17,7 @@ use tidegate_store::{
 
 use super::logs::stream;
 use crate::{
-    contract::relative_target,
+    folder::relative_target,
     link::{ContentSource, FilePart, UploadContents},
 };
 

@@ -58,7 +58,7 @@ impl AttemptFolder {
 
 /// Makes a user the owner of a folder and of everything in it. The folder itself comes last: until then the user cannot enter it,
 /// and so cannot replace files by links to files of others.
-fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
+pub(crate) fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {

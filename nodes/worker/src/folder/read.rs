@@ -68,6 +68,7 @@ impl WorkerFolder {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        tidegate_os::closed_folders::remove_folder(&self.restoring())?;
         super::temporary::remove_dangling_links();
         let mut found = Vec::new();
         for entry in fs::read_dir(self.runs())? {

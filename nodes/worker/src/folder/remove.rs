@@ -30,7 +30,7 @@ pub(super) fn report(folder: &AttemptFolder) -> io::Result<()> {
 
 pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     let root = node.root();
-    for folder in [node.cache(), node.environments(), node.programs(), node.spare()] {
+    for folder in [node.cache(), node.environments(), node.programs(), node.spare(), node.restoring()] {
         remove_folder(&folder)?;
     }
     // The end of an attempt may be in the keeper's journal only.
@@ -56,7 +56,7 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

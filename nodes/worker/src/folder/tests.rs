@@ -16,6 +16,7 @@ pub(crate) fn assignment(fence: u64) -> Assignment {
     Assignment {
         devices: Devices::default(),
         checkpoint: None,
+        resume: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(1), element: 0 },
@@ -36,6 +37,7 @@ pub(crate) fn assignment(fence: u64) -> Assignment {
 pub(crate) fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
         knows_code_files: true,
+        checkpoint_caveat: None,
         assignment: assignment(fence),
         outputs: vec!["model".into()],
         environment: "host".into(),

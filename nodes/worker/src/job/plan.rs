@@ -100,12 +100,12 @@ impl JobPlan {
         self.code.is_none() && self.inputs.is_empty()
     }
 
-    /// The checkpoint from which an attempt continues: that of an earlier one, or else the one that the job names.
+    /// The checkpoint of another run that the job names for an attempt's element.
     pub(crate) fn checkpoint(&self, assignment: &Assignment) -> Option<Digest> {
         let named = &self.spec.tidegate.checkpoints;
         let of = |element: u32| named.get(element as usize)?.strip_prefix("tree:")?.parse().ok();
         let shared = || of(0).filter(|_| named.len() == 1 || assignment.gang.is_some());
-        assignment.checkpoint.map(Digest::from).or_else(|| of(assignment.slot.element)).or_else(shared)
+        of(assignment.slot.element).or_else(shared)
     }
 
     /// The command with its expressions expanded. `run` is the run's name, and `paths` has the path of each input.

@@ -7,7 +7,7 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
 
 use super::{JobPlan, defaults, gang, ranks};
-use crate::{data::MOUNTS, folder::AttemptFolder, gpus::NodeGpus};
+use crate::{checkpoint::CHECKPOINT_PATH, data::MOUNTS, folder::AttemptFolder, gpus::NodeGpus};
 
 /// The agent's variables that commands get. Tokens and the like stay with the agent.
 const PASSED: [&str; 7] = [
@@ -92,8 +92,12 @@ pub(crate) fn variables(
         folder.temporary()
     });
     all.set(env_vars::TMPDIR, temporary.to_string_lossy());
+    let lasting = paths.iter().find(|(key, _)| key == CHECKPOINT_PATH);
     for (name, place) in [
-        (env_vars::TIDEGATE_CHECKPOINT_DIR, folder.checkpoint()),
+        (
+            env_vars::TIDEGATE_CHECKPOINT_DIR,
+            lasting.map_or_else(|| folder.checkpoint(), |(_, path)| path.into()),
+        ),
         (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
         (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
         (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),

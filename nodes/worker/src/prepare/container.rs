@@ -12,6 +12,7 @@ use super::{
     folder::container_options,
 };
 use crate::{
+    checkpoint::CheckpointPlace,
     containers::{PreparedImage, ready_driver},
     data::TransferStatus,
     environments::ChosenEnvironment,
@@ -31,7 +32,7 @@ impl Preparer {
         mut start: StartRequest,
         folder: &AttemptFolder,
         account: Option<&UnixAccount>,
-        (job, data): (&JobPlan, &TransferStatus),
+        (job, data, checkpoint): (&JobPlan, &TransferStatus, &CheckpointPlace),
     ) -> Result<ToKeeper, FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         if let Some(account) = account {
@@ -63,6 +64,7 @@ impl Preparer {
             image_user: image.user,
             driver: ready_driver(),
             temporary: folder.temporary_link(),
+            checkpoint: checkpoint.mount.clone(),
         };
         let plan = files.write_plan(&plan).map_err(in_folder)?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]

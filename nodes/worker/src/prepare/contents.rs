@@ -25,7 +25,7 @@ pub(crate) struct FetchedContents {
 }
 
 /// Why a folder was not made.
-pub(super) enum FolderFailure {
+pub(crate) enum FolderFailure {
     /// The cache has dropped some content since it was fetched.
     Dropped,
     End(End),
@@ -37,14 +37,13 @@ impl From<End> for FolderFailure {
     }
 }
 
-/// Fetches the code, the inputs and the checkpoint of an attempt into the cache.
+/// Fetches the code and the inputs of an attempt into the cache.
 pub(super) async fn fetch(
     preparer: &Preparer,
     job: &JobPlan,
     assignment: &Assignment,
 ) -> Result<FetchedContents, End> {
-    let checkpoint = job.checkpoint(assignment);
-    if job.is_self_contained() && checkpoint.is_none() {
+    if job.is_self_contained() {
         return Ok(FetchedContents::default());
     }
     let system =
@@ -53,8 +52,7 @@ pub(super) async fn fetch(
         preparer.cache.open().await.map_err(|error| system("cannot open the node's cache", &error))?;
     let roots: Vec<Digest> =
         job.code.into_iter().chain(job.inputs.iter().map(|input| input.content.digest())).collect();
-    let roots =
-        roots.into_iter().chain(checkpoint).chain(assignment.settings.code_times.map(Digest::from)).collect();
+    let roots = roots.into_iter().chain(assignment.settings.code_times.map(Digest::from)).collect();
     let fetched = preparer.remote.fetch(&cache, roots).await;
     fetched.map_err(|error| system("cannot fetch the run's code or an input", &error))?;
     let mut trees = BTreeMap::new();
@@ -62,9 +60,8 @@ pub(super) async fn fetch(
         InputContent::Tree(digest) => Some((format!("inputs.{}", input.name), digest)),
         InputContent::Blob(_) => None,
     });
-    let own = [("code", job.code), ("checkpoint", checkpoint)];
-    let own = own.into_iter().filter_map(|(key, digest)| Some((key.to_owned(), digest?)));
-    for (key, digest) in own.chain(inputs) {
+    let code = job.code.map(|digest| ("code".to_owned(), digest));
+    for (key, digest) in code.into_iter().chain(inputs) {
         let tree = read_tree(&cache, digest)
             .await
             .map_err(|reason| system(&format!("cannot read `{key}`"), &reason))?;
@@ -135,13 +132,6 @@ impl FetchedContents {
         self.write_own(tree, times, &work)?;
         let noted = CodeFiles::note(tree, &work).and_then(|files| folder.write_code_files(&files));
         noted.map_err(|error| folder_failure(&work, &error))
-    }
-
-    pub(super) fn write_checkpoint(&self, checkpoint: Digest, place: &Path) -> Result<(), FolderFailure> {
-        let stored = self.trees.get(&checkpoint).ok_or(FolderFailure::Dropped)?;
-        let (tree, times) = FileTimes::split_checkpoint(stored)
-            .map_err(|error| End::CannotStart { reason: format!("the checkpoint is damaged: {error}") })?;
-        self.write_own(&tree, times, place)
     }
 
     /// Writes a folder that the command may change.
@@ -262,7 +252,12 @@ fn plainly_named(tree: &FolderTree) -> Option<FolderTree> {
         .flatten()
 }
 
-fn write(tree: &FolderTree, place: &Path, cache: &BlobStore, mode: FileMode) -> Result<(), FolderFailure> {
+pub(crate) fn write(
+    tree: &FolderTree,
+    place: &Path,
+    cache: &BlobStore,
+    mode: FileMode,
+) -> Result<(), FolderFailure> {
     materialize(tree, place, cache, mode).map_err(|error| match error {
         MaterializeError::Missing { .. } => FolderFailure::Dropped,
         MaterializeError::Store(StoreError::Io { source, .. }) if is_disk_full(&source) => {
@@ -273,7 +268,7 @@ fn write(tree: &FolderTree, place: &Path, cache: &BlobStore, mode: FileMode) -> 
 }
 
 /// The end of an attempt whose folder could not be made. If the disk is full, the reason says how much space it has.
-pub(super) fn folder_failure(place: &Path, error: &std::io::Error) -> FolderFailure {
+pub(crate) fn folder_failure(place: &Path, error: &std::io::Error) -> FolderFailure {
     let disk_space =
         place.ancestors().find_map(|folder| DiskSpace::of(folder).ok()).filter(|_| is_disk_full(error));
     let disk_space = disk_space.map(|disk_space| format!("; {disk_space}")).unwrap_or_default();

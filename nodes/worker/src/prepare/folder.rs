@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     attempts::Prepared,
+    checkpoint::CHECKPOINT_PATH,
     config::Capacity,
     environments::ChosenEnvironment,
     folder::{AttemptFolder, DiskSpace, make},
@@ -42,7 +43,7 @@ impl Preparer {
         job: &JobPlan,
         gathered: &AttemptInputs,
     ) -> Result<Prepared, FolderFailure> {
-        let AttemptInputs { chosen, contents, secrets, gang_key, data, .. } = gathered;
+        let AttemptInputs { chosen, contents, secrets, gang_key, data, checkpoint, .. } = gathered;
         self.node.ensure_link().map_err(|error| folder_failure(self.node.root(), &error))?;
         self.check_resources(assignment)?;
         let account = self.account(assignment)?;
@@ -59,12 +60,13 @@ impl Preparer {
         if !self.environments.note_use(chosen, folder.root()).map_err(in_folder)? {
             return Err(FolderFailure::Dropped);
         }
-        if let Some(checkpoint) = job.checkpoint(assignment) {
-            contents.write_checkpoint(checkpoint, &folder.checkpoint())?;
-        }
         let mut paths = write_inputs(self, job, contents, &folder)?;
         paths.extend(data.paths.iter().cloned());
         make_outputs(job, &folder).map_err(in_folder)?;
+        checkpoint.write(job, &folder)?;
+        let place =
+            self.checkpoint_paths().claim(assignment, &folder, chosen.image.is_some(), account.as_deref());
+        paths.push((CHECKPOINT_PATH.to_owned(), place.path.display().to_string()));
         let layered =
             self.environments.with_layer(chosen, folder.files(), account.as_deref()).map_err(in_folder)?;
         let chosen = layered.as_ref().unwrap_or(chosen);
@@ -84,16 +86,18 @@ impl Preparer {
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => {
-                self.contain(image, chosen, start, &folder, account.as_deref(), (job, data))?
+                self.contain(image, chosen, start, &folder, account.as_deref(), (job, data, &place))?
             }
             (None, None) => ToKeeper::Start(start),
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
         };
-        let mut start = self.with_overlay(start, chosen, &folder, account.as_deref())?;
+        let mut start = self.with_mounts(start, chosen, &folder, account.as_deref(), &place)?;
         secrets.mask_in_logs(&mut start);
         let mut record = record(assignment, &job.outputs, chosen);
         record.notes.extend(not_installed.filter(|_| job.code.is_some()));
         record.notes.extend(self.base.warning(assignment));
+        record.notes.extend_from_slice(checkpoint.notes());
+        record.checkpoint_caveat = place.caveat;
         folder.write_record(&record).map_err(in_folder)?;
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
     }

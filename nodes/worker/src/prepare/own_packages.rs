@@ -12,27 +12,30 @@ use super::{
     container::container_files,
     contents::{FolderFailure, folder_failure},
 };
-use crate::{environments::ChosenEnvironment, folder::AttemptFolder};
+use crate::{checkpoint::CheckpointPlace, environments::ChosenEnvironment, folder::AttemptFolder};
 
 impl Preparer {
-    /// Puts the launcher in front of a command on the host, if its environment gets an overlay.
-    pub(super) fn with_overlay(
+    /// Puts the launcher in front of a command on the host, if its environment gets an overlay or its checkpoint directory a mount.
+    pub(super) fn with_mounts(
         &self,
         order: ToKeeper,
         chosen: &ChosenEnvironment,
         folder: &AttemptFolder,
         account: Option<&UnixAccount>,
+        checkpoint: &CheckpointPlace,
     ) -> Result<ToKeeper, FolderFailure> {
-        let environment = self.environments.overlaid(chosen, account).filter(|_| chosen.image.is_none());
-        let (environment, mut start) = match (environment, order) {
-            (Some(environment), ToKeeper::Start(start) | ToKeeper::StartAs(_, start)) => (environment, start),
-            (_, order) => return Ok(order),
+        let environment = self.environments.overlaid(chosen, account);
+        let needs_launcher = chosen.image.is_none() && (environment.is_some() || checkpoint.mount.is_some());
+        let mut start = match order {
+            ToKeeper::Start(start) | ToKeeper::StartAs(_, start) if needs_launcher => start,
+            order => return Ok(order),
         };
         let files = container_files(folder);
         let plan = files.write_plan(&ContainerPlan {
             changes: files.changes(),
             files: folder.files().to_owned(),
-            environment: Some(environment.to_owned()),
+            environment: environment.map(Path::to_owned),
+            checkpoint: checkpoint.mount.clone(),
             work: folder.work(),
             user: account.map(|account| account.rights.clone()),
             command: start.argv,

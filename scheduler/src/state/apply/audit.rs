@@ -191,6 +191,7 @@ fn setting_value(setting: &RunSetting) -> String {
             format!("expected_time={}", or_none(time.map(|time| format!("{}s", time.0 / 1000))))
         }
         RunSetting::MaxConcurrent(most) => format!("max_concurrent={}", or_none(*most)),
+        RunSetting::Resume { from, .. } => format!("checkpoint={from:?}").to_lowercase(),
         RunSetting::TimeLimit(limit) => {
             format!("timeout={}", or_none((limit.0 > 0).then(|| format!("{}s", limit.0 / 1000))))
         }

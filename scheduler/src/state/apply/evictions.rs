@@ -5,6 +5,7 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::event::{NodeChange, What};
 use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId};
+use crate::job::ResumeFrom;
 use crate::limits::agreed;
 use crate::message::{StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
@@ -194,7 +195,7 @@ impl State {
         let (slot, node) = (attempt.slot, attempt.node);
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         let terms = run.terms.get_or_insert_with(|| Box::new(RunExtras::default()));
-        // An agent first reports the checkpoint that the attempt continues from, and may repeat a known one.
+        // An agent may repeat a known checkpoint. Those of earlier releases first report the one that they resume from.
         let is_new = terms.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
         let counts = terms.deadline.is_some() && !mutants::is(Mutant::LoseWork);
         if is_new && slot.element == 0 && counts {
@@ -207,9 +208,10 @@ impl State {
         if mutants::is(Mutant::KeepFirstCheckpoint) && kept.contains_key(&slot.element) {
             return context.send(node, ToWorker::CheckpointKept { fence, content });
         }
-        let before = kept.insert(slot.element, Checkpoint { fence, content });
+        let checkpoint = Checkpoint { fence, content, resume: ResumeFrom::Latest };
+        let before = kept.insert(slot.element, checkpoint);
         context.send(node, ToWorker::CheckpointKept { fence, content });
-        if before != Some(Checkpoint { fence, content }) {
+        if before != Some(checkpoint) {
             context.event(What::Checkpointed { slot, fence, content });
         }
         if is_new {

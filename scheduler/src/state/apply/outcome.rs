@@ -132,8 +132,9 @@ impl State {
         if self.version >= version::PAST_ATTEMPTS {
             attempt_numbers::note_end(run, slot.element, ending, attempt.tries.next_attempt());
         }
-        if let Some(terms) = run.terms.as_mut().filter(|_| ending == Ending::Completed) {
-            // A completed element needs no checkpoint.
+        // A completed element resumes no more, unless its gang starts again. History keeps its checkpoint for users.
+        let may_start_again = run.gang().is_some() && self.version >= version::LASTING_CHECKPOINTS;
+        if let Some(terms) = run.terms.as_mut().filter(|_| ending == Ending::Completed && !may_start_again) {
             terms.checkpoints.remove(&slot.element);
         }
         context.event(match source {

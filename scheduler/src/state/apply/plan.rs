@@ -140,6 +140,7 @@ impl State {
             resources: attempt.resources,
             devices: attempt.devices,
             checkpoint: run.checkpoint(attempt.slot.element),
+            resume: run.resume_order(attempt.slot.element),
             gang: self.rendezvous(run),
             body: run.digest,
             on_disconnect: run.on_disconnect,

@@ -38,10 +38,12 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.known_run(workspace, name)?;
-        // A run that has run out of time gets more before it is retried.
-        let sets_limit = settings.iter().any(|setting| matches!(setting, RunSetting::TimeLimit(_)));
+        // A run that has run out of time gets more before it is retried, and one with a bad checkpoint another.
+        let prepares_retry = settings
+            .iter()
+            .any(|setting| matches!(setting, RunSetting::TimeLimit(_) | RunSetting::Resume { .. }));
         let may_change = |run: &&mut Run| {
-            run.ended.is_none() || sets_limit && run.elements.ending() != Some(Ending::Completed)
+            run.ended.is_none() || prepares_retry && run.elements.ending() != Some(Ending::Completed)
         };
         let Some(run) = self.runs.get_mut(id).filter(may_change) else {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
@@ -62,6 +64,7 @@ impl State {
                 RunSetting::ExpectedTime(new) => terms.expected_time = *new,
                 RunSetting::MaxConcurrent(new) => terms.max_concurrent = *new,
                 RunSetting::TimeLimit(new) => time_limit = Some(*new),
+                RunSetting::Resume { element, from } => terms.resume_from(*element, *from),
             }
         }
         check_change(run, &terms)?;

@@ -147,6 +147,10 @@ fn has(run: &Run, more: Option<&JobSettings>, setting: &RunSetting) -> bool {
         RunSetting::Team(team) => run.team() == team.as_deref().unwrap_or_default(),
         RunSetting::ExpectedTime(time) => terms.and_then(|terms| terms.expected_time) == *time,
         RunSetting::MaxConcurrent(most) => terms.and_then(|terms| terms.max_concurrent) == *most,
+        RunSetting::Resume { element, from } => {
+            let mut kept = terms.iter().flat_map(|terms| &terms.checkpoints);
+            kept.all(|(of, checkpoint)| checkpoint.resume == *from || element.is_some_and(|only| only != *of))
+        }
         RunSetting::TimeLimit(limit) => more.and_then(|more| more.attempts.time_limit) == Some(*limit),
     }
 }

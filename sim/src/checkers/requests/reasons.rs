@@ -135,7 +135,7 @@ pub(super) fn is_needed(id: RunId, state: &State) -> bool {
 pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
     let deadline = run.terms.as_ref().and_then(|terms| terms.deadline);
     let is_odd = |setting: &RunSetting| match setting {
-        RunSetting::Priority(_) | RunSetting::TimeLimit(_) => false,
+        RunSetting::Priority(_) | RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => false,
         RunSetting::Team(team) => {
             let moves = team.as_deref().unwrap_or_default() != run.team();
             team.as_ref().is_some_and(|team| !is_name(team))

@@ -74,7 +74,7 @@ impl RequestedRun {
                 RunSetting::Team(team) => submit.scheduling.team.clone_from(team),
                 RunSetting::ExpectedTime(time) => submit.scheduling.expected_time = *time,
                 RunSetting::MaxConcurrent(most) => submit.scheduling.max_concurrent = *most,
-                RunSetting::TimeLimit(_) => {}
+                RunSetting::TimeLimit(_) | RunSetting::Resume { .. } => {}
             }
         }
         submit

@@ -1,5 +1,6 @@
 //! S11: an attempt continues from the newest checkpoint of its element that was acknowledged to an agent. A gang
-//! member without a checkpoint continues from that of the first member. A completed element leaves no checkpoint.
+//! member without a checkpoint continues from that of the first member, and each is told those of all. A completed element
+//! leaves no checkpoint, unless it is in a gang.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::event::{Ending, What};
 use tidegate_scheduler::ids::{ContentId, Slot};
 use tidegate_scheduler::message::{Assignment, ToWorker};
+use tidegate_scheduler::version;
 
 #[derive(Default)]
 pub(crate) struct WorkIsResumed {
@@ -38,12 +40,26 @@ impl Checker for WorkIsResumed {
                 self.kept.insert(attempt.slot, *content);
             }
         }
-        at.changes.events.iter().for_each(|event| self.follow(&event.what));
+        for event in &at.changes.events {
+            let is_of_gang = matches!(&event.what, What::Ended { slot, .. }
+                if at.before.run(slot.run).is_some_and(|run| run.gang().is_some()));
+            if !is_of_gang || at.before.version() < version::LASTING_CHECKPOINTS {
+                self.follow(&event.what);
+            }
+        }
         for (_, message) in &at.changes.sends {
             let ToWorker::Start(assignment) = message else { continue };
             let newest = self.newest(assignment);
             if newest.is_some() {
                 coverage.mark(Mark::Resumed);
+            }
+            let members = self.kept.iter().filter(|(slot, _)| slot.run == assignment.slot.run);
+            let members = members.map(|(slot, content)| (slot.element, *content));
+            if assignment.gang.is_some() && !members.eq(assignment.resume.members.iter().copied()) {
+                problems.push(format!(
+                    "S11 work is resumed: entry {}: {} is not told the checkpoints of all members",
+                    at.index, assignment.fence
+                ));
             }
             if assignment.checkpoint != newest {
                 problems.push(format!(

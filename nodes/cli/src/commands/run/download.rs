@@ -3,7 +3,7 @@
 mod outputs;
 
 pub(crate) use self::outputs::list_blob;
-use self::outputs::{DownloadOutput, OutputSelection, tree_of};
+use self::outputs::{DownloadOutput, OutputContents, OutputFiles, OutputSelection, files_of};
 use super::show::tracked;
 use super::tracked::{is_own, is_unknown_run, logged_runs};
 use crate::array_index::element_at;
@@ -30,7 +30,7 @@ pub(crate) struct RunDownloadArgs {
     /// Also download named outputs, and those of pipeline steps
     #[arg(long)]
     all: bool,
-    /// Download the last checkpoint of a run that has not completed; with `--all`, beside its outputs
+    /// Download the checkpoint directory as it was last stored; with `--all`, beside its outputs
     #[arg(long, conflicts_with = "output_name")]
     checkpoint: bool,
     /// Directory to write to [default: a new directory with the name of the run]
@@ -103,19 +103,21 @@ impl RunDownloadArgs {
     }
 
     fn write(client: &Client, found: &[DownloadOutput], folder: &Path) -> Result<(), CliError> {
-        let trees = found.iter().map(|found| tree_of(client, found)).collect::<Result<Vec<_>, _>>()?;
+        let trees = found.iter().map(|found| files_of(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
         let missing =
-            found.iter().zip(&trees).map(|(found, (tree, _))| MissingEntries::of(tree, &found.place));
+            found.iter().zip(&trees).map(|(found, files)| MissingEntries::of(&files.tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
         if !found.is_empty() {
             mark_new_folder(folder)?;
         }
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
-        missing.iter().try_for_each(|missing| missing.write(&blobs)).map_err(anyhow::Error::from)?;
+        for (missing, files) in missing.iter().zip(&trees) {
+            missing.write(&OutputContents { files, blobs: &blobs }).map_err(anyhow::Error::from)?;
+        }
         bar.finish_and_clear();
-        for (found, (tree, times)) in found.iter().zip(&trees) {
+        for (found, OutputFiles { tree, times, .. }) in found.iter().zip(&trees) {
             let set = times.iter().try_for_each(|times| times.apply(tree, &found.place));
             set.with_context(|| format!("cannot set the file times in {}", found.place.display()))?;
         }
@@ -269,7 +271,7 @@ impl RunDownloadArgs {
                 size(bytes)
             ));
         }
-        if run.gang.is_some() && self.element.is_none() {
+        if run.gang.is_some() && self.element.is_none() && (self.all || !self.checkpoint) {
             note(format_args!(
                 "these are the outputs of instance 0 of {count}; use --instance N for another one"
             ));

@@ -16,13 +16,20 @@ pub(crate) struct RunRetryArgs {
     /// Index of one element of an array [default: all elements]
     #[arg(long, value_name = "N")]
     element: Option<u32>,
+    /// The checkpoint to resume from
+    #[arg(long, value_name = "WHICH", value_parser = ["latest", "previous", "none"])]
+    checkpoint: Option<String>,
 }
 
 impl RunRetryArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut all = Touched::default();
         for name in &self.names {
-            let touched = client.retry_run(name, element_at(client, name, self.element)?)?;
+            let touched = client.retry_run_from(
+                name,
+                element_at(client, name, self.element)?,
+                self.checkpoint.as_deref(),
+            )?;
             match touched.elements {
                 _ if let Some(words) = kind_and_parts(client, name) => note_parent(client, name, words)?,
                 1 => note(format_args!("run {name} is queued again")),

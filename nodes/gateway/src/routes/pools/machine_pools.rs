@@ -45,6 +45,7 @@ pub(super) async fn command(
         containers,
         accelerator: super::accelerators::stored(spec),
         mounts: spec.stored_mounts(),
+        checkpoint_store: spec.checkpoint_store().map(str::to_owned),
         ..MachineSettings::default()
     }
     .to_json();
@@ -95,13 +96,14 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
 pub(super) fn file_settings(
-    MachineSettings { setup, conda, containers, accelerator, mounts, .. }: MachineSettings,
+    MachineSettings { setup, conda, containers, accelerator, mounts, checkpoint_store, .. }: MachineSettings,
 ) -> Value {
     let given = [
         ("setup", setup.map(Value::from)),
         ("conda", conda.map(Value::from)),
         ("containers", containers.map(Value::from)),
         ("accelerator", accelerator),
+        ("checkpoint_store", checkpoint_store.map(Value::from)),
         ("mounts", (!mounts.is_empty()).then(|| mounts.into())),
     ];
     let given = given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));

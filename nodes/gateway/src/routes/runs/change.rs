@@ -1,9 +1,11 @@
 //! Cancels runs and retries them.
 
+use super::checkpoints::RunCheckpoints;
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
-use crate::problem::ApiResult;
+use crate::live_view;
+use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::trees::{self, run_token};
 use actix_web::{HttpResponse, post, web};
@@ -11,6 +13,7 @@ use serde::Deserialize;
 use tidegate_api::Touched;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, RunSelector};
+use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use utoipa::IntoParams;
 
 /// How many of the runs that were cancelled behind a retried one are named.
@@ -21,6 +24,13 @@ const NAMED: usize = 1000;
 pub(crate) struct ChangeQuery {
     /// Index of one element, from 0. If absent, all elements.
     element: Option<u32>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RetryQuery {
+    /// What the run resumes from until it saves again: `latest`, `previous` or `none`.
+    checkpoint: Option<String>,
 }
 
 /// Cancels a run or one of its elements.
@@ -48,7 +58,7 @@ pub(crate) async fn cancel(
 ///
 /// To repeat a request safely, use the same `Idempotency-Key`. With a new key, elements that have failed since are
 /// queued again too.
-#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, WorkspaceQuery), responses(
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, RetryQuery, WorkspaceQuery), responses(
     (status = 200, description = "Number of elements that were queued again", body = Touched),
 ))]
 #[post("/api/v1/runs/{name}/retry")]
@@ -59,8 +69,12 @@ pub(crate) async fn retry(
     name: web::Path<String>,
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
+    choice: web::Query<RetryQuery>,
 ) -> ApiResult {
     let which = selector(name, &query, &scope);
+    if let Some(choice) = &choice.checkpoint {
+        choose_checkpoint(&app, &caller, key.part(1), &which, choice).await?;
+    }
     let elements = touch(&app, &caller, key, ClientCommand::Retry(which.clone())).await?;
     // The search reads all later runs, so it does not hold up the core.
     let state = app.read(|core| core.state().fork()).await?;
@@ -70,6 +84,40 @@ pub(crate) async fn retry(
         ApiResult::Ok(behind.take(NAMED).map(|run| run.name.to_string()).collect())
     });
     Ok(HttpResponse::Ok().json(Touched { elements, canceled_behind: canceled_behind.await? }))
+}
+
+async fn choose_checkpoint(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    which: &RunSelector,
+    choice: &str,
+) -> ApiResult<()> {
+    let from = match choice {
+        "latest" => ResumeFrom::Latest,
+        "previous" => ResumeFrom::Previous,
+        "none" => ResumeFrom::Nothing,
+        _ => return Err(bad_request("`checkpoint` is one of `latest`, `previous` and `none`")),
+    };
+    // A retry that is refused must change nothing. The retry itself gives the reason, or the answer to a repeated request.
+    if app.try_out(caller, ClientCommand::Retry(which.clone())).await.is_err() {
+        return Ok(());
+    }
+    let RunSelector { workspace, run: name, element } = which.clone();
+    let run = live_view::run(app, workspace.clone(), name.clone()).await?;
+    if run.settings.tree.has_steps || run.count > 1 && run.gang.is_none() && element.is_none() {
+        return Err(bad_request(format!(
+            "each step, trial or element of run {name} has its own checkpoints; retry one of them"
+        )));
+    }
+    let slot = live_view::element(&run, element)?;
+    if from == ResumeFrom::Previous && RunCheckpoints::of(app, &run, slot.element).await?.saves.len() < 2 {
+        return Err(bad_request(format!(
+            "run {name} has no previous checkpoint; `--checkpoint none` starts it from the beginning"
+        )));
+    }
+    let settings = vec![RunSetting::Resume { element, from }];
+    app.ask(caller, key, ClientCommand::SetRun { workspace, run: name, settings }).await.map(drop)
 }
 
 fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery) -> RunSelector {

@@ -1,9 +1,10 @@
 //! Lists the outputs of runs and returns their files.
 
+use super::checkpoints::RunCheckpoints;
 use crate::app::App;
 use crate::body_stream::blob_body;
 use crate::history_view::{self, HistoryAttempt};
-use crate::live_view;
+use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
@@ -11,7 +12,7 @@ use serde::Deserialize;
 use tidegate_admission::shares::TakenShare;
 use tidegate_api::{OutputList, OutputView};
 use tidegate_scheduler::ids::Slot;
-use tidegate_store::{Digest, FileTimes, FolderTree, TreeKind};
+use tidegate_store::{Digest, FolderTree, TreeKind};
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -41,25 +42,16 @@ pub(crate) async fn list(
         let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
         items.push(OutputView { name, tree: digest.to_string(), files, bytes });
     }
-    let checkpoint = checkpoint(&app, slot).await?;
+    let checkpoint = RunCheckpoints::of(&app, &run, slot.element).await?.view(&app, &run.workspace).await?;
     let attempt = chosen.map(|chosen| chosen.attempt);
     Ok(HttpResponse::Ok().json(OutputList {
-        run,
+        run: run.name,
         element: slot.element,
         attempt,
         other_attempts,
         items,
         checkpoint,
     }))
-}
-
-async fn checkpoint(app: &App, slot: Slot) -> ApiResult<Option<OutputView>> {
-    let row = history_view::query(app, move |history| Ok(history.checkpoint(slot)?)).await?;
-    let Some(row) = row else { return Ok(None) };
-    let (stored, _memory) = tree(app, row.tree).await?;
-    let (tree, _) = FileTimes::split_checkpoint(&stored).map_err(problem::internal)?;
-    let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
-    Ok(Some(OutputView { name: "checkpoint".to_owned(), tree: row.tree.to_string(), files, bytes }))
 }
 
 /// Returns a file of an output. Without a file's path, lists the content of the output.
@@ -80,7 +72,7 @@ pub(crate) async fn file(
 ) -> ApiResult {
     let (name, path) = at.into_inner();
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
-    let (run, _, chosen, _) = attempts(&app, name, &query, &scope).await?;
+    let (LiveRun { name: run, .. }, _, chosen, _) = attempts(&app, name, &query, &scope).await?;
     let outputs = chosen.map(|chosen| chosen.outputs()).unwrap_or_default();
     let Some((_, digest)) = outputs.iter().find(|(name, _)| name == output) else {
         let names: Vec<&str> = outputs.iter().map(|(name, _)| name.as_str()).collect();
@@ -107,7 +99,7 @@ pub(crate) async fn file(
 }
 
 /// The run, the element, the attempt that is asked for, and the other attempts with outputs.
-type Outputs = (String, Slot, Option<HistoryAttempt>, Vec<u32>);
+type Outputs = (LiveRun, Slot, Option<HistoryAttempt>, Vec<u32>);
 
 async fn attempts(
     app: &App,
@@ -126,7 +118,7 @@ async fn attempts(
     let chosen = query.attempt.map(numbered).transpose()?.or(live_view::accepted(&attempts));
     let others = attempts.iter().filter(|other| chosen.is_none_or(|chosen| chosen.fence != other.fence));
     let others = others.filter(|other| !other.outputs().is_empty()).map(|other| other.attempt).collect();
-    Ok((run.name, slot, chosen.cloned(), others))
+    Ok((run, slot, chosen.cloned(), others))
 }
 
 pub(crate) async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenShare), ApiError> {

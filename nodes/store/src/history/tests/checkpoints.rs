@@ -16,7 +16,7 @@ fn save(fixture: &mut HistoryFixture, blobs: &BlobStore, fence: Fence, content: 
 }
 
 #[test]
-fn the_newest_checkpoint_is_kept_until_its_element_completes() {
+fn the_newest_checkpoint_is_kept_as_long_as_the_outputs() {
     let mut fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let run = fixture.submit(submission("train", 1, "{}"));
@@ -34,6 +34,24 @@ fn the_newest_checkpoint_is_kept_until_its_element_completes() {
     let fence = fixture.start(run, 0);
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 0);
     fixture.end(fence, End::Succeeded);
-    assert_eq!(fixture.history().checkpoint(slot).unwrap(), None);
+    assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 0);
+    fixture.history().expire_outputs(Box::new(|runs| runs.iter().copied().collect()));
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2);
+}
+
+#[test]
+fn a_replaced_checkpoint_is_freed_unless_somebody_counts_on_its_content() {
+    let mut fixture = HistoryFixture::new();
+    let blobs = fixture.history().inner.blobs.clone();
+    let run = fixture.submit(submission("train", 1, "{}"));
+    let fence = fixture.start(run, 0);
+    let [unused, wanted, newest] =
+        ["a", "b", "c"].map(|text| save(&mut fixture, &blobs, fence, &text.repeat(100_000)));
+    assert!(blobs.hold(&wanted).unwrap().is_empty());
+    let mut candidates = fixture.history().large_files_of(&[unused[1], wanted[1], newest[1]]).unwrap();
+    let backup = blobs.keep_for_backup();
+    assert!(fixture.history().free_blobs(&mut candidates).unwrap().is_empty());
+    drop(backup);
+    assert_eq!(fixture.history().free_blobs(&mut candidates).unwrap(), [unused[0]]);
+    assert_eq!(Vec::from_iter(candidates), [wanted[0]]);
 }

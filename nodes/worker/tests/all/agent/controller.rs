@@ -332,7 +332,7 @@ impl TestController {
         let file = |(path, digest, _): (&str, Digest, u64)| {
             (path.to_owned(), String::from_utf8(self.blob(&digest)).unwrap())
         };
-        tree.files().map(file).collect()
+        tree.files().filter(|(path, ..)| !path.starts_with(".tidegate-")).map(file).collect()
     }
 
     /// Stores a folder, and returns its address.

@@ -200,6 +200,7 @@ pub(crate) fn assignment(fence: u64, body: &str) -> Assignment {
     Assignment {
         devices: Devices::default(),
         checkpoint: None,
+        resume: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(fence), element: 0 },

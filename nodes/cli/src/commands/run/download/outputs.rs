@@ -3,12 +3,13 @@
 use crate::error::CliError;
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tidegate_api::{OutputList, OutputView, TrackedRun};
-use tidegate_client::{BlobDownload, Client};
-use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES};
+use tidegate_client::{BlobDownload, Client, ServerBlobs};
+use tidegate_store::checkpoint::{CheckpointRecord, OTHER_RUN};
+use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, ResumableSource, StoreError};
 
 /// An output and its target folder.
 #[derive(Serialize)]
@@ -87,22 +88,52 @@ impl OutputSelection<'_> {
     }
 }
 
-/// Downloads the list of files in an output, and their times if it has some.
-pub(super) fn tree_of(
-    client: &Client,
-    found: &DownloadOutput,
-) -> Result<(FolderTree, Option<FileTimes>), CliError> {
+/// The files of an output.
+#[derive(Default)]
+pub(super) struct OutputFiles {
+    pub(super) tree: FolderTree,
+    pub(super) times: Option<FileTimes>,
+    /// The datastore of a checkpoint, and the paths of contents in it.
+    store: String,
+    objects: BTreeMap<Digest, String>,
+}
+
+/// Reads the contents of an output from wherever they are.
+pub(super) struct OutputContents<'a> {
+    pub(super) files: &'a OutputFiles,
+    pub(super) blobs: &'a ServerBlobs<'a>,
+}
+
+impl ResumableSource for OutputContents<'_> {
+    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
+        let Some(object) = self.files.objects.get(digest) else {
+            return self.blobs.read_from(digest, offset);
+        };
+        self.blobs.read_data_file(&self.files.store, object, offset).map(Some)
+    }
+}
+
+/// Downloads the list of files in an output.
+pub(super) fn files_of(client: &Client, found: &DownloadOutput) -> Result<OutputFiles, CliError> {
     let output = &found.output;
     let of_output = || format!("output {}", output.name);
     let bytes = list_blob(client, &of_output(), output.tree.parse().map_err(anyhow::Error::from)?)?;
     let tree = FolderTree::decode(&bytes).with_context(of_output)?;
     if !found.is_checkpoint {
-        return Ok((tree, None));
+        return Ok(OutputFiles { tree, ..OutputFiles::default() });
     }
-    let (tree, times) = FileTimes::split_checkpoint(&tree).with_context(of_output)?;
-    let times = times.map(|digest| list_blob(client, &of_output(), digest)).transpose()?;
-    let times = times.map(|bytes| FileTimes::decode(&bytes, &tree)).transpose();
-    Ok((tree, times.context("the file times of the checkpoint")?))
+    let description = CheckpointRecord::description(&tree).with_context(of_output)?;
+    let description = description.map(|digest| list_blob(client, &of_output(), digest)).transpose()?;
+    let record =
+        CheckpointRecord::decode(&tree, description.as_deref(), OTHER_RUN).with_context(of_output)?;
+    let save = record.saves.into_iter().next().unwrap_or_default();
+    let (tree, times) = save.directory().with_context(of_output)?;
+    Ok(OutputFiles {
+        tree,
+        times: Some(times),
+        store: record.store.unwrap_or_default(),
+        objects: save.objects(),
+    })
 }
 
 /// Downloads a blob that lists the files of `what`.

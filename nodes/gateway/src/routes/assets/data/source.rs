@@ -144,7 +144,7 @@ pub(super) async fn with_remote<T: Send + 'static>(
 }
 
 /// The same work, which goes on without its future.
-pub(super) async fn start<
+pub(crate) async fn start<
     T: Send + 'static,
     W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
 >(
@@ -179,7 +179,7 @@ pub(super) async fn start<
 }
 
 /// No client repeats these, so the user sees what the store has said.
-pub(super) fn problem(error: &RemoteError) -> ApiError {
+pub(crate) fn problem(error: &RemoteError) -> ApiError {
     let is_top = matches!(DataAddress::parse(&error.address), Some(DataAddress::Datastore { path, .. }) if path.is_empty());
     let advice = match error.fault {
         RemoteFault::Missing if is_top => {

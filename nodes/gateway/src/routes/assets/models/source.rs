@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::problem::{ApiResult, bad_request, internal, may_be_done, not_found};
 use crate::routes::assets::data::source::remote_output;
 use crate::routes::mlflow::{artifacts::folder_of, call::track, runs};
+use crate::routes::runs::checkpoints::{self, RunCheckpoints};
 use crate::routes::runs::outputs;
 use crate::{history_view, live_view};
 use serde_json::Value;
@@ -13,8 +14,8 @@ use tidegate_controller::TrackError;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::version::LASTING_RESULTS;
 use tidegate_spec::DataKind;
-use tidegate_store::Digest;
 use tidegate_store::tracking::{ItemKind, TrackingChange, job_of_run_id, job_run_id};
+use tidegate_store::{Digest, FolderTree};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
 pub(crate) async fn fill(
@@ -52,8 +53,10 @@ pub(crate) async fn fill(
     let is_default = ["artifacts", "default"].contains(&output);
     let whole = stored.iter().find(|(known, _)| known == output || is_default && known == "default");
     let part = match whole {
-        Some((_, whole)) => (outputs::tree(app, *whole).await?.0.part(path))
-            .map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))?,
+        Some((_, whole)) => part_of(&outputs::tree(app, *whole).await?.0, path)?,
+        None if output == checkpoints::NAME => {
+            checkpoint_part(app, caller, &run, element.unwrap_or(0), path).await?
+        }
         None => None,
     };
     let Some((tree, is_file)) = part else {
@@ -80,6 +83,26 @@ pub(crate) async fn fill(
     let run_id = Some(job_run_id(run.id, element.unwrap_or(0)));
     model.lineage = Some(ModelLineage { source, run_id, ..lineage_of(app, run.id).await? });
     Ok(())
+}
+
+fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool)>> {
+    whole.part(path).map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))
+}
+
+async fn checkpoint_part(
+    app: &App,
+    caller: &Caller,
+    run: &live_view::LiveRun,
+    element: u32,
+    path: &str,
+) -> ApiResult<Option<(FolderTree, bool)>> {
+    let checkpoints = RunCheckpoints::of(app, run, element).await?;
+    let Some(latest) = checkpoints.saves.first() else { return Ok(None) };
+    let part = part_of(&latest.directory().map_err(internal)?.0, path)?;
+    if let Some((tree, _)) = &part {
+        checkpoints.import(app, caller, &run.workspace, tree).await?;
+    }
+    Ok(part)
 }
 
 /// Gives a model the files and the lineage of what was logged with MLflow. 404 if there are no such files in the workspace.

@@ -1,0 +1,80 @@
+//! Frees the files of replaced checkpoints at once. The sweep would leave them for a day, in which a training writes terabytes.
+
+use crate::replicate::blobs::ReplicatedBlobs;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_scheduler::event::{Event, What};
+use tidegate_store::{Digest, HistoryError, RunHistory};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+/// How often files are looked at again that somebody wanted.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+/// A round reads what all runs refer to. The pause after it is so many times as long, so a large history is read less often.
+const PAUSE_FACTOR: u32 = 10;
+
+/// A checkpoint, and the one that has taken its place.
+pub(crate) struct ReplacedCheckpoint {
+    old: Digest,
+    new: Digest,
+}
+
+/// The checkpoints that these events replace. Call it before they are written.
+pub(crate) fn replaced_by(
+    events: &[Arc<Event>],
+    history: &RunHistory,
+) -> Result<Vec<ReplacedCheckpoint>, HistoryError> {
+    let (mut newest, mut replaced) = (BTreeMap::new(), Vec::new());
+    for event in events {
+        let What::Checkpointed { slot, content, .. } = &event.what else { continue };
+        let new = Digest::from(*content);
+        let old = match newest.insert(*slot, new) {
+            None => history.checkpoint(*slot)?.map(|row| row.tree),
+            old => old,
+        };
+        replaced.extend(old.map(|old| ReplacedCheckpoint { old, new }));
+    }
+    Ok(replaced)
+}
+
+/// Frees what arrives, until its sender is gone. What a restart forgets is left to the sweep.
+pub(crate) async fn free(
+    mut arriving: UnboundedReceiver<ReplacedCheckpoint>,
+    history: RunHistory,
+    blobs: ReplicatedBlobs,
+) {
+    let mut candidates = HashSet::new();
+    loop {
+        let mut replaced = Vec::new();
+        if tokio::time::timeout(REPEAT_AFTER, arriving.recv_many(&mut replaced, usize::MAX)).await == Ok(0) {
+            return;
+        }
+        let mut known = Vec::new();
+        for checkpoint in replaced {
+            // Without the new tree, the files that it shares with the old one would seem unused.
+            if blobs.open_blob(checkpoint.new).await.is_ok_and(|tree| tree.is_some()) {
+                known.push(checkpoint);
+            }
+        }
+        let (history, began) = (history.clone(), Instant::now());
+        let round = move || (free_once(&known, &mut candidates, &history), candidates);
+        let Ok((freed, left)) = actix_rt::task::spawn_blocking(round).await else { return };
+        candidates = left;
+        match freed {
+            Ok(freed) => blobs.forget(&freed),
+            Err(error) => tracing::warn!(%error, "replaced checkpoints cannot be freed yet"),
+        }
+        tokio::time::sleep(began.elapsed() * PAUSE_FACTOR).await;
+    }
+}
+
+fn free_once(
+    replaced: &[ReplacedCheckpoint],
+    candidates: &mut HashSet<Digest>,
+    history: &RunHistory,
+) -> Result<Vec<Digest>, HistoryError> {
+    for ReplacedCheckpoint { old, new } in replaced {
+        candidates.extend(history.large_files_of(&[*old])?.difference(&history.large_files_of(&[*new])?));
+    }
+    history.free_blobs(candidates)
+}

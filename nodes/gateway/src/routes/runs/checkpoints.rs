@@ -1,0 +1,124 @@
+//! The checkpoint of a run as its next attempt would find it: for downloads, models and retries.
+
+use crate::app::{App, blocking};
+use crate::caller::Caller;
+use crate::history_view;
+use crate::live_view::LiveRun;
+use crate::problem::{ApiResult, internal};
+use crate::routes::assets::data::{files, source};
+use std::collections::BTreeMap;
+use tidegate_api::OutputView;
+use tidegate_remote::Remote;
+use tidegate_scheduler::access::{AccessRole, SERVER_USER};
+use tidegate_scheduler::ids::Slot;
+use tidegate_store::checkpoint::{CheckpointRecord, CheckpointSave, resumable};
+use tidegate_store::{Digest, FolderTree};
+
+/// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
+pub(crate) const NAME: &str = "checkpoint";
+
+/// What an element can resume from.
+#[derive(Default)]
+pub(crate) struct RunCheckpoints {
+    /// The latest and the previous one, as far as they exist.
+    pub(crate) saves: Vec<CheckpointSave>,
+    /// The address of the datastore with their contents.
+    store: Option<String>,
+}
+
+impl RunCheckpoints {
+    pub(crate) async fn of(app: &App, run: &LiveRun, element: u32) -> ApiResult<RunCheckpoints> {
+        let (elements, rank) =
+            if run.gang.is_some() { (0..run.count, element) } else { (element..element + 1, 0) };
+        let run = run.id;
+        let rows = history_view::query(app, move |history| {
+            Ok(elements
+                .map(|element| history.checkpoint(Slot { run, element }))
+                .collect::<Result<Vec<_>, _>>()?)
+        });
+        let mut records = BTreeMap::new();
+        for (rank, row) in (0..).zip(rows.await?) {
+            let Some(row) = row else { continue };
+            let Some(record) = read_record(app, row.tree, rank).await? else {
+                return Ok(RunCheckpoints::default());
+            };
+            records.insert(rank, record);
+        }
+        let store = records.values().find_map(|record| record.store.clone());
+        blocking(move || {
+            ApiResult::Ok(RunCheckpoints { saves: resumable(&records, rank).checkpoints, store })
+        })
+        .await
+    }
+
+    /// Stores the latest as a tree that clients can fetch.
+    pub(crate) async fn view(self, app: &App, workspace: &str) -> ApiResult<Option<OutputView>> {
+        let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
+        let (directory, _) = save.directory().map_err(internal)?;
+        let (tree, mut blobs) = CheckpointRecord::export(save, self.store).map_err(internal)?;
+        blobs.push(tree.encode());
+        let store = async {
+            let digests = app.controller.blobs().put_many(blobs).await?;
+            ApiResult::Ok(
+                app.admission
+                    .note_upload(SERVER_USER, Some(workspace), [digests, tree.contents()].concat())
+                    .await?,
+            )
+        };
+        // With a full disk the other outputs can still be listed and fetched.
+        if let Err(error) = store.await {
+            tracing::warn!(%error, "the list of a checkpoint cannot be stored, so its download will fail");
+        }
+        let (files, bytes) = (directory.files().count() as u64, directory.total_bytes());
+        Ok(Some(OutputView { name: NAME.to_owned(), tree: tree.digest().to_string(), files, bytes }))
+    }
+
+    /// Copies the files of a part of the latest from their datastore to the controllers, where registered assets are.
+    pub(crate) async fn import(
+        &self,
+        app: &App,
+        caller: &Caller,
+        workspace: &str,
+        part: &FolderTree,
+    ) -> ApiResult<()> {
+        let objects = self.saves.first().map(CheckpointSave::objects).unwrap_or_default();
+        for digest in app.controller.blobs().hold(part.contents()).await? {
+            let missing = || internal(format!("blob {digest} is not stored"));
+            let (store, object) =
+                self.store.clone().zip(objects.get(&digest).cloned()).ok_or_else(missing)?;
+            app.require(caller, AccessRole::Contributor, workspace)?;
+            let query = files::DataPathQuery { path: store, below: Some(object) };
+            let source::FoundFiles::Remote(path) =
+                Box::pin(files::find(app, caller, workspace, &query)).await?
+            else {
+                return Err(missing());
+            };
+            let (reader, mut writer) = std::io::pipe().map_err(internal)?;
+            let reading =
+                source::start(app, caller, workspace, *path, move |remote: &Remote| remote.read(&mut writer))
+                    .await?;
+            let stored = app.controller.blobs().put_stream(reader, Some(digest), part.total_bytes()).await;
+            if let Err(error) = reading.await.map_err(internal)? {
+                // A full disk ends the reading too.
+                app.controller.blobs().check_room_for(part.total_bytes())?;
+                return Err(source::problem(&error));
+            }
+            stored?;
+        }
+        Ok(())
+    }
+}
+
+/// `None` if it has expired with the run's outputs.
+async fn read_record(app: &App, tree: Digest, rank: u32) -> ApiResult<Option<CheckpointRecord>> {
+    let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { return Ok(None) };
+    let mut description = None;
+    if let Some(digest) = CheckpointRecord::description(&tree).map_err(internal)? {
+        let Some(bytes) = app.controller.blobs().get(digest).await? else { return Ok(None) };
+        description = Some(bytes);
+    }
+    blocking(move || {
+        CheckpointRecord::decode(&tree, description.as_deref(), rank).map(Some).map_err(internal)
+    })
+    .await
+}

@@ -1,0 +1,238 @@
+//! What the names in a checkpoint directory say: which files are logs, which belong together, and whether some are missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{OTHER_RUN, SavedEntry};
+use crate::TreeKind;
+
+/// In a save, the directory of the named outputs. A program's own top-level names with a dot are never stored.
+pub const OUTPUTS: &str = ".outputs";
+/// transformers keeps this file in a directory while it saves there after a signal.
+pub const INCOMPLETE_MARK: &str = "checkpoint-is-incomplete.txt";
+
+const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "wandb"];
+const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
+/// The words that precede the number of a step.
+const STEP_WORDS: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
+
+/// What an entry of a save is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SavedRole {
+    /// The program resumes from it, so it is of use only when it is whole.
+    State,
+    /// It is stored as far as it is written.
+    Log,
+    /// A part of a named output, also stored as far as it is written.
+    Output,
+}
+
+impl SavedRole {
+    pub fn of(path: &str) -> SavedRole {
+        let name = split(path).1;
+        let is_log = LOG_NAMES.contains(&name)
+            || name.contains("tfevents")
+            || name.rsplit_once('.').is_some_and(|(_, extension)| LOG_EXTENSIONS.contains(&extension));
+        match path.split('/').next() {
+            Some(OUTPUTS) => SavedRole::Output,
+            _ if is_log => SavedRole::Log,
+            _ => SavedRole::State,
+        }
+    }
+}
+
+/// The directory and the name.
+fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// A name such as `checkpoint-20` without the numbers of its step, and those numbers.
+fn step_numbers(name: &str) -> (String, Vec<u64>) {
+    let (mut pattern, mut numbers, mut rest) = (String::new(), Vec::new(), name);
+    while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
+        let (before, from) = rest.split_at(start);
+        let (digits, after) = from.split_at(from.bytes().take_while(u8::is_ascii_digit).count());
+        let word = before.trim_end_matches(['-', '_', '=']).to_ascii_lowercase();
+        pattern.push_str(before);
+        match digits.parse().ok().filter(|_| STEP_WORDS.iter().any(|known| word.ends_with(known))) {
+            Some(number) => numbers.push(number),
+            None => pattern.push_str(digits),
+        }
+        rest = after;
+    }
+    (pattern + rest, numbers)
+}
+
+fn is_step(directory: &str) -> bool {
+    !step_numbers(split(directory).1).1.is_empty()
+}
+
+/// The directory of one step, such as `checkpoint-20`, that has this path in it. Its files belong together.
+///
+/// One that has another step in it is an experiment, such as `epoch10-lr3/checkpoint-20`, unless the two have the same number:
+/// DeepSpeed writes `checkpoint-20/global_step20`.
+pub fn step_directory(path: &str) -> Option<&str> {
+    let numbers = |directory: &str| step_numbers(split(directory).1).1;
+    let mut above = path.match_indices('/').map(|(end, _)| &path[..end]);
+    let innermost = above.clone().rfind(|directory| is_step(directory))?;
+    above.find(|directory| numbers(directory) == numbers(innermost))
+}
+
+pub(super) fn step_of(entry: &SavedEntry) -> Option<&str> {
+    if entry.kind != TreeKind::Dir {
+        return step_directory(&entry.path);
+    }
+    step_directory(&format!("{}/", entry.path)).map(|step| &entry.path[..step.len()])
+}
+
+/// The directory of one step.
+#[derive(Default)]
+struct StepFiles<'a> {
+    path: &'a str,
+    /// Its state, by paths below it without the numbers of steps.
+    names: BTreeSet<String>,
+    writers: BTreeSet<u32>,
+    /// The instance of rank 0 has it, even if it is empty.
+    is_on_first: bool,
+    /// The attempt has written there. What it has inherited was judged before.
+    is_written: bool,
+    has_content: bool,
+}
+
+/// Directories whose names differ only in the step, in the order of their steps.
+type StepSeries<'a> = BTreeMap<Vec<u64>, StepFiles<'a>>;
+
+fn series_of<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), StepSeries<'a>> {
+    let files = entries.iter().filter(|entry| entry.kind != TreeKind::Dir);
+    let filled: BTreeSet<&str> =
+        files.flat_map(|file| file.path.match_indices('/').map(|(end, _)| &file.path[..end])).collect();
+    let mut all: BTreeMap<_, StepSeries<'a>> = BTreeMap::new();
+    for entry in entries.iter().copied().filter(|entry| !entry.is_output()) {
+        let Some(path) = step_of(entry) else { continue };
+        let (parent, name) = split(path);
+        let (pattern, numbers) = step_numbers(name);
+        let step = all.entry((parent, pattern)).or_default().entry(numbers).or_default();
+        step.path = path;
+        step.is_on_first |= entry.writer == 0;
+        step.is_written |= !entry.is_inherited;
+        step.has_content = filled.contains(path);
+        if entry.is_state() && !split(&entry.path).1.contains(".tmp") {
+            step.names.insert(step_numbers(&entry.path[path.len() + 1..]).0);
+            step.writers.insert(entry.writer);
+        }
+    }
+    all
+}
+
+/// What the steps of a run look like, from all saves of all its instances.
+pub(super) struct KnownSteps<'a> {
+    series: BTreeMap<(&'a str, String), StepSeries<'a>>,
+    instances: u32,
+}
+
+impl<'a> KnownSteps<'a> {
+    pub(super) fn of(mut entries: Vec<&'a SavedEntry>, instances: u32) -> Self {
+        entries.retain(|entry| !entry.path.ends_with(INCOMPLETE_MARK));
+        Self { series: series_of(&entries), instances }
+    }
+
+    /// Removes the newest steps as far as they are incomplete, and says why. Also removes what other instances still have of
+    /// older steps that the first one has deleted: on a shared disk that would be gone.
+    pub(super) fn prune(&self, entries: &mut Vec<&'a SavedEntry>) -> Vec<String> {
+        let (mut removed, mut reasons) = (BTreeSet::new(), Vec::new());
+        for (key, mut series) in series_of(entries) {
+            while let Some((numbers, newest)) = series.pop_last() {
+                let known =
+                    self.series.get(&key).into_iter().flat_map(|known| known.range(..numbers.clone()));
+                let before = known.map(|(_, step)| step).max_by_key(|step| step.writers.len());
+                if let Some(flaw) = self.flaw(&newest, before).filter(|_| newest.is_written) {
+                    reasons.push(format!("`{}` is incomplete: {flaw}", newest.path));
+                    removed.insert(newest.path);
+                    continue;
+                }
+                removed.extend(remnants(&series, &newest));
+                break;
+            }
+        }
+        entries.retain(|entry| step_of(entry).is_none_or(|step| !removed.contains(step)));
+        reasons
+    }
+
+    /// `before` is the latest of the earlier steps to which the most instances have contributed.
+    fn flaw(&self, step: &StepFiles<'_>, before: Option<&StepFiles<'_>>) -> Option<String> {
+        let has = |end: &str| step.names.iter().any(|name| name.ends_with(end));
+        if !step.has_content || has(INCOMPLETE_MARK) {
+            return Some("its save did not end".to_owned());
+        }
+        if has(".distcp") && !has(".metadata") {
+            return Some("it lacks `.metadata`".to_owned());
+        }
+        // Trainer writes its state last. Without the optimizer, a script may have called `save_model`.
+        if has("training_args.bin") && (has("optimizer.pt") || before.is_none()) && !has("trainer_state.json")
+        {
+            return Some("it lacks `trainer_state.json`".to_owned());
+        }
+        let is_of_all_ranks = has(".distcp") || step.names.iter().any(|name| name.starts_with("rng_state_"));
+        let absent = match before.filter(|before| before.writers.contains(&0)) {
+            Some(before) => before.writers.difference(&step.writers).next().copied(),
+            None if is_of_all_ranks => (0..self.instances).find(|rank| !step.writers.contains(rank)),
+            None => None,
+        };
+        if let Some(rank) = absent.filter(|_| self.instances > 1) {
+            return Some(format!("it lacks the files of instance {rank}"));
+        }
+        let before = before.filter(|before| step.names.is_subset(&before.names))?;
+        before
+            .names
+            .difference(&step.names)
+            .next()
+            .map(|name| format!("it lacks `{name}`, which `{}` has", before.path))
+    }
+}
+
+/// Removes only what other instances still have of steps that the first one has deleted.
+pub(super) fn remove_remnants(entries: &mut Vec<&SavedEntry>) {
+    let mut removed = BTreeSet::new();
+    for series in series_of(entries).values() {
+        let whole = series.values().rfind(|step| step.is_on_first);
+        removed.extend(whole.into_iter().flat_map(|whole| remnants(series, whole)));
+    }
+    entries.retain(|entry| step_of(entry).is_none_or(|step| !removed.contains(step)));
+}
+
+fn remnants<'a>(series: &StepSeries<'a>, whole: &StepFiles<'_>) -> Vec<&'a str> {
+    let is_part =
+        |step: &StepFiles<'_>| step.names.len() < whole.names.len() && step.names.is_subset(&whole.names);
+    series
+        .values()
+        .filter(|step| whole.is_on_first && !step.is_on_first && is_part(step))
+        .map(|step| step.path)
+        .collect()
+}
+
+/// Finds files that are overwritten at each save, and that are from different saves.
+pub(super) fn mixed_saves(entries: &[&SavedEntry]) -> Option<String> {
+    let mut families: BTreeMap<(&str, String), Vec<&SavedEntry>> = BTreeMap::new();
+    for entry in entries.iter().copied().filter(|entry| entry.is_state() && entry.writer != OTHER_RUN) {
+        let step = step_of(entry).unwrap_or_default();
+        let rest = &entry.path[step.len()..];
+        // The index of `torch.distributed.checkpoint` belongs to its shards.
+        let family = match split(rest) {
+            (directory, name) if name == ".metadata" || name.ends_with(".distcp") => format!("{directory}/"),
+            _ => rest.replace(|letter: char| letter.is_ascii_digit(), ""),
+        };
+        families.entry((step, family)).or_default().push(entry);
+    }
+    families.values().find_map(|family| {
+        let newest = family.iter().filter(|entry| !entry.is_inherited).max_by_key(|entry| entry.modified)?;
+        let halfway = newest.replaced?.midpoint(newest.modified);
+        let has_saved =
+            |rank: u32| family.iter().any(|entry| entry.writer == rank && entry.modified >= halfway);
+        let stale = family.iter().find(|entry| {
+            entry.modified < halfway && (split(&entry.path).1 == ".metadata" || !has_saved(entry.writer))
+        })?;
+        Some(format!(
+            "`{}` of instance {} is from a later save than `{}` of instance {}",
+            newest.path, newest.writer, stale.path, stale.writer
+        ))
+    })
+}

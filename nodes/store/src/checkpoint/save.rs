@@ -1,0 +1,117 @@
+//! The files of a checkpoint directory at one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::{OUTPUTS, SavedRole};
+use crate::{Digest, FileTimes, FolderTree, TreeEntry, TreeError, TreeKind, tree};
+
+/// In place of a rank: the writer of what a job brings from another run.
+pub const OTHER_RUN: u32 = u32::MAX;
+
+/// A file, link or directory of a save.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedEntry {
+    pub path: String,
+    pub kind: TreeKind,
+    /// Nanoseconds since 1970.
+    pub modified: i64,
+    /// When the version that this one has replaced was modified.
+    pub replaced: Option<i64>,
+    /// The rank of the instance that wrote it.
+    pub writer: u32,
+    /// The attempt found it at its start, and has not changed it.
+    pub is_inherited: bool,
+    /// The path of its content below the job's `checkpoint_store`. `None`: the controllers have it.
+    pub object: Option<String>,
+}
+
+impl SavedEntry {
+    /// The digest and the size of a file.
+    pub fn content(&self) -> Option<(Digest, u64)> {
+        match self.kind {
+            TreeKind::File { digest, size, .. } => Some((digest, size)),
+            TreeKind::Dir | TreeKind::Symlink { .. } => None,
+        }
+    }
+
+    /// Whether the record of this instance keeps the content on the controllers. Each keeps what it has written.
+    pub(super) fn is_kept_by(&self, rank: u32) -> bool {
+        self.object.is_none() && [rank, OTHER_RUN].contains(&self.writer)
+    }
+
+    pub(super) fn is_state(&self) -> bool {
+        self.kind != TreeKind::Dir && SavedRole::of(&self.path) == SavedRole::State
+    }
+
+    pub(super) fn is_output(&self) -> bool {
+        SavedRole::of(&self.path) == SavedRole::Output
+    }
+}
+
+/// A checkpoint directory, and below [`OUTPUTS`] the named outputs as they were then.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointSave {
+    pub entries: Vec<SavedEntry>,
+}
+
+impl CheckpointSave {
+    /// The checkpoint directory.
+    pub fn directory(&self) -> Result<(FolderTree, FileTimes), TreeError> {
+        let entries = self.entries.iter().filter(|entry| !entry.is_output());
+        tree_of(entries.map(|entry| (entry.path.as_str(), entry)).collect())
+    }
+
+    /// One named output. It is empty if the save has nothing of it.
+    pub fn output(&self, name: &str) -> Result<(FolderTree, FileTimes), TreeError> {
+        let above = format!("{OUTPUTS}/{name}/");
+        tree_of(
+            self.entries.iter().filter_map(|entry| Some((entry.path.strip_prefix(&above)?, entry))).collect(),
+        )
+    }
+
+    /// Where the contents are that the controllers do not have.
+    pub fn objects(&self) -> BTreeMap<Digest, String> {
+        self.entries.iter().filter_map(|entry| Some((entry.content()?.0, entry.object.clone()?))).collect()
+    }
+
+    pub(super) fn has_files(&self) -> bool {
+        self.entries.iter().any(|entry| entry.kind != TreeKind::Dir && !entry.is_output())
+    }
+
+    /// Tells one version of the program's state from another.
+    pub(super) fn state(&self) -> BTreeSet<(&str, i64, Option<(Digest, u64)>)> {
+        let state = self.entries.iter().filter(|entry| entry.is_state());
+        state.map(|entry| (entry.path.as_str(), entry.modified, entry.content())).collect()
+    }
+
+    /// When the attempt last wrote some of its state.
+    pub(super) fn written(&self) -> Option<i64> {
+        let written = self.entries.iter().filter(|entry| entry.is_state() && !entry.is_inherited);
+        written.map(|entry| entry.modified).max()
+    }
+}
+
+/// Entries of several instances need not fit together: one may have deleted a directory into which another has written.
+fn tree_of(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes), TreeError> {
+    let mut all: BTreeMap<&str, (TreeKind, i64)> =
+        entries.iter().map(|(path, entry)| (*path, (entry.kind.clone(), entry.modified))).collect();
+    for (path, entry) in entries {
+        for (end, _) in path.match_indices('/') {
+            all.entry(&path[..end]).or_insert((TreeKind::Dir, entry.modified)).0 = TreeKind::Dir;
+        }
+    }
+    loop {
+        let entries: Vec<TreeEntry> = all
+            .iter()
+            .map(|(path, (kind, _))| TreeEntry { path: (*path).to_owned(), kind: kind.clone() })
+            .collect();
+        // Nodes name such links when they store a save.
+        let leaving: BTreeSet<&str> = tree::leaving(&entries).into_iter().map(|(path, _)| path).collect();
+        if leaving.is_empty() {
+            return Ok((FolderTree::new(entries)?, FileTimes(all.values().map(|(_, time)| *time).collect())));
+        }
+        all.retain(|path, _| !leaving.contains(path));
+    }
+}

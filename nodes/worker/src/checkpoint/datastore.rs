@@ -1,0 +1,188 @@
+//! Keeps the contents of checkpoints in a datastore, as `RUN/RANK/ATTEMPT-DIGEST`. The controllers get only their list.
+//!
+//! An attempt writes only names with its own number, and deletes none with a higher one. So one that was superseded cannot harm
+//! its successor. Each call has a thread of its own, since a store may hang.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io,
+    path::PathBuf,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tidegate_os::unix_user::RunUser;
+use tidegate_remote::{ListDepth, ListedFile, Remote, RemoteAccess, RemoteFault, RemoteListing};
+use tidegate_scheduler::{
+    ids::Fence,
+    message::{Assignment, End},
+};
+use tidegate_spec::{AllowedPlaces, CommandJob, RemotePath};
+use tidegate_store::{
+    Digest, DigestWriter,
+    checkpoint::{CheckpointRecord, CheckpointSave},
+};
+
+use super::{CheckpointError, lasting_name, rank, snapshot::ScratchDirectory};
+use crate::{
+    data,
+    environments::PreparationLog,
+    prepare::Preparer,
+    threads::{detached, spawn_blocking},
+};
+
+/// The datastore of one attempt, without its secrets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct CheckpointDatastore {
+    /// The job's `checkpoint_store`.
+    pub(super) root: RemotePath,
+    /// The directory of the instance below it.
+    directory: String,
+    attempt: u32,
+    allowed: AllowedPlaces,
+    rclone: Option<PathBuf>,
+    patience: Duration,
+    user: Option<RunUser>,
+}
+
+impl CheckpointDatastore {
+    /// `None` if the job's checkpoints go to the controllers.
+    pub(super) async fn of(
+        preparer: &Preparer,
+        job: &CommandJob,
+        assignment: &Assignment,
+        log: &PreparationLog,
+    ) -> Result<Option<Self>, End> {
+        let Some(data) = &job.tidegate.data else { return Ok(None) };
+        let Some(root) = data.checkpoints.clone() else { return Ok(None) };
+        let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
+        let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
+        let found = found.map_err(|error| End::System { reason: error.to_string() })?;
+        let account = found.map_err(|error| End::CannotStart { reason: error.to_string() })?;
+        Ok(Some(Self {
+            directory: format!("{}/{}", lasting_name(&preparer.config.cluster, assignment), rank(assignment)),
+            attempt: assignment.attempt,
+            allowed: data.allowed.clone(),
+            rclone: if root.store.needs_rclone() { Some(data::rclone(preparer, log).await?) } else { None },
+            patience: job.tidegate.data_timeout.map_or(RemoteAccess::default().patience, Duration::from_secs),
+            user: account.map(|account| account.rights.clone()),
+            root,
+        }))
+    }
+
+    /// The name under which this attempt stores a content.
+    pub(super) fn name_of(&self, digest: Digest) -> String {
+        format!("{}-{}", self.attempt, digest.hex())
+    }
+
+    /// The path of that name below the root.
+    pub(super) fn object(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory)
+    }
+
+    /// Asks for the secrets each time, also if there are none: the leader refuses an attempt that it has given up.
+    async fn access(&self, preparer: &Preparer, fence: Fence) -> Result<RemoteAccess, CheckpointError> {
+        let names = self.root.store.secrets();
+        let values = preparer.remote.secrets(fence, &names).await?;
+        let secrets =
+            names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?.0))).collect();
+        let Self { allowed, rclone, patience, user, .. } = self.clone();
+        Ok(RemoteAccess { allowed, secrets, rclone, patience, user })
+    }
+
+    /// Finds a wrong key before the command has worked for hours.
+    pub(super) async fn check(
+        &self,
+        preparer: &Preparer,
+        fence: Fence,
+    ) -> Result<Option<String>, CheckpointError> {
+        let (access, root) = (self.access(preparer, fence).await?, self.root.clone());
+        Ok(detached(move || Remote::open(&root, &access)?.check_writing(false)).await??)
+    }
+
+    pub(super) async fn upload(
+        &self,
+        preparer: &Preparer,
+        fence: Fence,
+        objects: PathBuf,
+    ) -> Result<(), CheckpointError> {
+        let (access, own) = (self.access(preparer, fence).await?, self.root.join(&self.directory));
+        // Its notes are about execute bits, which the record has.
+        Ok(detached(move || Remote::open(&own, &access)?.upload(&objects, &mut |_| ()).map(drop)).await??)
+    }
+
+    /// Deletes what an acknowledged record does not name, including what lost attempts have left.
+    pub(super) async fn delete_unused(
+        &self,
+        preparer: &Preparer,
+        fence: Fence,
+        record: &CheckpointRecord,
+    ) -> Result<(), CheckpointError> {
+        // The record of a superseded attempt is acknowledged too. An attempt that is still valid now was valid then.
+        let (access, this) = (self.access(preparer, fence).await?, self.clone());
+        let used: BTreeSet<String> = record.entries().filter_map(|entry| entry.object.clone()).collect();
+        let delete = move || {
+            let remote = Remote::open(&this.root.join(&this.directory), &access)?;
+            let listing = match remote.list(ListDepth::One) {
+                Err(error) if matches!(error.fault, RemoteFault::Missing) => return Ok(()),
+                listing => listing?,
+            };
+            let is_unused = |name: &String| this.may_delete(name) && !used.contains(&this.object(name));
+            remote
+                .delete(&listing.files().map(|file| file.path.clone()).filter(is_unused).collect::<Vec<_>>())
+        };
+        Ok(detached(delete).await??)
+    }
+
+    fn may_delete(&self, name: &str) -> bool {
+        name.split_once('-').is_some_and(|(attempt, digest)| {
+            attempt.parse::<u32>().is_ok_and(|attempt| attempt <= self.attempt)
+                && Digest::from_hex(digest.as_bytes()).is_some()
+        })
+    }
+
+    /// Fetches and checks the contents of a save. In the result they are named by their digests.
+    pub(super) async fn download(
+        &self,
+        preparer: &Preparer,
+        fence: Fence,
+        save: &CheckpointSave,
+    ) -> Result<ScratchDirectory, CheckpointError> {
+        let (access, root, all) =
+            (self.access(preparer, fence).await?, self.root.clone(), preparer.node.restoring());
+        let mut directories: BTreeMap<String, Vec<(String, Digest)>> = BTreeMap::new();
+        for (digest, object) in save.objects() {
+            let (directory, name) = object.rsplit_once('/').unwrap_or(("", &object));
+            directories.entry(directory.to_owned()).or_default().push((name.to_owned(), digest));
+        }
+        let download = move || {
+            fs::create_dir_all(&all)?;
+            let scratch =
+                ScratchDirectory::make(all.join(format!("{}-{:08x}", fence.0, rand::random::<u32>())))?;
+            let arrived = scratch.0.join("arrived");
+            for (directory, files) in directories {
+                let entries = files
+                    .iter()
+                    .map(|(name, _)| ListedFile { path: name.clone(), ..ListedFile::default() })
+                    .collect();
+                let (listing, from) =
+                    (RemoteListing { is_file: false, is_part: true, entries }, root.join(&directory));
+                Remote::open(&from, &access)?.download(&listing, &arrived, &mut |_| ())?;
+                for (name, expected) in files {
+                    let mut digest = DigestWriter::new();
+                    io::copy(
+                        &mut io::BufReader::with_capacity(256 << 10, File::open(arrived.join(&name))?),
+                        &mut digest,
+                    )?;
+                    if digest.finish() != expected {
+                        return Err(CheckpointError::WrongContent(from.join(&name).address));
+                    }
+                    fs::rename(arrived.join(name), scratch.0.join(expected.hex()))?;
+                }
+            }
+            Ok(scratch)
+        };
+        detached(download).await?
+    }
+}

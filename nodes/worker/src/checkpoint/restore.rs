@@ -1,0 +1,216 @@
+//! Fills the checkpoint directory and the named outputs of an attempt that resumes.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use futures_util::future::try_join_all;
+use tidegate_scheduler::{
+    job::ResumeFrom,
+    message::{Assignment, End},
+};
+use tidegate_spec::OutputMode;
+use tidegate_store::{
+    BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeKind,
+    checkpoint::{CheckpointRecord, OTHER_RUN, resumable},
+};
+
+use super::{
+    CheckpointError,
+    datastore::CheckpointDatastore,
+    ledger::CheckpointLedger,
+    rank,
+    snapshot::{ScratchDirectory, scan},
+};
+use crate::{
+    environments::PreparationLog,
+    folder::AttemptFolder,
+    job::JobPlan,
+    prepare::{FolderFailure, Preparer, folder_failure, write_tree},
+};
+
+/// The checkpoint of an attempt, with its contents on this node.
+#[derive(Debug, Default)]
+pub(crate) struct FetchedCheckpoint {
+    ledger: Box<CheckpointLedger>,
+    /// Has the contents from the controllers.
+    cache: Option<BlobStore>,
+    /// Has those from the datastore.
+    downloaded: Option<ScratchDirectory>,
+    notes: Vec<String>,
+}
+
+impl FetchedCheckpoint {
+    pub(crate) async fn fetch(
+        preparer: &Preparer,
+        job: &JobPlan,
+        assignment: &Assignment,
+    ) -> Result<Self, End> {
+        let log = PreparationLog::new(preparer.node.new_attempt(assignment.fence, false).stderr());
+        let mut fetched = Self::default();
+        if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
+            let checked = datastore.check(preparer, assignment.fence).await;
+            fetched
+                .notes
+                .extend(checked.map_err(|error| end_of("cannot write to the `checkpoint_store`", &error))?);
+            fetched.ledger.record.store = Some(datastore.root.address.clone());
+            fetched.ledger.datastore = Some(datastore);
+        }
+        let fetching = async {
+            fetched.choose(preparer, job, assignment).await?;
+            fetched.fetch_contents(preparer, assignment).await
+        };
+        fetching.await.map_err(|error| end_of("cannot fetch the run's checkpoint", &error))?;
+        fetched.notes.iter().for_each(|note| log.line(note));
+        Ok(fetched)
+    }
+
+    pub(crate) fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    async fn choose(
+        &mut self,
+        preparer: &Preparer,
+        job: &JobPlan,
+        assignment: &Assignment,
+    ) -> Result<(), CheckpointError> {
+        let stored = match (assignment.resume.from, &assignment.resume.members[..]) {
+            (ResumeFrom::Nothing, _) => Vec::new(),
+            (_, []) => assignment.checkpoint.map(|content| (rank(assignment), content)).into_iter().collect(),
+            (_, members) => members.to_vec(),
+        };
+        let records = try_join_all(
+            stored.iter().map(|(rank, content)| read_record(preparer, (*content).into(), *rank)),
+        )
+        .await?;
+        let mut found =
+            resumable(&stored.iter().map(|(rank, _)| *rank).zip(records).collect(), rank(assignment));
+        self.notes.extend(found.notes.iter().map(|note| format!("in the last checkpoint, {note}")));
+        if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
+            found.checkpoints.remove(0);
+        }
+        if !found.checkpoints.is_empty() {
+            let is_uploaded = |name: &String| {
+                job.spec.outputs.get(name).is_some_and(|output| output.mode == Some(OutputMode::Upload))
+            };
+            let empty = job.outputs.iter().filter(|output| output.is_remote && is_uploaded(&output.name));
+            self.notes.extend(empty.map(|output| {
+                format!("output `{}` starts empty, and lacks what a lost node has not uploaded; `mode: rw_mount` avoids that", output.name)
+            }));
+        } else if let Some(given) = job.checkpoint(assignment) {
+            let mut given = read_record(preparer, given, OTHER_RUN).await?;
+            let own = self.ledger.record.store.as_deref().map(|own| own.trim_end_matches('/'));
+            if let Some(store) = given.store.take().filter(|store| Some(store.trim_end_matches('/')) != own) {
+                return Err(CheckpointError::OtherStore(store));
+            }
+            given.is_final = true;
+            found = resumable(&BTreeMap::from([(0, given)]), 0);
+        }
+        self.ledger.record.earlier = found.checkpoints;
+        Ok(())
+    }
+
+    async fn fetch_contents(
+        &mut self,
+        preparer: &Preparer,
+        assignment: &Assignment,
+    ) -> Result<(), CheckpointError> {
+        let Some(save) = self.ledger.record.earlier.first() else { return Ok(()) };
+        let stored = save.entries.iter().filter(|entry| entry.object.is_none());
+        let mut contents: Vec<Digest> = stored.filter_map(|entry| Some(entry.content()?.0)).collect();
+        contents.sort_unstable();
+        contents.dedup();
+        let cache = self.cache.insert(preparer.cache.open().await?);
+        preparer.remote.fetch(cache, contents).await?;
+        if !save.objects().is_empty() {
+            let datastore = self
+                .ledger
+                .datastore
+                .as_ref()
+                .ok_or_else(|| CheckpointError::OtherStore("a datastore".to_owned()))?;
+            self.downloaded = Some(datastore.download(preparer, assignment.fence, save).await?);
+        }
+        Ok(())
+    }
+
+    /// Writes the files into the attempt's folder, whose directories for them are empty. Blocks.
+    pub(crate) fn write(&self, job: &JobPlan, folder: &AttemptFolder) -> Result<(), FolderFailure> {
+        let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
+        let (Some(save), Some(cache)) = (self.ledger.record.earlier.first(), &self.cache) else {
+            return self
+                .ledger
+                .datastore
+                .as_ref()
+                .map_or(Ok(()), |_| self.ledger.write(folder).map_err(in_folder));
+        };
+        let outputs: Vec<String> =
+            job.outputs.iter().filter(|output| !output.is_remote).map(|output| output.name.clone()).collect();
+        let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
+        let (objects, mut placed) = (save.objects(), BTreeMap::new());
+        for (part, place) in parts.chain([(save.directory(), folder.checkpoint())]) {
+            let damaged =
+                |error: tidegate_store::TreeError| end_of("the checkpoint is damaged", &error.into());
+            let (tree, times) = part.map_err(damaged)?;
+            let is_downloaded = |entry: &TreeEntry| matches!(&entry.kind, TreeKind::File { digest, .. } if objects.contains_key(digest));
+            let (downloaded, cached): (Vec<_>, Vec<_>) =
+                tree.entries().iter().cloned().partition(is_downloaded);
+            write_tree(&FolderTree::new(cached).map_err(damaged)?, &place, cache, FileMode::Copy)?;
+            downloaded
+                .iter()
+                .try_for_each(|entry| self.move_in(entry, &place, &mut placed))
+                .map_err(in_folder)?;
+            times.apply(&tree, &place).map_err(in_folder)?;
+        }
+        let stamps = scan(folder, &outputs).map_err(in_folder)?;
+        CheckpointLedger { stamps, ..(*self.ledger).clone() }.write(folder).map_err(in_folder)
+    }
+
+    /// A downloaded content is moved to its first place, so the node needs room for it only once.
+    fn move_in(
+        &self,
+        entry: &TreeEntry,
+        root: &Path,
+        placed: &mut BTreeMap<Digest, PathBuf>,
+    ) -> io::Result<()> {
+        let (TreeKind::File { digest, executable, .. }, Some(downloaded)) = (&entry.kind, &self.downloaded)
+        else {
+            return Ok(());
+        };
+        let place = root.join(&entry.path);
+        match placed.insert(*digest, place.clone()) {
+            Some(first) => fs::copy(first, &place).map(drop)?,
+            None => fs::rename(downloaded.0.join(digest.hex()), &place)?,
+        }
+        fs::set_permissions(place, Permissions::from_mode(if *executable { 0o755 } else { 0o644 }))
+    }
+}
+
+async fn read_record(
+    preparer: &Preparer,
+    tree: Digest,
+    rank: u32,
+) -> Result<CheckpointRecord, CheckpointError> {
+    let get = |digest| preparer.remote.get(digest, MAX_TREE_BYTES as u64);
+    let tree = FolderTree::decode(&get(tree).await?)?;
+    let description = match CheckpointRecord::description(&tree)? {
+        Some(digest) => Some(get(digest).await?),
+        None => None,
+    };
+    Ok(CheckpointRecord::decode(&tree, description.as_deref(), rank)?)
+}
+
+fn end_of(what: &str, error: &CheckpointError) -> End {
+    let reason = format!("{what}: {error}");
+    match error {
+        CheckpointError::Datastore(error) if !error.is_lasting() => End::System { reason },
+        CheckpointError::Transfer(_) | CheckpointError::Cache(_) | CheckpointError::Io(_) => {
+            End::System { reason }
+        }
+        _ => End::CannotStart { reason },
+    }
+}

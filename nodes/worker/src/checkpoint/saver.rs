@@ -1,0 +1,424 @@
+//! Decides when the checkpoint directory is stored, and with which files. Its calls block.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use tidegate_scheduler::message::End;
+use tidegate_store::{
+    Digest, DigestWriter, TreeKind,
+    checkpoint::{CheckpointSave, INCOMPLETE_MARK, OUTPUTS, SavedEntry, SavedRole, step_directory},
+};
+
+use super::{
+    CheckpointError,
+    ledger::CheckpointLedger,
+    rank,
+    snapshot::{FileStamp, FileStamps, Snapshot, StampKind, place_of, scan, with_role},
+    unfinished::{is_whole, open_files},
+};
+use crate::{
+    attempts::{AttemptEnding, AttemptRecord},
+    environments::PreparationLog,
+    folder::{AttemptFolder, make, way_to},
+    link::{ContentSource, FilePart, UploadContents, open_log},
+    prepare::Preparer,
+};
+
+/// Logs alone are stored at most this often, and a second less often for each MiB of them.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long other files wait for one that is being overwritten. After that it is taken for no part of their save.
+const WAIT_FOR_PARTIAL: Duration = Duration::from_secs(600);
+const WAIT_FOR_CHANGING: Duration = Duration::from_secs(5);
+/// The user is told of a file that is unfinished for this long.
+const TELL_AFTER: Duration = Duration::from_secs(30);
+/// Files that a killed command wrote this shortly before its end may be incomplete.
+const DOUBTFUL_NANOS: i64 = 1_000_000_000;
+const MAX_NOTES: usize = 20;
+
+/// Why a file is not stored now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FileDoubt {
+    /// It was just written to.
+    Changing,
+    /// It is open, or lacks its end.
+    Partial,
+}
+
+#[derive(Debug)]
+struct UnfinishedFile {
+    doubt: FileDoubt,
+    stamp: FileStamp,
+    since: Instant,
+}
+
+/// A save that is ready to be sent.
+#[derive(Debug)]
+pub(super) struct NewSave {
+    pub(super) snapshot: Snapshot,
+    /// The ledger once it is stored.
+    pub(super) ledger: CheckpointLedger,
+    /// What goes to the controllers.
+    pub(super) contents: UploadContents,
+    /// The directory with what goes to the datastore.
+    pub(super) objects: Option<PathBuf>,
+    /// The files that are sent from their links, and must not change meanwhile.
+    pub(super) linked: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct CheckpointSaver {
+    pub(super) ledger: CheckpointLedger,
+    /// What the user was told, by its topic.
+    pub(super) notes: BTreeMap<String, String>,
+    folder: AttemptFolder,
+    attempt: AttemptRecord,
+    aliases: Vec<PathBuf>,
+    /// The files at the last look that needed nothing more.
+    handled: FileStamps,
+    logs_due: Instant,
+    /// Between the halves of a look: the snapshot, and the files that were open then.
+    pending: Option<(Snapshot, BTreeSet<(u64, u64)>)>,
+    unfinished: BTreeMap<String, UnfinishedFile>,
+}
+
+impl CheckpointSaver {
+    pub(super) fn load(preparer: &Preparer, folder: AttemptFolder) -> io::Result<Self> {
+        let (attempt, ledger) = (folder.read_record()?, CheckpointLedger::read(&folder)?);
+        Ok(Self {
+            aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
+            handled: ledger.stamps.clone(),
+            logs_due: Instant::now(),
+            pending: None,
+            unfinished: BTreeMap::new(),
+            notes: BTreeMap::new(),
+            folder,
+            attempt,
+            ledger,
+        })
+    }
+
+    /// Tells the user at once, in the run's standard error, but only once for each topic.
+    pub(super) fn tell(&mut self, topic: &str, text: String) {
+        if self.notes.len() < MAX_NOTES && !self.notes.contains_key(topic) {
+            self.log(&text);
+            self.notes.insert(topic.to_owned(), text);
+        }
+    }
+
+    pub(super) fn log(&self, text: &str) {
+        // The folder of a superseded attempt may be gone, and must not be made again.
+        if self.folder.exists() {
+            PreparationLog::new(self.folder.stderr()).line(text);
+        }
+    }
+
+    /// Notes that a save is stored.
+    pub(super) fn commit(&mut self, ledger: CheckpointLedger) -> io::Result<()> {
+        self.mark_handled(ledger.stamps.clone());
+        self.ledger = ledger;
+        if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
+            self.tell("path", caveat);
+        }
+        self.ledger.write(&self.folder)
+    }
+
+    fn mark_handled(&mut self, stamps: FileStamps) {
+        let log_bytes: u64 = with_role(&stamps, SavedRole::Log).map(|(_, stamp)| stamp.size).sum();
+        self.logs_due = Instant::now() + LOG_INTERVAL + Duration::from_secs(log_bytes >> 20);
+        self.handled = stamps;
+    }
+
+    /// Other instances resume from the checkpoint of the first, so their outputs are stored even if they save nothing.
+    fn follows_first(&self) -> bool {
+        rank(&self.attempt.assignment) > 0
+    }
+
+    fn has_news(&self, stamps: &FileStamps) -> bool {
+        let differs = |role| !with_role(stamps, role).eq(with_role(&self.handled, role));
+        let have_logs_grown =
+            || differs(SavedRole::Log) || self.follows_first() && differs(SavedRole::Output);
+        differs(SavedRole::State) || Instant::now() >= self.logs_due && have_logs_grown()
+    }
+
+    /// The first half of a look at a running command: takes a snapshot if there is something new. Returns whether it has.
+    pub(super) fn begin(&mut self, command: Option<u32>) -> Result<bool, CheckpointError> {
+        let acting = self.folder.act_as_owner()?;
+        let with_outputs = self.follows_first() && Instant::now() >= self.logs_due;
+        self.pending = None;
+        if self.has_news(&scan(&self.folder, if with_outputs { &self.attempt.outputs } else { &[] })?) {
+            let snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger.stamps)?;
+            drop(acting);
+            self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
+        }
+        Ok(self.pending.is_some())
+    }
+
+    /// The second half: makes a save of the files that have stayed as they were.
+    pub(super) fn complete(&mut self) -> Result<Option<NewSave>, CheckpointError> {
+        let Some((mut snapshot, open)) = self.pending.take() else { return Ok(None) };
+        let device = fs::metadata(self.folder.root())?.dev();
+        self.find_unfinished(&snapshot, &|saver, path, stamp| {
+            // Programs print into such files.
+            let is_open = open.contains(&(device, stamp.inode))
+                && Path::new(path).extension().is_none_or(|end| end != "txt");
+            if is_open || saver.is_new(path, stamp) && is_whole(&snapshot.link(path), path) == Some(false) {
+                return Some(FileDoubt::Partial);
+            }
+            snapshot.has_changed(path).then_some(FileDoubt::Changing)
+        })?;
+        let slow = self.unfinished.iter().find(|(_, file)| file.since.elapsed() > TELL_AFTER);
+        if let Some(path) = slow.map(|(path, _)| path.clone()) {
+            let what = step_directory(&path).unwrap_or(&path);
+            let text = format!(
+                "`{what}` in the checkpoint directory is not stored as long as `{path}` is being written"
+            );
+            self.tell(&path.replace(|letter: char| letter.is_ascii_digit(), ""), text);
+        }
+        if self.withhold(&mut snapshot.stamps) && self.has_news(&snapshot.stamps) {
+            self.make_save(snapshot, None)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Makes the save of a command that has ended.
+    pub(super) fn last(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
+        self.pending = None;
+        let acting = self.folder.act_as_owner()?;
+        let mut snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger.stamps)?;
+        drop(acting);
+        self.find_unfinished(&snapshot, &|saver, path, stamp| saver.doubt_after(ending, path, stamp))?;
+        if let Some(path) = self.unfinished.keys().next() {
+            let text = format!(
+                "`{path}` was still being written when the command ended, so the checkpoint has what was stored before in its place"
+            );
+            self.notes.insert("cut".to_owned(), text);
+        }
+        let is_usable = self.withhold(&mut snapshot.stamps);
+        let has = |role| with_role(&snapshot.stamps, role).next().is_some();
+        let is_used = has(SavedRole::State)
+            || has(SavedRole::Log)
+            || has(SavedRole::Output) && self.follows_first()
+            || self.ledger.record.all().next().is_some();
+        let is_news = ending.end == End::Succeeded || snapshot.stamps != self.ledger.stamps;
+        if is_usable && is_used && is_news { self.make_save(snapshot, Some(&ending.end)) } else { Ok(None) }
+    }
+
+    fn is_new(&self, path: &str, stamp: &FileStamp) -> bool {
+        self.ledger.stamps.get(path) != Some(stamp)
+    }
+
+    /// The end of a command closes its files, whether they are whole or not.
+    fn doubt_after(&self, ending: &AttemptEnding, path: &str, stamp: &FileStamp) -> Option<FileDoubt> {
+        let place = place_of(&self.folder, path);
+        if ending.end == End::Succeeded || !self.is_new(path, stamp) {
+            return None;
+        }
+        if let Some(is_whole) = is_whole(&place, path) {
+            return (!is_whole).then_some(FileDoubt::Partial);
+        }
+        // A program that has made or renamed something afterwards was done with this file.
+        let mut above = place
+            .ancestors()
+            .skip(1)
+            .take(path.split('/').count())
+            .filter_map(|above| FileStamp::of(above).ok());
+        let open = self
+            .unfinished
+            .get(path)
+            .filter(|file| file.doubt == FileDoubt::Partial && file.stamp.inode == stamp.inode);
+        if let Some(open) = open {
+            let is_done =
+                above.any(|above| above.modified > stamp.modified) || ending.returned && open.stamp != *stamp;
+            return (!is_done).then_some(FileDoubt::Partial);
+        }
+        let is_late = stamp.modified >= ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
+        let is_done =
+            ending.returned || stamp.size > 0 && above.any(|above| above.modified >= stamp.modified);
+        (is_late && !is_done).then_some(FileDoubt::Changing)
+    }
+
+    fn find_unfinished(&mut self, snapshot: &Snapshot, doubt: FindDoubt<'_>) -> io::Result<()> {
+        let _acting = self.folder.act_as_owner()?;
+        let mut found = BTreeMap::new();
+        for (path, stamp) in
+            with_role(&snapshot.stamps, SavedRole::State).filter(|(_, stamp)| stamp.is_file())
+        {
+            let marks_step = path.ends_with(INCOMPLETE_MARK).then_some(FileDoubt::Partial);
+            if let Some(doubt) = marks_step.or_else(|| doubt(self, path, stamp)) {
+                let since = self.unfinished.get(path).map_or_else(Instant::now, |file| file.since);
+                found.insert(path.clone(), UnfinishedFile { doubt, stamp: stamp.clone(), since });
+            }
+        }
+        self.unfinished = found;
+        Ok(())
+    }
+
+    /// Puts the stored version, or nothing, in the place of each unfinished file and of the step that it belongs to. Returns
+    /// false if the other files must wait, because they would not fit the stored version.
+    fn withhold(&self, stamps: &mut FileStamps) -> bool {
+        let mut withheld = BTreeSet::new();
+        for (path, file) in &self.unfinished {
+            let patience =
+                if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
+            let may_be_of_save = file.since.elapsed() < patience;
+            match step_directory(path) {
+                Some(step) if may_be_of_save || file.doubt == FileDoubt::Partial => {
+                    withheld.insert(Path::new(step))
+                }
+                None if may_be_of_save && self.ledger.stamps.contains_key(path) => return false,
+                _ => withheld.insert(Path::new(path)),
+            };
+        }
+        let is_withheld = |path: &str| Path::new(path).ancestors().any(|above| withheld.contains(above));
+        stamps.retain(|path, _| !is_withheld(path));
+        let stored = self.ledger.stamps.iter().filter(|(path, _)| is_withheld(path));
+        stamps.extend(stored.map(|(path, stamp)| (path.clone(), stamp.clone())));
+        true
+    }
+
+    /// `end` is that of the command, if it has ended.
+    fn make_save(
+        &mut self,
+        snapshot: Snapshot,
+        end: Option<&End>,
+    ) -> Result<Option<NewSave>, CheckpointError> {
+        let acting = self.folder.act_as_owner()?;
+        let ledger = CheckpointLedger { stamps: snapshot.stamps.clone(), ..self.ledger.clone() };
+        let mut new = NewSave {
+            snapshot,
+            ledger,
+            contents: UploadContents::default(),
+            objects: None,
+            linked: Vec::new(),
+        };
+        let save = self.read_entries(&mut new, end.is_none())?;
+        drop(acting);
+        let is_final = end == Some(&End::Succeeded);
+        if !is_final && self.ledger.record.would_lose_state(&save) {
+            self.mark_handled(new.ledger.stamps);
+            return Ok(None);
+        }
+        let (tree, _) = save.directory()?;
+        if let Some((path, _)) =
+            with_role(&new.ledger.stamps, SavedRole::State).find(|(path, _)| tree.get(path).is_none())
+        {
+            let rule =
+                "a checkpoint has only files, directories and links within itself, with names in UTF-8";
+            self.tell("unsupported", format!("`checkpoint/{path}` was not kept: {rule}"));
+        }
+        let (assignment, record) = (&self.attempt.assignment, &mut new.ledger.record);
+        record.attempt = assignment.attempt;
+        record.instances = if assignment.gang.is_some() { assignment.count } else { 1 };
+        record.is_final = is_final;
+        record.add(save);
+        let (tree, blobs) = record.encode(rank(assignment))?;
+        for bytes in blobs.into_iter().chain([tree.encode()]) {
+            new.contents.add(Digest::of(&bytes), bytes.len() as u64, ContentSource::Memory(bytes.into()));
+        }
+        new.ledger.content = Some(tree.digest().into());
+        Ok(Some(new))
+    }
+
+    /// Reads the files that have changed, and adds the contents that this instance has not stored yet.
+    fn read_entries(&self, new: &mut NewSave, is_running: bool) -> io::Result<CheckpointSave> {
+        let (record, writer) = (&self.ledger.record, rank(&self.attempt.assignment));
+        let newest: BTreeMap<&String, &SavedEntry> =
+            record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
+        let own = record.entries().filter(|entry| entry.writer == writer);
+        let mut stored: BTreeMap<Digest, Option<String>> =
+            own.filter_map(|entry| Some((entry.content()?.0, entry.object.clone()))).collect();
+        let mut entries = Vec::new();
+        for (path, stamp) in new.snapshot.stamps.clone() {
+            let before = newest.get(&path).copied();
+            if let Some(before) = before.filter(|_| !self.is_new(&path, &stamp)) {
+                entries.push(before.clone());
+                continue;
+            }
+            let (kind, object) = match &stamp.kind {
+                StampKind::Unsupported => continue,
+                StampKind::Directory => (TreeKind::Dir, None),
+                StampKind::Link { target } => (
+                    TreeKind::Symlink {
+                        target: self.relative(&path, target).unwrap_or_else(|| target.clone()),
+                    },
+                    None,
+                ),
+                StampKind::File { executable } => {
+                    let (source, digest, size) = new.read(&path, stamp.size, is_running)?;
+                    let object = stored.remove(&digest).map_or_else(|| new.add(source, digest, size), Ok)?;
+                    stored.insert(digest, object.clone());
+                    (TreeKind::File { digest, size, executable: *executable }, object)
+                }
+            };
+            let (modified, replaced) = (stamp.modified, before.map(|before| before.modified));
+            entries.push(SavedEntry { path, kind, modified, replaced, writer, is_inherited: false, object });
+        }
+        Ok(CheckpointSave { entries })
+    }
+
+    /// The relative form of a link that leads into its own directory by an absolute path.
+    fn relative(&self, path: &str, target: &str) -> Option<String> {
+        let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
+            [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
+            _ => ([vec![self.folder.checkpoint()], self.aliases.clone()].concat(), path),
+        };
+        roots.extend(roots[0].canonicalize());
+        let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;
+        way_to(inside, Path::new(link))?.into_os_string().into_string().ok()
+    }
+}
+
+type FindDoubt<'a> = &'a dyn Fn(&CheckpointSaver, &str, &FileStamp) -> Option<FileDoubt>;
+
+impl NewSave {
+    /// Returns from where a file is sent, its digest and its size. Logs and outputs may grow meanwhile, so they are copied.
+    fn read(&mut self, path: &str, size: u64, is_running: bool) -> io::Result<(PathBuf, Digest, u64)> {
+        let open = |place: &Path| {
+            open_log(place).map_err(|error| io::Error::new(error.kind(), format!("`{path}`: {error}")))
+        };
+        let mut source = self.snapshot.link(path);
+        if is_running && SavedRole::of(path) != SavedRole::State {
+            let copy = source.with_extension("copy");
+            io::copy(&mut open(&source)?.take(size), &mut File::create_new(&copy)?)?;
+            source = copy;
+        } else {
+            self.linked.push(path.to_owned());
+        }
+        let mut digest = DigestWriter::new();
+        let size =
+            io::copy(&mut io::BufReader::with_capacity(256 << 10, open(&source)?.take(size)), &mut digest)?;
+        Ok((source, digest.finish(), size))
+    }
+
+    /// Adds a content to what is sent. Returns its path in the datastore, if it goes there.
+    fn add(&mut self, source: PathBuf, digest: Digest, size: u64) -> io::Result<Option<String>> {
+        let Some(datastore) = &self.ledger.datastore else {
+            self.contents.add(
+                digest,
+                size,
+                ContentSource::File(source, vec![FilePart::Bytes { from: 0, len: size }]),
+            );
+            return Ok(None);
+        };
+        let objects = self.snapshot.directory.0.join("objects");
+        if self.objects.is_none() {
+            make(&objects)?;
+        }
+        let name = datastore.name_of(digest);
+        fs::hard_link(source, self.objects.insert(objects).join(&name))?;
+        Ok(Some(datastore.object(&name)))
+    }
+
+    /// Fails if a file no longer has the content that was read.
+    pub(super) fn check(&self) -> Result<(), CheckpointError> {
+        let changed = self.linked.iter().find(|path| self.snapshot.has_changed(path));
+        changed.map_or(Ok(()), |path| Err(CheckpointError::Overwritten(path.clone())))
+    }
+}

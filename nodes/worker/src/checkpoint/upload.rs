@@ -1,0 +1,228 @@
+//! Stores the saves of an attempt, while its command runs and after its end.
+
+use std::{
+    fs, io,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use tidegate_scheduler::{
+    ids::{ContentId, Fence},
+    message::End,
+};
+use tokio::{
+    sync::{oneshot, watch},
+    time::{sleep, timeout},
+};
+
+use super::{
+    CheckpointError, rank,
+    saver::{CheckpointSaver, NewSave},
+};
+use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_blocking};
+
+/// A file is stored if it has not changed for this long.
+const QUIET: Duration = Duration::from_millis(500);
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+/// How long the deletion of old files in a datastore waits for the controllers. The next save makes up for it.
+const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(10);
+/// A command that fails within this time may have failed to load its checkpoint.
+const AT_ONCE_US: u64 = 600_000_000;
+/// The topic of the note that saves fail.
+const FAILING: &str = "failing";
+
+/// Reports a stored checkpoint to the controllers.
+type Announce<'a> = dyn Fn(ContentId) + Send + Sync + 'a;
+
+/// The sole use of an attempt's saver.
+struct SaverTurn<'a> {
+    preparer: &'a Arc<Preparer>,
+    fence: Fence,
+    saver: &'a mut Option<Box<CheckpointSaver>>,
+    kept: watch::Receiver<Option<ContentId>>,
+    announce: &'a Announce<'a>,
+}
+
+/// Stores what the command saves, until the other end of `ended` is dropped. A save that is on its way is completed.
+pub(crate) fn store_while_running(
+    preparer: Arc<Preparer>,
+    fence: Fence,
+    command: Option<u32>,
+    announce: Box<Announce<'static>>,
+    mut ended: oneshot::Receiver<()>,
+) -> impl Future<Output = ()> {
+    let attempt = preparer.checkpoints.attempt(fence);
+    async move {
+        loop {
+            let mut saver = attempt.saver.lock().await;
+            if ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
+                return;
+            }
+            let kept = attempt.kept.subscribe();
+            let mut turn =
+                SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
+            let began = Instant::now();
+            let looked = match turn.with(move |saver| saver.begin(command)).await {
+                // The end of a command closes its files, so this snapshot may have half a file that was not open.
+                Ok(true) if timeout(QUIET, &mut ended).await.is_ok() => return,
+                Ok(true) => turn.store(Box::new(CheckpointSaver::complete)).await,
+                begun => begun.map(drop),
+            };
+            let pause = looked.map_or_else(|error| turn.tell_failure(&error, began), |()| Duration::ZERO);
+            drop(saver);
+            sleep(pause).await;
+            // All instances look at the full second, so they see the same save even if there are several in a second.
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            sleep(Duration::from_nanos((1_000_000_000 - now.subsec_nanos()).into())).await;
+        }
+    }
+}
+
+/// Takes the directory back from a command that has ended. Returns whether [`store_last`] must be called. Blocks.
+pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
+    let folder = preparer.node.attempt(finish.assignment.fence);
+    if let Err(error) = preparer.checkpoint_paths().release(&finish.assignment, &folder) {
+        finish.notes.push(format!("the node cannot take the checkpoint directory back: {error}"));
+    }
+    let has_outputs = || finish.record.as_ref().is_some_and(|record| !record.outputs.is_empty());
+    let has_entries = || fs::read_dir(folder.checkpoint()).is_ok_and(|mut entries| entries.next().is_some());
+    finish.keeps_checkpoint
+        && finish.ending.started.0 > 0
+        && (has_entries() || folder.ledger().exists() || rank(&finish.assignment) > 0 && has_outputs())
+}
+
+/// Stores what a command has left in its checkpoint directory, and adds notes.
+pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, announce: &Announce<'_>) {
+    let fence = finish.assignment.fence;
+    let attempt = preparer.checkpoints.attempt(fence);
+    let mut saver = attempt.saver.lock().await;
+    let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
+    let ending = finish.ending.clone();
+    if let Err(error) = turn.store(Box::new(move |saver| saver.last(&ending))).await {
+        finish.notes.push(format!("the last checkpoint was not stored: {error}"));
+        // It may be the run's model. A run that has failed can be retried from the checkpoint before.
+        if finish.ending.end == End::Succeeded
+            && matches!(error, CheckpointError::Datastore(_) | CheckpointError::Transfer(_))
+        {
+            finish.ending.end = End::Exited { code: UNSENT };
+            finish.notes.push("the command itself has succeeded".to_owned());
+            return;
+        }
+    }
+    let Some(saver) = saver.as_ref() else { return };
+    finish.notes.extend(saver.notes.values().cloned());
+    let Finish { ending, assignment, notes, .. } = finish;
+    let has_failed_at_once = matches!(ending.end, End::Exited { .. })
+        && ending.ended.0.saturating_sub(ending.started.0) < AT_ONCE_US;
+    let record = &saver.ledger.record;
+    if has_failed_at_once
+        && assignment.checkpoint.is_some()
+        && !record.earlier.is_empty()
+        && !record.has_progress()
+    {
+        let other = if record.earlier.len() > 1 {
+            "previous` goes back one"
+        } else {
+            "none` starts from the beginning"
+        };
+        notes.push(format!(
+            "it resumed from a checkpoint, and failed before it saved another; if that checkpoint is the cause, \
+             `tidegate run retry {} --checkpoint {other}",
+            assignment.run
+        ));
+    }
+}
+
+type MakeSave = Box<dyn FnOnce(&mut CheckpointSaver) -> Result<Option<NewSave>, CheckpointError> + Send>;
+
+impl SaverTurn<'_> {
+    /// Works with the saver on another thread.
+    async fn with<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut CheckpointSaver) -> Result<T, CheckpointError> + Send + 'static,
+    ) -> Result<T, CheckpointError> {
+        let mut saver = self.take_saver().await?;
+        let (result, saver) =
+            spawn_blocking(move || (work(&mut saver), saver)).await.map_err(io::Error::from)?;
+        *self.saver = Some(saver);
+        result
+    }
+
+    async fn take_saver(&mut self) -> io::Result<Box<CheckpointSaver>> {
+        if let Some(saver) = self.saver.take() {
+            return Ok(saver);
+        }
+        let (preparer, fence) = (self.preparer.clone(), self.fence);
+        let saver =
+            spawn_blocking(move || CheckpointSaver::load(&preparer, preparer.node.attempt(fence))).await??;
+        // An earlier agent may have died before it reported this.
+        saver.ledger.content.into_iter().for_each(self.announce);
+        Ok(Box::new(saver))
+    }
+
+    /// Returns the pause before the next try, which reads the files again.
+    fn tell_failure(&mut self, error: &CheckpointError, began: Instant) -> Duration {
+        tracing::warn!(%error, "cannot store a checkpoint; trying again");
+        if let Some(saver) = self.saver {
+            saver.tell(
+                FAILING,
+                format!("the newest checkpoint is not stored, and would be lost with the node: {error}"),
+            );
+        }
+        if matches!(error, CheckpointError::Overwritten(_)) {
+            Duration::ZERO
+        } else {
+            began.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
+        }
+    }
+
+    async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
+        let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
+        let sent = self.send(&new).await;
+        // On another thread also after a failure: deleting the last links to large files takes time.
+        let commit = move |saver: &mut CheckpointSaver| {
+            sent?;
+            if saver.notes.remove(FAILING).is_some() {
+                saver.log("checkpoints are stored again");
+            }
+            if let Err(error) = saver.commit(new.ledger.clone()) {
+                tracing::warn!(%error, "cannot note a checkpoint for a later agent");
+            }
+            Ok(new.ledger.content)
+        };
+        let content = self.with(commit).await?;
+        content.into_iter().for_each(self.announce);
+        let Some(saver) = self.saver.as_mut() else { return Ok(()) };
+        let Some(datastore) = &saver.ledger.datastore else { return Ok(()) };
+        let is_kept = timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok();
+        if is_kept
+            && let Err(error) = datastore.delete_unused(self.preparer, self.fence, &saver.ledger.record).await
+        {
+            saver.tell("deleting", format!("old checkpoints stay in the datastore: {error}"));
+        }
+        Ok(())
+    }
+
+    async fn send(&self, new: &Arc<NewSave>) -> Result<(), CheckpointError> {
+        check(new).await?;
+        if let (Some(datastore), Some(objects)) = (&new.ledger.datastore, &new.objects) {
+            let sent = datastore.upload(self.preparer, self.fence, objects.clone()).await;
+            // Unlike the controllers, a datastore checks no digest.
+            check(new).await.and(sent)?;
+        }
+        // The controllers refuse a file that was overwritten, and it would be sent again and again.
+        let mut sending = std::pin::pin!(self.preparer.remote.put(&new.contents));
+        loop {
+            match timeout(QUIET * 2, &mut sending).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => return check(new).await.and(Err(error.into())),
+                Err(_) => check(new).await?,
+            }
+        }
+    }
+}
+
+async fn check(new: &Arc<NewSave>) -> Result<(), CheckpointError> {
+    let new = new.clone();
+    spawn_blocking(move || new.check()).await.map_err(io::Error::from)?
+}
