@@ -1,4 +1,4 @@
-# Finds a classifier for a table. The server needs `preparation.conda = true`.
+# Finds a classifier for a table. The nodes install its packages with `uv`.
 #   tidegate submit examples/automl/automl.yml --stream
 #   tidegate run best last
 type: automl
