@@ -99,6 +99,8 @@ fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -
         Ok(())
     };
     refuses(&list, "pip install uv")?;
+    let deployed = cluster.tidegate(["deploy", "model", "--environment", &list])?.ended_with(3)?;
+    assert!(deployed.stderr.contains("pip install uv"), "{deployed}");
     refuses(&conda, "tidegate config set preparation.conda true")?;
     refuses("library/python:3", "tidegate config set preparation.containers true")?;
 

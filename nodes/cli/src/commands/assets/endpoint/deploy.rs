@@ -116,8 +116,10 @@ impl DeployArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let (name, keys) = self.keys()?;
         if self.environment.is_some() {
-            let instance =
-                json!({"command": "serve", "environment": keys["environment"], "compute": self.pool});
+            let mut instance = json!({"command": "serve", "environment": keys["environment"]});
+            if let Some(pool) = &self.pool {
+                instance["compute"] = json!(pool);
+            }
             require_environment(client, &CommandJob::from_json(&instance)?, false)?;
         }
         let (name, here) = (self.name.unwrap_or(name), Path::new(""));
