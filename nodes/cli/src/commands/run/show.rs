@@ -228,7 +228,7 @@ fn page(details: &RunDetails) -> String {
         ("git commit", commit_of(details)),
         ("models", Some(crate::commands::assets::model::models_of(details))),
         ("data", Some(crate::commands::assets::data::data_of(details))),
-        ("resources", (!run.pool.is_empty()).then(|| need(&details.need))),
+        ("resources", (!run.pool.is_empty()).then(|| need(&details.need, &details.job))),
         ("requires", Some(labels(&details.settings.require))),
         ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),
@@ -419,9 +419,13 @@ fn attempts(attempts: &[AttemptView]) -> String {
     )
 }
 
-fn need(need: &NeedView) -> String {
+fn need(need: &NeedView, job: &Value) -> String {
     if need.whole_node {
         return "a whole node".to_owned();
+    }
+    let names_amounts = ["cpus", "memory", "gpus"].iter().any(|key| !job["resources"][key].is_null());
+    if !names_amounts {
+        return "a share of the machine".to_owned();
     }
     let memory = if need.memory_mib == 0 { "no memory limit".to_owned() } else { mib(need.memory_mib) };
     let gpus = if need.gpus > 0.0 { format!(", {} GPU", need.gpus) } else { String::new() };
@@ -455,7 +459,8 @@ mod tests {
             "ended_at": "2030-01-01T00:01:31.500Z", "exit_code": 7, "result": "exit code 7",
             "tags": {"team": "vision", "bare": null}, "properties": {}, "priority": 50, "band": "medium",
             "need": {"whole_node": false, "vcpu": 2, "memory_mib": 4096, "gpus": 0.0}, "retries": 1,
-            "grace_seconds": 30.0, "job": {"command": "python train.py\n"}, "element": 0, "outputs": ["default"],
+            "grace_seconds": 30.0, "job": {"command": "python train.py\n", "resources": {"cpus": 2}},
+            "element": 0, "outputs": ["default"],
             "notes": ["environment x is not mapped", "the log was cut"],
             "attempts": [
                 {"attempt": 1, "fence": "f3.0", "node": "n1", "state": "Failed", "result": "exit code 7", "exit_code": 7,
@@ -498,7 +503,7 @@ mod tests {
             "progress": {"done": 0.4, "message": "epoch 4 of 10"}, "tags": {}, "properties": {}, "priority": 75,
             "band": "high", "gang": "preferred", "expected_seconds": 5400.0, "protected": true, "dedicated_after": 3,
             "evictions": 2, "preemptions": 1, "need": {"whole_node": false, "vcpu": 2, "memory_mib": 0, "gpus": 0.5},
-            "retries": 0, "grace_seconds": 30.0, "job": {"command": "python train.py"}, "element": 1, "outputs": [],
+            "retries": 0, "grace_seconds": 30.0, "job": {"command": "python train.py", "resources": {"cpus": 2}}, "element": 1, "outputs": [],
             "notes": ["it waits for pool other since 2030-01-01T00:00:00.000Z"],
             "attempts": [{"attempt": 4, "fence": "f9.1", "node": "n2", "state": "Running"}],
         });
