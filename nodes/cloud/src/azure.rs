@@ -25,7 +25,7 @@ const LEFTOVERS: [(&str, &str, &str); 3] = [
     ("Microsoft.Network/publicIPAddresses", NETWORK, "/properties/ipConfiguration"),
 ];
 
-/// What the account's role must allow. `docs/azure.md` has a role with all of it.
+/// What the account's role must allow. `docs/operate/azure.md` has a role with all of it.
 const ACTIONS: [&str; 8] = [
     "Microsoft.Compute/virtualMachines/write",
     "Microsoft.Compute/virtualMachines/delete",

@@ -1,4 +1,4 @@
-//! A cloud behind a program of the operator: one call a process, JSON in and out. `docs/clouds.md` has the contract.
+//! A cloud behind a program of the operator: one call a process, JSON in and out. `docs/reference/clouds.md` has the contract.
 
 use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};

@@ -16,12 +16,12 @@ pub struct AccountSettings {
     pub(crate) kind: CloudKind,
     /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,
-    /// Where they come from, for [clouds](../clouds.md#accounts) and for [Kubernetes](../kubernetes.md#the-account).
+    /// Where they come from, for [clouds](./clouds.md#accounts) and for [Kubernetes](./kubernetes.md#provider-settings).
     pub(crate) credentials: Option<Credentials>,
     /// Zones in order of preference; on Kubernetes, values of `topology.kubernetes.io/zone`. Default: any.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
-    /// A [limit](../clouds.md#money) in US dollars an hour.
+    /// A [limit](./clouds.md#spending-limits) in US dollars an hour.
     max_hourly_cost: Option<f64>,
     /// A limit in US dollars a month.
     max_monthly_cost: Option<f64>,

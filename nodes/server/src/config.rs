@@ -25,7 +25,7 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerConfig {
-    /// [Python environments](../environments.md#environments-that-exist), by the name or image that jobs use: `venv`,
+    /// [Python environments](./environments.md#existing-environments), by the name or image that jobs use: `venv`,
     /// or `packages` and `python`.
     pub environments: BTreeMap<String, MappedEnvironment>,
     /// VM sizes in addition to the built-in catalogue.
@@ -36,14 +36,14 @@ pub struct ServerConfig {
     pub workers: WorkerSettings,
     /// Whether runs may use addresses outside of the cluster for which `mirrors` has no local one. Default: `true`.
     pub outside: Option<bool>,
-    /// [Local addresses](../environments.md#local-copies) of images, conda channels and inputs, by the addresses that
+    /// [Local addresses](./environments.md#mirrors) of images, conda channels and inputs, by the addresses that
     /// jobs name.
     pub mirrors: BTreeMap<String, String>,
     pub preparation: PreparationTable,
-    /// The accounts from which pools [rent VMs](../clouds.md#accounts).
+    /// The accounts from which pools [rent VMs](./clouds.md#accounts).
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
-    /// The [hosts and folders](../data.md#allow-hosts-and-folders) that workspaces may use as data, and the commands
+    /// The [hosts and folders](./data.md#allowed-hosts-and-directories) that workspaces may use as data, and the commands
     /// that mount.
     pub datastores: tidegate_gateway::DataRules,
 }
@@ -122,7 +122,7 @@ pub struct WorkerSettings {
     /// Seconds of silence after which the runs of a node are queued again; at least 3. Default: 60.
     pub lost_after: Option<u64>,
     /// Seconds that a command must have run before it is [told that it reserved too
-    /// much](../usage.md#notes-at-the-end). Default: 60.
+    /// much](./usage.md#notes-about-unused-resources). Default: 60.
     pub usage_notes_after: Option<u64>,
     /// Variables of the server that commands and `uv` see beside `PATH`, `HOME` and similar ones, such as proxies.
     pub pass_environment: Vec<String>,

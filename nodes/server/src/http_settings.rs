@@ -17,7 +17,7 @@ pub struct HttpSettings {
     pub names: Vec<String>,
     /// HTTPS on loopback too; elsewhere there is only HTTPS. Default: `false`.
     pub tls: bool,
-    /// A PEM file with a [certificate](../operations.md#clients-on-other-machines) and its chain, for clients that do
+    /// A PEM file with a [certificate](./server.md#remote-access) and its chain, for clients that do
     /// not know the cluster's CA. Default: the cluster's own.
     pub certificate: Option<PathBuf>,
     /// A PEM file with the key of `certificate`.

@@ -12,7 +12,7 @@ use tidegate_transport::host_list::HostList;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WebhookSettings {
-    /// The hosts that [webhooks](../webhooks.md#hosts) may call. Default: none.
+    /// The hosts that [webhooks](./webhooks.md#allowed-hosts) may call. Default: none.
     pub allow: HostList,
 }
 

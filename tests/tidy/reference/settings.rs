@@ -48,7 +48,7 @@ fn the_reference_has_every_setting() {
     let source: String = files.map(|file| file.text).collect();
     let mut page = format!(
         "# Settings\n\nThe keys of the TOML file for `tidegate up --config`; `[]` marks a list. `make reference` generates this page.\n\
-         [`tidegate config`](../operations.md#configuration) changes many of them while the server runs.\n\n{HEAD}"
+         [`tidegate config`](./server.md#configuration) changes many of them while the server runs.\n\n{HEAD}"
     );
     let (server, mut tables) = (fields(&source, "ServerConfig"), String::new());
     for field in &server {

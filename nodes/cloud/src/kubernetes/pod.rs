@@ -40,7 +40,7 @@ pub(crate) struct PodSize {
     /// The number of devices. Default: 0.
     #[serde(default)]
     gpus: u16,
-    /// The device plugin's name for `gpus`, such as `amd.com/gpu`; see [accelerators](../accelerators.md). Default:
+    /// The device plugin's name for `gpus`, such as `amd.com/gpu`; see [accelerators](./accelerators.md). Default:
     /// `nvidia.com/gpu`.
     gpu_resource: Option<String>,
     /// Labels that the Pod's machine must have.

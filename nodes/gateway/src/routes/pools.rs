@@ -69,7 +69,7 @@ pub(crate) async fn show(
 /// `min_run_time`, `headroom`, `fallbacks`); and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
 /// without them each machine is one node with what it has.
-/// With the name of an account as `provider` they are rented VMs: see `docs/clouds.md`. The pool's `name` may be omitted.
+/// With the name of an account as `provider` they are rented VMs: see `docs/reference/clouds.md`. The pool's `name` may be omitted.
 #[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The created or changed pool", body = PoolView),

@@ -55,7 +55,7 @@ impl UiArgs {
             }
             if server.starts_with("https://") {
                 note(
-                    "(a browser that does not know the cluster's CA warns; docs/portal-api.md says how to add it)",
+                    "(a browser that does not know the cluster's CA warns; docs/reference/portal.md says how to add it)",
                 );
             }
         }

@@ -27,7 +27,7 @@ pub(super) fn account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
         let known: String = accounts.keys().map(|name| format!(", {name}")).collect();
         let name: String = name.chars().take(64).collect();
         not_found(format!(
-            "the controller's file has no [providers.{name}]; there are the providers local, static{known}; docs/clouds.md says how to add one"
+            "the controller's file has no [providers.{name}]; there are the providers local, static{known}; docs/reference/clouds.md says how to add one"
         ))
     })
 }
