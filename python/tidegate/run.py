@@ -307,9 +307,9 @@ class Run(HasCalls[Mode]):
         return await self._ask("POST", "/cancel", element=element)
 
     @call
-    async def retry(self, element: int | None = None) -> Touched:
-        """Queues again what has failed or was cancelled."""
-        return await self._ask("POST", "/retry", element=element)
+    async def retry(self, element: int | None = None, *, checkpoint: str | None = None) -> Touched:
+        """Queues again what has failed or was cancelled. It resumes from the `checkpoint` "latest", "previous" or "none"."""
+        return await self._ask("POST", "/retry", element=element, checkpoint=checkpoint)
 
     @call
     async def hold(self) -> None:
