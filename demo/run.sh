@@ -95,7 +95,7 @@ check "the pool has released its nodes" within 60 holds 'not x["items"]' node li
 heading "5. The best model is registered, deployed and asked"
 show model show wine
 show deploy wine --script demo/src/score.py --pool spot
-"$tidegate" run download wine-prepare --all --path "$home/test" >/dev/null 2>&1
+"$tidegate" run download wine-prepare --all --out "$home/test" >/dev/null 2>&1
 request=$(find "$home/test" -name request.json)
 show endpoint invoke wine --request-file "$request"
 right=$(python3 -c 'import json, sys; print(sum(map(int.__eq__, *map(json.loads, sys.argv[1:]))))' "$output" "$(<"${request%/*}/truth.json")")
