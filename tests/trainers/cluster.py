@@ -3,17 +3,19 @@
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import psutil
 import yaml
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -26,6 +28,7 @@ class Cluster:
     home: Path
     url: str
     environment: dict[str, str]
+    server: psutil.Process
 
     def cli(self, *arguments: object, check: bool = True) -> str:
         """What a command prints; without `check`, its errors too."""
@@ -41,6 +44,30 @@ class Cluster:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
             return json.load(answer)
 
+    def evict(self, node: str, notice_seconds: int) -> None:
+        """Without a notice the node loses its power: no process of it gets a signal that it could handle, or stores anything."""
+        lost = set() if notice_seconds else self.processes_of(node)
+        try:
+            send(lost, signal.SIGSTOP)
+            self.request(f"nodes/n{node}/evict", {"notice_s": notice_seconds})
+        finally:
+            send(lost, signal.SIGKILL)
+
+    def processes_of(self, node: str) -> set[psutil.Process]:
+        """The agent of a node, and all below it."""
+        (settings,) = self.home.glob(f"data/nodes/*/{node}/worker.toml")
+        children = [child for child in self.server.children() if child.status() != psutil.STATUS_ZOMBIE]
+        (agent,) = [child for child in children if str(settings) in child.cmdline()]
+        below = agent.children(recursive=True)
+        assert len(below) > 1, "the keeper and the training must be below the agent"
+        return {agent, *below}
+
+
+def send(processes: set[psutil.Process], number: signal.Signals) -> None:
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            process.send_signal(number)
+
 
 @contextmanager
 def started(home: Path) -> Iterator[Cluster]:
@@ -50,7 +77,7 @@ def started(home: Path) -> Iterator[Cluster]:
     with subprocess.Popen(up, env=environment, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout
-            cluster = Cluster(home, json.loads(server.stdout.readline())["server"], environment)
+            cluster = Cluster(home, json.loads(server.stdout.readline())["server"], environment, psutil.Process(server.pid))
             cluster.cli("pool", "apply", EXAMPLES / "pools/low-priority.yml")
             yield cluster
         finally:

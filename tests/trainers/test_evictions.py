@@ -61,7 +61,7 @@ def evict(training: Training, attempt: int, eviction: Eviction) -> None:
         training.go_on(attempt)
         training.told(attempt, "half-saved", 0)
         time.sleep(HALF_SAVED_SECONDS)
-    training.cluster.request(f"nodes/n{ranks[eviction.rank]['node']}/evict", {"notice_s": eviction.notice_seconds})
+    training.cluster.evict(ranks[eviction.rank]["node"], eviction.notice_seconds)
 
 
 def weights(training: Training, example: str) -> list[dict[str, torch.Tensor]]:

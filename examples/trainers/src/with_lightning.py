@@ -9,7 +9,7 @@ import torch
 from lightning.pytorch.callbacks import ModelCheckpoint
 from lightning.pytorch.loggers import TensorBoardLogger
 from text import BATCH, EPOCHS, HELD_OUT, TRAINING, NextByte
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, DistributedSampler
 
 CHECKPOINTS = os.environ.get("TIDEGATE_CHECKPOINT_DIR", "checkpoints")
 RANKS = int(os.environ.get("WORLD_SIZE", "1"))
@@ -46,8 +46,13 @@ def main() -> None:
         log_every_n_steps=10,
         enable_progress_bar=False,
     )
-    loaders = [DataLoader(pieces, batch_size=BATCH, num_workers=1) for pieces in (TRAINING, HELD_OUT)]
-    trainer.fit(Training(), *loaders, ckpt_path="last")
+
+    def loader(pieces: torch.Tensor) -> DataLoader:
+        # Lightning's own sampler shuffles, and gives a resumed epoch another order than an undisturbed one.
+        sampler = DistributedSampler(pieces, RANKS, int(os.environ.get("RANK", "0")), shuffle=False)
+        return DataLoader(pieces, batch_size=BATCH, sampler=sampler, num_workers=1)
+
+    trainer.fit(Training(), loader(TRAINING), loader(HELD_OUT), ckpt_path="last")
 
     trainer.save_checkpoint("outputs/last.ckpt")
     if trainer.is_global_zero:
