@@ -66,7 +66,7 @@ def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(clie
 
 
 def test_wrong_options_are_refused_by_their_keyword(folder):
-    with pytest.raises(tidegate.UsageError, match="`data` is the current folder"):
+    with pytest.raises(tidegate.UsageError, match="`data` is the current directory"):
         tidegate.up(".")
     (folder / "tls.toml").write_text("http.tls = true")
     with pytest.raises(tidegate.UsageError, match="remove HTTPS from `config`"):

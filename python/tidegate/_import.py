@@ -72,7 +72,7 @@ class StoreImport:
             path = Path(local).expanduser().absolute()
             # MLflow would make a new store there.
             if not path.is_file() and not any(path.glob("*/meta.yaml")):
-                raise UsageError(f"{path} is no store of MLflow; give a folder such as mlruns, a SQLite file, or a tracking URI")
+                raise UsageError(f"{path} is not an MLflow store; give an mlruns directory, a SQLite file, or a tracking URI")
             self._uri = f"sqlite:///{path}" if path.is_file() else path.as_uri()
             self._roots = [path, path.parent / "mlruns", path.parent / "mlartifacts"]
 

@@ -66,7 +66,7 @@ async def _run(
     has_keywords: bool = False,
 ) -> Any:
     if folder is not None and not os.path.isdir(folder):
-        raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a folder")
+        raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a directory")
     # The program shows the progress of a transfer only to a terminal.
     ours, theirs = os.openpty()
     os.set_blocking(ours, False)

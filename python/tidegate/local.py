@@ -23,7 +23,7 @@ class LocalServer(Client):
             raise TypeError(f"`config` is the path of a TOML file, not a {type(config).__name__}")
         if data is not None and Path(data).resolve() == Path.cwd():
             raise UsageError(
-                "`data` is the current folder, which `submit` would upload with the server's token; name a folder in it"
+                "`data` is the current directory, which `submit` would upload with the server's token; name a folder in it"
             )
         self._is_kept = data is not None
         executable, scratch = program(), Path(tempfile.mkdtemp(prefix="tidegate-"))

@@ -235,7 +235,7 @@ class Run(HasCalls[Mode]):
             advice = "paths start at the output, as in `outputs/model.txt`" if state in ENDED else "`wait()` for its outputs"
             raise Refused(f"{error}; the run is {state}: {advice}", error.problem) from None
         if response.headers.get("Content-Type") == "application/json":
-            raise IsADirectoryError(f"{path} is a folder of run {self.name}; `download` gets folders")
+            raise IsADirectoryError(f"{path} is a directory of run {self.name}; `download` gets directories")
         return content
 
     @call

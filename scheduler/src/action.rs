@@ -183,7 +183,7 @@ impl fmt::Display for UserAction {
                 format!("user token {user}{}", option("expires", has_expired.then_some("TIME")))
             }
             Self::GrantRole { user, role, workspace } => {
-                format!("user grant {user} {role}{}", option("in", workspace.as_ref()))
+                format!("user grant {user} {role}{}", option("for-workspace", workspace.as_ref()))
             }
             Self::SetMaxInstances { pool, max_instances } => {
                 format!("pool apply --name {pool} --set max_instances={max_instances}")

@@ -96,6 +96,9 @@ pub const COMPONENTS: u32 = 3;
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;
 
+/// From this version on the reason of a failing node, which is part of the state, says that it is quarantined.
+pub const QUARANTINE_REASON: u32 = 4;
+
 /// From this version on a forced drain asks attempts to stop, and waits for their last checkpoints.
 pub const DRAIN_WITH_NOTICE: u32 = 3;
 

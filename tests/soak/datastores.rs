@@ -80,7 +80,7 @@ fn an_nfs_server_has_all_modes_and_its_death_holds_up_no_other_run() -> Result<(
     let init = home.write("init", include_str!("datastores/nfs.sh"))?;
     fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;
     let (tools, program) =
-        (exportfs.ancestors().nth(2).context("the tools have no folder")?, tidegate_binary()?);
+        (exportfs.ancestors().nth(2).context("the tools have no directory")?, tidegate_binary()?);
     let mut guest = Command::new("timeout");
     guest.args([
         "--signal=KILL",

@@ -113,7 +113,7 @@ fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
     send_all(&cluster, "folders", "POST /api/v1/folders", |_| archive.clone())?;
     let folder: Value = request(&cluster, "POST /api/v1/folders", &archive)?.json()?;
     let code = folder["path"].as_str().with_context(|| folder.to_string())?;
-    send_all(&cluster, "a large folder as code", "POST /api/v1/runs", |_| with_code(code).into())
+    send_all(&cluster, "a large directory as code", "POST /api/v1/runs", |_| with_code(code).into())
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
     let mut peaks = Vec::new();
     for _ in 0..12 {
         // These keep many threads of the server alive.
-        send_all(&cluster, "empty folders", "POST /api/v1/folders", |_| vec![0; 10_240])?;
+        send_all(&cluster, "empty directories", "POST /api/v1/folders", |_| vec![0; 10_240])?;
         // 5 resets the peak, so each folder has its own.
         fs::write(&clear_refs, "5")?;
         ensure!(request(&cluster, "POST /api/v1/folders", &archive)?.status == 201);
@@ -131,6 +131,6 @@ fn large_folders_in_turn_leave_no_memory_behind() -> Result<()> {
     }
     println!("peaks: {peaks:?} KiB");
     // The allocator returns pages late, which raises single peaks by up to half. Memory that stays raises all later ones.
-    ensure!(peaks[8..].iter().any(|peak| *peak < peaks[0] * 7 / 5), "the peak grows with each folder");
+    ensure!(peaks[8..].iter().any(|peak| *peak < peaks[0] * 7 / 5), "the peak grows with each directory");
     Ok(())
 }

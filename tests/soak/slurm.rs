@@ -25,7 +25,7 @@ fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
     let (machines, tests) = (lab.machines(), Path::new(env!("CARGO_MANIFEST_DIR")));
     for (from, to) in [
-        (sbatch.ancestors().nth(2).context("a folder")?.to_owned(), "slurm"),
+        (sbatch.ancestors().nth(2).context("a directory")?.to_owned(), "slurm"),
         (tests.join("../examples/slurm"), "theirs"),
         (tests.join("../examples/slurm"), "ours"),
         (tests.join("stories/clients/distributed/slurm/examples.sh"), "examples.sh"),

@@ -44,7 +44,7 @@ impl TestCluster {
         file.into_os_string()
             .into_string()
             .ok()
-            .context("the path of the temporary folder is not valid UTF-8")
+            .context("the path of the temporary directory is not valid UTF-8")
     }
 
     /// Creates or changes a pool.

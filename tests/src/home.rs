@@ -28,7 +28,7 @@ impl TestHome {
     pub fn new() -> Result<TestHome> {
         let folder = tempfile::Builder::new().prefix("tidegate-story-").tempdir()?;
         for (_, name) in USER_FOLDERS {
-            std::fs::create_dir(folder.path().join(name)).context("cannot create the test's folders")?;
+            std::fs::create_dir(folder.path().join(name)).context("cannot create the test's directories")?;
         }
         Ok(TestHome { folder })
     }
@@ -55,7 +55,7 @@ impl TestHome {
     /// Writes a file below the folder and creates missing subfolders.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) -> Result<PathBuf> {
         let path = self.folder.path().join(name);
-        let parent = path.parent().context("the path has no parent folder")?;
+        let parent = path.parent().context("the path has no parent directory")?;
         std::fs::create_dir_all(parent)?;
         std::fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)

@@ -58,7 +58,7 @@ impl Podman {
     pub fn keep_images_in(&self, folder: &Path) -> Result<()> {
         let (images, state) = (folder.join("images"), folder.join("state"));
         let storage = format!("[storage]\ndriver = \"vfs\"\ngraphroot = {images:?}\nrunroot = {state:?}\n");
-        fs::write(self.folder().join("storage.conf"), storage).context("cannot name the folder of images")
+        fs::write(self.folder().join("storage.conf"), storage).context("cannot name the directory of images")
     }
 
     /// Writes a server's file, and returns the options of a server that reads it and uses this podman.

@@ -129,7 +129,7 @@ impl Original {
             for line in ["backup inspect broken", "backup restore broken --data never"] {
                 says(&self.run(line)?.ended_with(2)?, parts)?;
             }
-            ensure!(!self.path("never").exists(), "a refused backup makes no folder");
+            ensure!(!self.path("never").exists(), "a refused backup makes no directory");
             Ok(())
         };
         let model = content(&self.path("broken"))?.pop().context("no content")?;
@@ -234,6 +234,6 @@ fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -
     original.restore(&original.path("nightly"), "from-backup", &acknowledged).context("from the backup")?;
     original.up_on_one_folder_names_the_way_out(&survivor)?;
     acknowledged.push("final".to_owned());
-    original.restore(&survivor, "from-folder", &acknowledged).context("from the folder")?;
+    original.restore(&survivor, "from-folder", &acknowledged).context("from the directory")?;
     original.0.finish()
 }

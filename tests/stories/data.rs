@@ -104,7 +104,7 @@ fn files_are_copied_into_the_own_datastore_and_out_of_it() -> Result<()> {
     };
     assert_eq!(names("workspaceblobstore/x")?, ["b", "c", "d", "deep", "deep/a"]);
     printed(&cluster, &format!("data register x {OWN}/x"))?;
-    refused(&cluster, &format!("data cp b {OWN}/x/deep"), "a file and a folder of one name")?;
+    refused(&cluster, &format!("data cp b {OWN}/x/deep"), "a file and a directory of one name")?;
     refused(&cluster, &format!("data cp b {OWN}/x/../b"), "`..`")?;
     refused(&cluster, "data ls workspaceblobstore/z", "has no file at `z`")?;
     refused(&cluster, "datastore delete workspaceblobstore", "part of every workspace")?;
@@ -197,7 +197,7 @@ fn the_server_looks_into_a_folder_datastore_and_deletes_nothing_there() -> Resul
     }
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
-    refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no folder that")?;
+    refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no directory that")?;
     let deleted = typed(&cluster, "data delete set:1 set:9 set:2 -o json")?.ended_with(3)?;
     assert_eq!(serde_json::from_str::<Value>(&deleted.stdout)?, json!({"deleted": ["set:1", "set:2"]}));
     let step = json!({"command": "sleep 600", "inputs": {"d": {"path": format!("{disk}/set")}}});

@@ -86,13 +86,13 @@ fn follow(cluster: &TestCluster, page: &str, text: &str) -> Result<()> {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").canonicalize()?;
     let script = cluster.home().write("reader/page.sh", script(text))?;
     cluster.home().write("reader/prelude.sh", PRELUDE)?;
-    let folder = script.parent().context("a file is in a folder")?;
+    let folder = script.parent().context("a file is in a directory")?;
     if !folder.join("examples").exists() {
         symlink(examples, folder.join("examples"))?;
     }
 
     let program = tidegate_binary()?;
-    let programs = program.parent().context("a program is in a folder")?;
+    let programs = program.parent().context("a program is in a directory")?;
     let path = format!("{}:{}", programs.display(), std::env::var("PATH")?);
     let said = folder.join("said");
     let file = File::create(&said)?;
@@ -112,7 +112,7 @@ fn readme() -> Result<()> {
     let cluster = TestCluster::up()?;
     let text = &read("README.md")?;
     follow(&cluster, "README.md", text)?;
-    follow(&cluster, "README.md", text).context("the second time in the same folder")
+    follow(&cluster, "README.md", text).context("the second time in the same directory")
 }
 
 const TUTORIAL: &str = "docs/start/tutorial.md";

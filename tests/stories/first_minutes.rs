@@ -16,7 +16,7 @@ use tidegate_tests::{CommandResult, TestCluster, tidegate_binary};
 fn shell(cluster: &TestCluster, program: &str) -> Result<Command> {
     let (binary, folder) = (tidegate_binary()?, cluster.home().path().join("project"));
     std::fs::create_dir_all(&folder)?;
-    let path = format!("{}:{}", binary.parent().context("a folder")?.display(), std::env::var("PATH")?);
+    let path = format!("{}:{}", binary.parent().context("a directory")?.display(), std::env::var("PATH")?);
     let mut command = cluster.home().command(program.as_ref());
     command.current_dir(folder).env("PATH", path).env("HOME", cluster.home().path()).stdin(Stdio::null());
     Ok(command)

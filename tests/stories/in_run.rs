@@ -73,7 +73,7 @@ impl GatedRun {
 
     fn append(&self, file: &str, bytes: &[u8]) -> Result<()> {
         let path = self.work.join(file);
-        fs::create_dir_all(path.parent().context("a file is in a folder")?)?;
+        fs::create_dir_all(path.parent().context("a file is in a directory")?)?;
         Ok(OpenOptions::new().append(true).create(true).open(path)?.write_all(bytes)?)
     }
 }

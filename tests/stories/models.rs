@@ -168,7 +168,7 @@ fn an_element_of_an_array_is_registered_and_its_download_can_be_registered_again
     assert_eq!(std::fs::read_to_string(home.join("again/w"))?, "1\n");
     assert_eq!(cluster.json(["model", "show", "best"])?["definition"]["lineage"]["run"], "all");
     std::fs::create_dir(home.join("none"))?;
-    assert!(run("model register m none")?.ended_with(2)?.stderr.contains("empty folder"));
+    assert!(run("model register m none")?.ended_with(2)?.stderr.contains("empty directory"));
     Ok(())
 }
 

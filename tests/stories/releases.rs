@@ -78,7 +78,8 @@ fn listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
 fn the_compatibility_checks_of_earlier_releases_pass() -> Result<()> {
     let test = "the_compatibility_checks_of_earlier_releases_pass";
     let Some(check) = shared_folder(test, "releases/check") else { return Ok(()) };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests' folder has no parent")?;
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the tests' directory has no parent")?;
     // The part `library` is left out because it compiles what scheduler/examples/embedded.rs contains, which `make
     // lint` does too. The part `examples` is left out because `azure::examples` runs these job files, and because it
     // expects output of a first attempt that may have ended before its log is followed.

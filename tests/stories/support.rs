@@ -28,7 +28,7 @@ fn a_run_completes_although_controller_and_agent_are_killed() -> Result<()> {
     // The shell's `sleep` processes come and go, but the shell itself, which has the lowest process id, stays.
     assert!(runs[0].is_alive(), "the run must not be affected");
     cluster.restart()?;
-    let go = wait::until("the run's folder", || {
+    let go = wait::until("the run's directory", || {
         let cwd = std::fs::read_link(format!("/proc/{}/cwd", runs[0].pid))?;
         Ok(Some(cwd.join("outputs/go")))
     })?;

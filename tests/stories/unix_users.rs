@@ -85,8 +85,8 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     assert_eq!(cluster.tidegate(["submit", &file, "--stream"])?.succeeded()?.stdout, "0\n");
 
     let folder = begin_private_run(&cluster, &ann)?;
-    let attempt = folder.parent().and_then(|own| own.parent()).context("the attempt's folder")?;
-    let node = attempt.ancestors().nth(2).context("the node's folder")?;
+    let attempt = folder.parent().and_then(|own| own.parent()).context("the attempt's directory")?;
+    let node = attempt.ancestors().nth(2).context("the node's directory")?;
     let places = [
         folder.join("notes"),
         folder.join("outputs/model"),
@@ -124,7 +124,7 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("pair")?, "Completed", "{}", cluster.run("pair")?);
     let second = cluster.tidegate(["run", "logs", "pair", "--rank", "1"])?.succeeded()?.stdout;
     assert_eq!(second, format!("1 {}\n", ben.unix.name()));
-    wait::until("the folders of all runs to be deleted", || {
+    wait::until("the directories of all runs to be deleted", || {
         Ok((fs::read_dir(node.join("runs"))?.next().is_none()).then_some(()))
     })
 }

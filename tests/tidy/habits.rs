@@ -54,5 +54,5 @@ fn no_folder_has_35_modules_side_by_side() {
     }
     let crowded = counts.iter().filter(|(_, count)| **count >= 35);
     let offenders: Vec<String> = crowded.map(|(folder, count)| format!("{folder}: {count}")).collect();
-    refuse("a folder has fewer than 35 modules", "Sort them into folders by subject.", &offenders);
+    refuse("a directory has fewer than 35 modules", "Sort them into directories by subject.", &offenders);
 }

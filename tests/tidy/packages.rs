@@ -6,7 +6,7 @@ use crate::{refuse, tree};
 
 #[test]
 fn every_crate_can_be_packed() {
-    let target = tempfile::tempdir().expect("a temporary folder can be made");
+    let target = tempfile::tempdir().expect("a temporary directory can be made");
     // Without `--no-verify`, cargo would also build everything again.
     let output = Command::new(env!("CARGO"))
         .args(["package", "--workspace", "--no-verify", "--allow-dirty", "--offline", "--target-dir"])
@@ -42,7 +42,7 @@ fn a_crate_includes_only_its_own_files() {
         }
     }
     refuse(
-        "a crate includes no file from outside its folder, which would be missing when the crate is packed",
+        "a crate includes no file from outside its directory, which would be missing when the crate is packed",
         "Move the file into the crate that includes it.",
         &offenders,
     );

@@ -106,7 +106,7 @@ fn each_library_is_named_only_in_its_folders() {
         }
     }
     refuse(
-        "a library is named only in the folders that ARCHITECTURE.md lists",
+        "a library is named only in the directories that ARCHITECTURE.md lists",
         "Move the code there (ARCHITECTURE.md, \"Where a line belongs\"), or pass a value instead.",
         &offenders,
     );

@@ -36,7 +36,7 @@ impl File {
 
 pub(crate) fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    root.expect("the tests are a folder of the repository").to_owned()
+    root.expect("the tests are a directory of the repository").to_owned()
 }
 
 /// All text files whose path has this ending, sorted by path.
@@ -55,7 +55,7 @@ pub(crate) fn all() -> Vec<File> {
         .filter_entry(move |entry| !hidden_by_git(entry.file_name()))
         .build();
     let mut files: Vec<File> = walk
-        .map(|entry| entry.expect("the repository's folders can be read"))
+        .map(|entry| entry.expect("the repository's directories can be read"))
         .filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file()))
         .filter_map(|entry| read(&root, entry.path()))
         .collect();

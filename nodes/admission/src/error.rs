@@ -13,8 +13,8 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_spec::{ImageName, OutsideForbidden, SpecError};
 use tidegate_store::{Digest, HistoryError, MAX_TREE_BYTES, ScanError, StoreError, TreeError};
 
-const UPLOAD: &str = "upload a folder as a tar or zip file with `POST /api/v1/folders`, or a file with \
-    `PUT /api/v1/blobs/DIGEST`, and use its address: `tree:sha256-…` for a folder, `blob:sha256-…` for a file. \
+const UPLOAD: &str = "upload a directory as a tar or zip file with `POST /api/v1/folders`, or a file with \
+    `PUT /api/v1/blobs/DIGEST`, and use its address: `tree:sha256-…` for a directory, `blob:sha256-…` for a file. \
     `tidegate submit` does this for you";
 
 const ALLOW_LOCAL_NODES: &str = "The cluster's owner can allow runs on controllers, where they can read the cluster's keys, with \
@@ -70,7 +70,7 @@ pub enum AdmissionFault {
     JobTooLarge(usize),
     #[error(
         "the command is too long: it has {0} bytes, and a whole job may have {BODY_BYTES}; put it into a script in `code`, or \
-         give the program a folder or a file with the list in place of many words"
+         give the program a directory or a file with the list in place of many words"
     )]
     CommandTooLong(usize),
     #[error(
@@ -149,7 +149,7 @@ pub enum PathError {
     #[error("`{0}` is a URI, which the server cannot fetch; {UPLOAD}")]
     Uri(String),
     #[error(
-        "the files are in a datastore; fetch them with `tidegate data cp {0} FOLDER`, and name that folder"
+        "the files are in a datastore; fetch them with `tidegate data cp {0} FOLDER`, and name that directory"
     )]
     Datastore(String),
     #[error("`{0}` is a path; send the content of the file as an object")]
@@ -160,11 +160,11 @@ pub enum PathError {
 #[derive(Debug, Error)]
 pub enum TreeFault {
     #[error(
-        "`{0}` is a file, but `code` must be a folder; upload the folder as a tar or zip file with `POST /api/v1/folders`, \
+        "`{0}` is a file, but `code` must be a directory; upload the directory as a tar or zip file with `POST /api/v1/folders`, \
          and use the address in the response, `tree:sha256-…`. `tidegate submit` does this for you"
     )]
     CodeIsFile(String),
-    #[error("blob {0}: the list of a folder has at most {MAX_TREE_BYTES} bytes")]
+    #[error("blob {0}: the list of a directory has at most {MAX_TREE_BYTES} bytes")]
     TooLong(Digest),
     #[error("blob {0}: {1}")]
     Malformed(Digest, TreeError),
@@ -205,9 +205,9 @@ pub enum UnusableImage {
 pub enum LocalCopyError {
     #[error("which cannot be read: {0}")]
     Unreadable(io::Error),
-    #[error("which is a folder, but the input is a file")]
+    #[error("which is a directory, but the input is a file")]
     IsFolder,
-    #[error("which is a file, but the input is a folder")]
+    #[error("which is a file, but the input is a directory")]
     IsFile,
     #[error("whose name cannot be used: {0}")]
     Name(TreeError),

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An uploaded folder.
+/// An uploaded directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UploadedFolder {
-    /// The folder's address, `tree:sha256-…`, for `code` or the `path` of an input in a job. Equal folders have the same address.
+    /// The directory's address, `tree:sha256-…`, for `code` or the `path` of an input in a job. Equal directories have the same address.
     pub path: String,
     /// Number of files.
     pub files: u64,

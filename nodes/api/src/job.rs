@@ -50,13 +50,13 @@ pub(crate) struct Job {
     /// The shell command. `${{inputs.NAME}}` and `${{outputs.NAME}}` stand for inputs and outputs. A pipeline or a sweep has none.
     #[schema(required = false)]
     command: String,
-    /// Address of the folder in which the command starts: `tree:sha256-` and 64 hexadecimal digits.
+    /// Address of the directory in which the command starts: `tree:sha256-` and 64 hexadecimal digits.
     #[schema(required = false)]
     code: String,
-    /// Inputs by name: literal values, files and folders.
+    /// Inputs by name: literal values, files and directories.
     #[schema(required = false)]
     inputs: BTreeMap<String, JobInput>,
-    /// Outputs by name: files and folders that the command writes.
+    /// Outputs by name: files and directories that the command writes.
     #[schema(required = false)]
     outputs: BTreeMap<String, JobOutput>,
     /// The environment in which the command runs. If absent, it uses the node's own programs.
@@ -141,7 +141,7 @@ enum JobLiteral {
     Boolean(bool),
 }
 
-/// An input: a literal value, or a file or folder.
+/// An input: a literal value, or a file or directory.
 #[derive(Deserialize, ToSchema)]
 #[serde(untagged)]
 enum JobInput {
@@ -151,7 +151,7 @@ enum JobInput {
     Data(JobInputData),
 }
 
-/// A file or folder that the command reads.
+/// A file or directory that the command reads.
 #[derive(Deserialize, ToSchema)]
 struct JobInputData {
     /// The kind of data; `uri_folder` if absent.
@@ -159,14 +159,14 @@ struct JobInputData {
     #[schema(required = false)]
     kind: JobDataKind,
     /// Address of the content: `blob:sha256-` and 64 hexadecimal digits for a file, `tree:sha256-` and 64 hexadecimal digits
-    /// for a folder.
+    /// for a directory.
     path: String,
     /// How the command gets the data; `ro_mount` if absent.
     #[schema(required = false)]
     mode: JobInputMode,
 }
 
-/// A file or folder that the command writes.
+/// A file or directory that the command writes.
 #[derive(Deserialize, ToSchema)]
 struct JobOutput {
     /// The kind of data; `uri_folder` if absent.
@@ -242,7 +242,7 @@ struct JobEnvironmentDefinition {
     /// The container image.
     #[schema(required = false)]
     image: String,
-    /// The folder from which an image is built.
+    /// The directory from which an image is built.
     #[schema(required = false)]
     build: JobEnvironmentBuild,
     /// The conda environment as an object.
@@ -259,13 +259,13 @@ struct JobEnvironmentDefinition {
     os_type: String,
 }
 
-/// A folder from which an image is built.
+/// A directory from which an image is built.
 #[derive(Deserialize, ToSchema)]
 struct JobEnvironmentBuild {
-    /// The folder's content address, such as `tree:sha256-...`.
+    /// The directory's content address, such as `tree:sha256-...`.
     #[schema(required = false)]
     path: String,
-    /// The Dockerfile's path in that folder; `Dockerfile` if absent.
+    /// The Dockerfile's path in that directory; `Dockerfile` if absent.
     #[schema(required = false)]
     dockerfile_path: String,
 }
@@ -491,7 +491,7 @@ struct JobSettings {
 /// A mount, with either `path` or `command`.
 #[derive(Deserialize, ToSchema)]
 struct JobMount {
-    /// A folder in a datastore, written as for an input.
+    /// A directory in a datastore, written as for an input.
     #[schema(required = false)]
     path: String,
     /// The name of a mount command of the controller's file.

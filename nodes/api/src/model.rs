@@ -14,14 +14,14 @@ pub const MODEL_PROPERTY: &str = "tidegate.model.";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ModelDefinition {
-    /// `custom_model`, `mlflow_model` or `triton_model`. By default the first, or the second for a run's folder with `MLmodel`.
+    /// `custom_model`, `mlflow_model` or `triton_model`. By default the first, or the second for a run's directory with `MLmodel`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The address of an uploaded folder, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH` or `runs:/RUN/PATH`. Answers have the
+    /// The address of an uploaded directory, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH` or `runs:/RUN/PATH`. Answers have the
     /// address of the version's own copy, or none if MLflow's API has registered files that are stored elsewhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The model is the only file of that folder, and jobs get the path of the file.
+    /// The model is the only file of that directory, and jobs get the path of the file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_file: bool,
     /// What it is for.

@@ -16,7 +16,7 @@ pub struct OutputList {
     /// The other attempts that have stored outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_attempts: Vec<u32>,
-    /// The outputs. `default` holds the folders `outputs/` and `logs/`; the job names the others.
+    /// The outputs. `default` holds the directories `outputs/` and `logs/`; the job names the others.
     pub items: Vec<OutputView>,
     /// The latest whole checkpoint, with the files of all instances. Its tree also has the file `.tidegate-times`. Files that
     /// are in a datastore are not in the tree: `.tidegate-record` lists them.
@@ -24,12 +24,12 @@ pub struct OutputList {
     pub checkpoint: Option<OutputView>,
 }
 
-/// One output: a folder in the blob store.
+/// One output: a directory in the blob store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutputView {
     /// The output's name.
     pub name: String,
-    /// Digest of the blob that lists the folder's files.
+    /// Digest of the blob that lists the directory's files.
     pub tree: String,
     /// Number of files.
     pub files: u64,

@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 pub enum RunState {
     /// Waits in the queue.
     Queued,
-    /// Placed on a node, which prepares its folder, inputs and environment.
+    /// Placed on a node, which prepares its directory, inputs and environment.
     Preparing,
     /// The command is about to start.
     Starting,

@@ -18,7 +18,7 @@ pub struct StatusView {
     /// The machine version in force. It rises when all controllers support the next one.
     #[serde(default)]
     pub machine_version: u32,
-    /// The leader's data folder.
+    /// The leader's data directory.
     pub data: String,
     /// Number of the controller that answers. The leader answers, whichever controller is asked.
     pub controller: u64,

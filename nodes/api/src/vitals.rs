@@ -14,9 +14,9 @@ pub struct VitalsView {
     pub version: String,
     /// Its clock, when it answered.
     pub clock: i64,
-    /// Its data folder.
+    /// Its data directory.
     pub data: String,
-    /// The disk of that folder. Absent if it cannot be read.
+    /// The disk of that directory. Absent if it cannot be read.
     pub disk: Option<DiskView>,
     /// When its certificate expires. Absent if its file cannot be read.
     pub certificate_expires: Option<i64>,
@@ -87,7 +87,7 @@ pub struct NodeVitalsView {
     pub version: Option<String>,
     /// By how many seconds its clock is ahead of the controller's.
     pub clock_offset: Option<i64>,
-    /// The disk of its folder.
+    /// The disk of its directory.
     pub disk: Option<DiskView>,
     /// When its certificate expires.
     pub certificate_expires: Option<i64>,

@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(fs::metadata(to.join("a/b/run.sh")).unwrap().permissions().mode() & 0o777, 0o750);
         assert!(!to.join("socket").exists());
         copy(&from, &to).unwrap();
-        assert!(to.join("from/a/b/run.sh").exists(), "an existing folder gets the copy");
+        assert!(to.join("from/a/b/run.sh").exists(), "an existing directory gets the copy");
     }
 
     #[test]

@@ -231,7 +231,7 @@ mod tests {
             .map(drop)
             .map_err(|source: TreeError| tidegate_store::ScanError::Tree { folder: "code".into(), source });
         let text = with_causes(&error.context("cannot send it").unwrap_err());
-        assert!(text.starts_with("cannot send it: code: not a folder"), "{text}");
-        assert_eq!(text.matches("not a folder").count(), 1, "{text}");
+        assert!(text.starts_with("cannot send it: code: not a directory"), "{text}");
+        assert_eq!(text.matches("not a directory").count(), 1, "{text}");
     }
 }

@@ -81,7 +81,7 @@ fn report(event: UploadEvent<'_>, bar: &OnceCell<ProgressBar>) {
             note(format_args!("warning: {missing}; no image can be built from it"))
         }
         UploadEvent::NoCondaFile(missing) => {
-            note(format_args!("warning: {missing}; no environment can be made from it"))
+            note(format_args!("warning: {missing}; no environment can be built from it"))
         }
         UploadEvent::Code { files, bytes } => note_code_size(files, bytes),
         UploadEvent::Ignored(ignored) => note_default_ignores(ignored),

@@ -182,7 +182,7 @@ pub enum UploadError {
     #[error("{0} changed during the upload; submit again when no program writes to it")]
     Changed(PathBuf),
     #[error(
-        "{0} is a backup, with the keys of a cluster, so it is not uploaded; move it away, or use another folder"
+        "{0} is a backup, with the keys of a cluster, so it is not uploaded; move it away, or use another directory"
     )]
     Backup(PathBuf),
     #[error(transparent)]

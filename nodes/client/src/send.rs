@@ -244,7 +244,7 @@ impl RequestSender {
     fn unauthorized(&self, server: &str, mut problem: Problem) -> ClientError {
         if self.token.is_none() {
             problem.detail = format!(
-                "{server} requires a token; set TIDEGATE_TOKEN to the content of the file `token` in its data folder"
+                "{server} requires a token; set TIDEGATE_TOKEN to the content of the file `token` in its data directory"
             );
         }
         problem.into()

@@ -89,7 +89,7 @@ pub struct AccountSettings {
     pub(crate) notices: Option<String>,
     /// The command that powers a VM off. Default: `["poweroff"]`.
     pub(crate) power_off: Option<Vec<String>>,
-    /// The folder of a VM below which Tidegate is installed. Default: `/`.
+    /// The directory of a VM below which Tidegate is installed. Default: `/`.
     pub(crate) root: Option<String>,
     /// Seconds until a VM without a run powers off if it hears no leader. Default: 1800.
     pub(crate) idle_power_off_after: Option<u64>,

@@ -336,7 +336,7 @@ impl Controller {
             }
             Err(error) => tracing::warn!(%error, "the writer of run history has stopped early"),
         }
-        tracing::debug!(folder = %self.0.lock.path().display(), "the data folder is released");
+        tracing::debug!(folder = %self.0.lock.path().display(), "the data directory is released");
     }
 }
 

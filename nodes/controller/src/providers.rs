@@ -24,7 +24,7 @@ const VALID: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 pub(crate) enum NoProvider {
     /// The next leader would not find the nodes: it would make new ones, and their runs would be lost.
     #[error(
-        "with several controllers, local nodes need a folder that all of them share: they run on one machine, and each has \
+        "with several controllers, local nodes need a directory that all of them share: they run on one machine, and each has \
          the same `nodes = \"FOLDER\"` in its configuration"
     )]
     NotShared,

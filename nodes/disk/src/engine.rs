@@ -22,7 +22,7 @@ pub(super) fn open(
     let dir = path.to_str().ok_or_else(|| LogError::Engine {
         action: "open",
         folder: path.into(),
-        detail: "the path is not UTF-8; choose another folder".into(),
+        detail: "the path is not UTF-8; choose another directory".into(),
     })?;
     wait_for_lock(path)?;
     let config = Config {

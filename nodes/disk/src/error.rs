@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 /// The advice in errors about a log that has lost acknowledged data.
-const REMEDY: &str = "nothing was deleted or changed. Restore the data folder from a backup, or start this \
-                      controller on an empty data folder so that it joins again as a new member";
+const REMEDY: &str = "nothing was deleted or changed. Restore the data directory from a backup, or start this \
+                      controller on an empty data directory so that it joins again as a new member";
 
 /// Why the durable log cannot be opened, written or read.
 #[derive(Debug, Error)]
@@ -32,7 +32,7 @@ pub enum LogError {
     /// The disk is full and the reserve is used up. Nothing was written.
     #[error(
         "the disk of {} is full: {free_bytes} bytes are free and the log's reserve is used up; free some space, \
-         or move the data folder to a larger disk", folder.display()
+         or move the data directory to a larger disk", folder.display()
     )]
     DiskFull {
         folder: PathBuf,

@@ -42,7 +42,7 @@ pub fn lock_folder(path: &Path) -> Result<File, FolderError> {
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(io_error("create the folder", path))?;
+        .map_err(io_error("create the directory", path))?;
     let lock_path = path.join(LOCK_FILE);
     pidfile::lock(&lock_path).map_err(|error| match error {
         LockError::Held(pid) => FolderError::InUse { path: path.into(), pid },
@@ -70,7 +70,7 @@ impl DataFolder {
             .recursive(true)
             .mode(0o700)
             .create(path)
-            .map_err(io_error("create the folder", path))?;
+            .map_err(io_error("create the directory", path))?;
         let path = path.canonicalize().map_err(io_error("resolve", path))?;
         refuse_other_programs_folder(&path)?;
         let lock = lock_folder(&path)?;
@@ -82,7 +82,7 @@ impl DataFolder {
                 .recursive(true)
                 .mode(0o700)
                 .create(&part)
-                .map_err(io_error("create the folder", &part))?;
+                .map_err(io_error("create the directory", &part))?;
         }
         let_users_pass(&path.join(NODES))?;
         sync_folder(&path).map_err(io_error("sync", &path))?;
@@ -153,7 +153,7 @@ fn make_private(path: &Path) -> Result<(), FolderError> {
     let mode = fs::metadata(path).map_err(io_error("look at", path))?.permissions().mode() & 0o777;
     // That users can pass does no harm, and lets their runs reach their own files.
     if mode & 0o066 != 0 {
-        tracing::warn!(folder = %path.display(), "other users could read the data folder (mode {mode:o}): its mode is now 700");
+        tracing::warn!(folder = %path.display(), "other users could read the data directory (mode {mode:o}): its mode is now 700");
         fs::set_permissions(path, fs::Permissions::from_mode(0o700))
             .map_err(io_error("set the mode of", path))?;
     }

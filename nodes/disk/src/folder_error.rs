@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum FolderError {
     #[error(
-        "data folder {} is in use by {}; stop that one first, or start this controller on another folder",
+        "data directory {} is in use by {}; stop that one first, or start this controller on another directory",
         path.display(), match pid { Some(pid) => format!("process {pid}"), None => "another process".into() }
     )]
     InUse {
@@ -16,7 +16,7 @@ pub enum FolderError {
         pid: Option<u32>,
     },
     #[error(
-        "data folder {} has format {found}, but this release reads only formats up to {supported}; run the release \
+        "data directory {} has format {found}, but this release reads only formats up to {supported}; run the release \
          that wrote it, or a newer one", path.display()
     )]
     NewerFormat {
@@ -27,7 +27,7 @@ pub enum FolderError {
         supported: u32,
     },
     #[error(
-        "data folder {} has format {found}, but this release reads only formats from {oldest} on; choose an empty folder and \
+        "data directory {} has format {found}, but this release reads only formats from {oldest} on; choose an empty directory and \
          submit the unfinished runs again, or run the release that wrote it; nothing in it was changed", path.display()
     )]
     OlderFormat {
@@ -38,16 +38,16 @@ pub enum FolderError {
         oldest: u32,
     },
     #[error(
-        "{} does not contain a format number (expected text like \"tidegate 5\"); restore the data folder from a backup, \
-         or choose an empty folder", path.display()
+        "{} does not contain a format number (expected text like \"tidegate 5\"); restore the data directory from a backup, \
+         or choose an empty directory", path.display()
     )]
     BadFormat {
         /// The path of the `format` file.
         path: PathBuf,
     },
     #[error(
-        "{} is not a data folder: it has no `format` file, but it contains {example:?}; choose an empty or a new \
-         folder", path.display()
+        "{} is not a data directory: it has no `format` file, but it contains {example:?}; choose an empty or a new \
+         directory", path.display()
     )]
     NotOurs {
         path: PathBuf,

@@ -76,7 +76,7 @@ impl Format {
         if !self.is_new {
             tracing::info!(
                 folder = %self.folder.display(), from = self.number, to = number,
-                "the data folder has a new format: older releases can no longer open it"
+                "the data directory has a new format: older releases can no longer open it"
             );
         }
         self.number = number;
@@ -105,7 +105,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut format = Format::open(folder.path()).unwrap();
         format.raise_to(version::FIRST).unwrap();
-        assert_eq!(text(folder.path()), "tidegate 5\n", "release 0037fe1 can still open the folder");
+        assert_eq!(text(folder.path()), "tidegate 5\n", "release 0037fe1 can still open the directory");
         format.raise_to(version::JOB_SETTINGS).unwrap();
         assert_eq!(text(folder.path()), "tidegate 6\n");
         format.raise_to(version::NEWEST).unwrap();
@@ -119,7 +119,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let is_new = || crate::DataFolder::open(folder.path()).unwrap().format().is_new;
         assert!(is_new());
-        assert!(is_new(), "a joining controller opens its folder before its first start");
+        assert!(is_new(), "a joining controller opens its directory before its first start");
         fs::write(folder.path().join("log/segment"), "").unwrap();
         assert!(!is_new());
     }

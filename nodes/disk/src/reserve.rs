@@ -39,7 +39,7 @@ impl fmt::Display for DiskPressure {
         write!(
             f,
             "the disk of {} is full: {:.1} MiB are free, and {:.1} of the {:.1} MiB reserved for the log are left; \
-             new runs are refused until {:.1} MiB are free: delete files there, or move the data folder to a \
+             new runs are refused until {:.1} MiB are free: delete files there, or move the data directory to a \
              larger disk",
             self.folder.display(),
             mib(self.free_bytes),

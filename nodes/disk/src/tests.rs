@@ -22,13 +22,13 @@ fn small_options() -> LogOptions {
 }
 
 fn open(path: &Path) -> (DataFolder, DurableLog, RecoveredLog) {
-    let folder = DataFolder::open(path).expect("the data folder opens");
+    let folder = DataFolder::open(path).expect("the data directory opens");
     let (log, recovered) = DurableLog::open(&folder, small_options()).expect("the log opens");
     (folder, log, recovered)
 }
 
 fn refusal(path: &Path) -> LogError {
-    let folder = DataFolder::open(path).expect("the data folder opens");
+    let folder = DataFolder::open(path).expect("the data directory opens");
     match DurableLog::open(&folder, small_options()) {
         Ok((_, recovered)) => panic!("opened: {recovered:?}"),
         Err(error) => error,
@@ -65,8 +65,8 @@ fn all(log: &DurableLog) -> Vec<LogEntry> {
 /// The content of all files in the log's folder, by path.
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let files = fs::read_dir(path.join("log"))
-        .expect("the folder can be listed")
-        .map(|file| file.expect("the folder can be listed").path());
+        .expect("the directory can be listed")
+        .map(|file| file.expect("the directory can be listed").path());
     files.map(|file| (file.clone(), fs::read(&file).expect("the file can be read"))).collect()
 }
 
@@ -92,7 +92,7 @@ fn record_starts(file: &Path) -> Vec<usize> {
 
 /// Copies the log of a closed data folder to a new one.
 fn copy(from: &Path, to: &Path) {
-    drop(DataFolder::open(to).expect("the data folder opens"));
+    drop(DataFolder::open(to).expect("the data directory opens"));
     for (file, bytes) in contents(from) {
         fs::write(to.join("log").join(file.file_name().expect("the file has a name")), bytes)
             .expect("the file can be written");

@@ -150,7 +150,7 @@ impl SchedulerBuilder {
         Scheduler::started(inbox, functions, watched, runtime).await
     }
 
-    #[allow(unused_variables, reason = "only a folder and a network use the inbox")]
+    #[allow(unused_variables, reason = "only a directory and a network use the inbox")]
     async fn parts(&self, inbox: &DriverInbox) -> Result<DriverParts, SchedulerError> {
         let alone = Member { id: 1, founders: vec![1] };
         #[cfg(feature = "peers")]

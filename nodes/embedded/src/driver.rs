@@ -325,7 +325,7 @@ impl EmbeddedDriver {
             // Each replica reads its calls from its own copy of the log, and links do not depend on the members.
             Effect::SendWorker { .. } | Effect::Members => {}
             Effect::Removed => {
-                let reason = "another replica has replaced it; delete its folder".into();
+                let reason = "another replica has replaced it; delete its directory".into();
                 self.fail(SchedulerError::Replica { number: self.process.replica, reason });
             }
             Effect::Unsupported(why) => self.fail(SchedulerError::storage(why)),

@@ -66,7 +66,7 @@ pub enum SchedulerError {
     )]
     OtherSecret { addresses: Vec<String> },
     #[error(
-        "replica {0} still runs, and only one whose folder is lost needs a successor; to replace it anyway, shut it down \
+        "replica {0} still runs, and only one whose directory is lost needs a successor; to replace it anyway, shut it down \
          first. One that has crashed counts as running for `lost_after`"
     )]
     StillRunning(u64),

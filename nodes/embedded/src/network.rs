@@ -260,14 +260,14 @@ impl ReplicaMesh {
         )
         .await?;
         let theirs: ReplicaGreeting = link.recv(MessageClass::Control).await?;
-        let folder = *theirs.folders.get(&peer).ok_or("it names no folder")?;
+        let folder = *theirs.folders.get(&peer).ok_or("it names no directory")?;
         if folders.get(&peer).is_some_and(|known| *known != folder) {
-            return Err("a replica with its number had another folder".into());
+            return Err("a replica with its number had another directory".into());
         }
         if theirs.folders.get(&self.number).is_some_and(|known| Some(known) != folders.get(&self.number)) {
             let reason = format!(
-                "replica {peer} knows this number with another folder; start on that folder, or if it is lost, call \
-                 `replace_replica` on another replica, and start on an empty folder with the number that it returns"
+                "replica {peer} knows this number with another directory; start on that directory, or if it is lost, call \
+                 `replace_replica` on another replica, and start on an empty directory with the number that it returns"
             );
             self.inbox.fail(SchedulerError::Replica { number: self.number, reason });
             return Ok(None);

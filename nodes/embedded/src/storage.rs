@@ -70,8 +70,9 @@ pub(crate) async fn open(
         }
     };
     thread::Builder::new().name("tidegate-folder".into()).spawn(writer).map_err(SchedulerError::storage)?;
-    let mut found =
-        answer.await.map_err(|_| SchedulerError::storage("the thread that reads the folder has ended"))??;
+    let mut found = answer
+        .await
+        .map_err(|_| SchedulerError::storage("the thread that reads the directory has ended"))??;
     found.parts.closers.push(Box::pin(async { drop(closed.await) }));
     Ok(found)
 }
@@ -81,7 +82,7 @@ fn load(path: &Path, member: Member) -> Result<(DataFolder, DurableLog, OpenFold
     let (log, identity) = open_log(&folder, &member)?;
     let snapshots = SnapshotStore::of(&folder);
     let (log, mut parts) = resume(log, &snapshots, member)
-        .map_err(|error| SchedulerError::storage(format!("folder {}: {error}", path.display())))?;
+        .map_err(|error| SchedulerError::storage(format!("directory {}: {error}", path.display())))?;
     // Without it some calls lose one of their tries, and nothing else.
     parts.former = fs::read(folder.store().join(SHUT_DOWN)).ok().and_then(|bytes| stored::read(&bytes).ok());
     Ok((folder, log, OpenFolder { parts, identity, snapshots }))
@@ -92,7 +93,7 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
     let path = folder.store().join("replica");
     let refuse = |why: String| SchedulerError::Replica {
         number: member.id,
-        reason: format!("folder {} {why}", folder.path().display()),
+        reason: format!("directory {} {why}", folder.path().display()),
     };
     let damaged = |error: &dyn std::error::Error| refuse(format!("has no readable store/replica: {error}"));
     let known: Option<ReplicaIdentity> = match fs::read(&path) {
@@ -109,7 +110,7 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
             )));
         }
         if fs::read_dir(folder.log()).map_err(SchedulerError::storage)?.next().is_none() {
-            return Err(refuse("has lost its log; restore the whole folder, or use an empty one".into()));
+            return Err(refuse("has lost its log; restore the whole directory, or use an empty one".into()));
         }
     }
     let options = LogOptions { reserve_bytes: 16 << 20, file_bytes: 8 << 20, ..LogOptions::default() };
@@ -140,7 +141,7 @@ fn with_own_advice(error: LogError, member: &Member) -> SchedulerError {
     };
     let other = if member.founders.len() > 1 { "call `replace_replica`" } else { "use an empty one" };
     SchedulerError::storage(format!(
-        "the log is damaged: {damage}; nothing was changed. Restore the folder from a backup, or {other}"
+        "the log is damaged: {damage}; nothing was changed. Restore the directory from a backup, or {other}"
     ))
 }
 
@@ -155,7 +156,7 @@ fn resume(
         point = found;
     }
     parts.restored =
-        log.resume(point)?.ok_or("the snapshot that its log continues is missing; restore the folder")?;
+        log.resume(point)?.ok_or("the snapshot that its log continues is missing; restore the directory")?;
     Ok((log, parts))
 }
 

@@ -78,9 +78,7 @@ pub(crate) fn of_blocker(blocker: &Blocker) -> String {
         Blocker::Concurrency { max_concurrent, .. } => {
             format!("no more than {max_concurrent} of its calls may run at once (`max_concurrent`)")
         }
-        Blocker::Interrupted { evicted: 1.., .. } => {
-            "its node was taken away, and it waits for another".into()
-        }
+        Blocker::Interrupted { evicted: 1.., .. } => "its node was evicted, and it waits for another".into(),
         Blocker::Share { pool, shares, .. } => {
             let shares = shares.iter().map(|share| match share.team.as_str() {
                 "" => format!("work without a team has {}%", share.percent),

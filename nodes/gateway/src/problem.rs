@@ -407,14 +407,14 @@ impl From<AdmissionError> for ApiError {
                 wrong("place-not-allowed", "The workspace may not use this place")
             }
             AdmissionFault::Path(_) => wrong("local-path", "The path is local to another machine"),
-            AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no folder"),
+            AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no directory"),
             AdmissionFault::MissingBlob(_) => {
                 ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
             }
-            AdmissionFault::Environment(_) => wrong("no-environment", "The environment cannot be made"),
+            AdmissionFault::Environment(_) => wrong("no-environment", "The environment cannot be built"),
             AdmissionFault::Image(_) => wrong("no-image", "The image cannot be used"),
             AdmissionFault::LocalCopy { .. } => {
-                wrong("no-local-content", "The local copy of an input cannot be used")
+                wrong("no-local-content", "The mirror of an input cannot be used")
             }
             AdmissionFault::TakesTooLong => wrong("takes-too-long", "The request takes too long"),
             AdmissionFault::NoShare(refusal) => refusal.into(),

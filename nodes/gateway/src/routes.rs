@@ -146,7 +146,9 @@ pub(crate) fn describe() -> OpenApi {
     let bearer = SecurityScheme::Http(
         HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
-            .description(Some("A user's token, or the one in the file `token` in the server's data folder."))
+            .description(Some(
+                "A user's token, or the one in the file `token` in the server's data directory.",
+            ))
             .build(),
     );
     for (path, item) in &mut api.paths.paths {

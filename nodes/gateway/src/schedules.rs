@@ -52,7 +52,7 @@ pub(crate) async fn lead(app: &App) {
             Some((done, key, revision)) = tasks.next() => {
                 busy.remove(&key);
                 let until = done.unwrap_or_else(|problem| {
-                    tracing::warn!(schedule = key.name, reason = problem.detail, "a schedule cannot go on now");
+                    tracing::warn!(schedule = key.name, reason = problem.detail, "a schedule cannot make progress now");
                     now() + 5
                 });
                 waits.insert(key, (revision, until));

@@ -47,8 +47,8 @@ const IDLE_TICK: Duration = Duration::from_secs(10);
 /// Another keeper uses the folder, or the system refuses something that the keeper needs.
 pub fn run(config: KeeperConfig) -> Result<(), KeeperError> {
     let folder = KeeperFolder::open(&config.folder)
-        .map_err(KeeperError::cannot(format!("open the folder {}", config.folder.display())))?;
-    let lock = folder.lock().map_err(KeeperError::cannot("lock its folder"))?;
+        .map_err(KeeperError::cannot(format!("open the directory {}", config.folder.display())))?;
+    let lock = folder.lock().map_err(KeeperError::cannot("lock its directory"))?;
     let Some(_lock) = lock else {
         return Err(KeeperError::AlreadyRunning(folder.path().to_owned()));
     };
@@ -110,7 +110,7 @@ fn prepare_process() -> io::Result<OwnedFd> {
 
 /// Loads the journal, cleans up after a dead keeper, and detects which limits can be enforced.
 fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperState>, KeeperError> {
-    let id = folder.id().map_err(KeeperError::cannot("identify its folder"))?;
+    let id = folder.id().map_err(KeeperError::cannot("identify its directory"))?;
     let loaded = Journal::open(&folder.journal())
         .map_err(KeeperError::cannot(format!("open {}", folder.journal().display())))?;
     if loaded.torn_bytes > 0 {

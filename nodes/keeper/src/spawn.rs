@@ -56,7 +56,7 @@ impl SpawnCommand {
                 .map(|argument| text(argument.as_str(), "argument"))
                 .collect::<Result<_, _>>()?,
             env,
-            cwd: path(&request.cwd, "working folder")?,
+            cwd: path(&request.cwd, "working directory")?,
             stdout: path(&request.stdout, "stdout")?,
             stderr: (request.stderr != request.stdout)
                 .then(|| path(&request.stderr, "stderr"))

@@ -13,7 +13,7 @@ pub(crate) enum CommandStartError {
     NulByte { what: &'static str, text: OsString },
     #[error("{name}: {} (looked in PATH={path})", io::Error::from_raw_os_error(libc::ENOENT))]
     NotInPath { name: String, path: String },
-    #[error("cannot enter the working folder {path}: {error}")]
+    #[error("cannot enter the working directory {path}: {error}")]
     WorkingFolder { path: PathBuf, error: io::Error },
     #[error("cannot open the log file {path}: {error}")]
     Log { path: PathBuf, error: io::Error },

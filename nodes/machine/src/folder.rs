@@ -82,7 +82,7 @@ impl MachineFolder {
         match FolderLock::take(&self.0) {
             Ok(lock) => Ok(Some(lock)),
             Err(StoreError::InUse { .. }) => Ok(None),
-            Err(error) => Err(error).context("cannot lock the machine's data folder"),
+            Err(error) => Err(error).context("cannot lock the machine's data directory"),
         }
     }
 

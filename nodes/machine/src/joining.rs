@@ -223,7 +223,7 @@ fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) ->
     }
     Err(MemberError::Refused(format!(
         "this machine belongs to cluster {}, and the token is for another one; leave the first with `tidegate worker leave`, \
-         or use another folder with `--data FOLDER`; if the authority of {} was renewed while this machine was away, add `--new`",
+         or use another directory with `--data FOLDER`; if the authority of {} was renewed while this machine was away, add `--new`",
         known.cluster, known.cluster
     )))
 }
@@ -240,7 +240,7 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
                 .with_context(|| format!("n{node} belongs to an earlier membership and cannot be removed"))?;
         }
         tidegate_os::closed_folders::remove_folder(&folder.node(node))
-            .with_context(|| format!("cannot delete the folder of n{node}"))?;
+            .with_context(|| format!("cannot delete the directory of n{node}"))?;
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ fn remove_around(folder: &Path, mounts: &[PathBuf]) -> io::Result<()> {
     if std::os::unix::fs::MetadataExt::uid(&fs::symlink_metadata(folder)?)
         != rustix::process::geteuid().as_raw()
     {
-        tracing::warn!(folder = %folder.display(), "a folder with a mount is not deleted");
+        tracing::warn!(folder = %folder.display(), "a directory with a mount is not deleted");
         return Ok(());
     }
     for entry in fs::read_dir(folder)? {

@@ -24,9 +24,9 @@ names! {
     TIDEGATE_CONTEXT;
     /// The workspace of commands, as `--workspace`. Set for a run to its own.
     TIDEGATE_WORKSPACE;
-    /// The data folder of `tidegate up`, as `--data`.
+    /// The data directory of `tidegate up`, as `--data`.
     TIDEGATE_DATA;
-    /// The data folder of a machine that joins, as `--data`.
+    /// The data directory of a machine that joins, as `--data`.
     TIDEGATE_WORKER_DATA;
     /// Settings of Hugging Face and Weights & Biases. `submit` warns if the shell has one that a typed command does not get.
     HF_TOKEN, HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, WANDB_API_KEY, WANDB_BASE_URL, WANDB_ENTITY, WANDB_PROJECT, WANDB_MODE;
@@ -43,11 +43,11 @@ names! {
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
     /// Internal: the settings of an instance of a deployment, and the start program of a run's image, as JSON.
     TIDEGATE_INSTANCE, TIDEGATE_IMAGE_COMMAND;
-    /// Set for the server of a deployment: the port to listen on, the model's folder, the code's folder, the scoring script.
+    /// Set for the server of a deployment: the port to listen on, the model's directory, the code's directory, the scoring script.
     TIDEGATE_PORT, AZUREML_MODEL_DIR, AML_APP_ROOT, AZUREML_ENTRY_SCRIPT;
-    /// Set for a run: a folder for checkpoints, from which the next attempt continues.
+    /// Set for a run: a directory for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
-    /// Set for a run with mounts: the folder that has each by its name. Batch AI had the last two.
+    /// Set for a run with mounts: the directory that has each by its name. Batch AI had the last two.
     TIDEGATE_MOUNTS, AZ_BATCHAI_MOUNT_ROOT, AZ_BATCHAI_JOB_MOUNT_ROOT;
     /// Set for a mount command of the operator: `ro` or `rw`.
     TIDEGATE_MOUNT_MODE;
@@ -72,13 +72,13 @@ names! {
     /// Set for a machine's health check: `start`, `before` or `after`, and the numbers of the run's GPUs on its node.
     TIDEGATE_HEALTH_CHECK, TIDEGATE_GPUS;
 
-    /// Internal: marks the agent and the keeper of a local node with the id of the node's folder.
+    /// Internal: marks the agent and the keeper of a local node with the id of the node's directory.
     TIDEGATE_NODE_MARK;
-    /// Internal: marks the processes of a run where there are no cgroups: the folder's id, `:`, and the attempt.
+    /// Internal: marks the processes of a run where there are no cgroups: the directory's id, `:`, and the attempt.
     TIDEGATE_RUN_MARK;
     /// Internal: with a number after it, a value that the keeper masks in the logs of a run.
     TIDEGATE_MASK;
-    /// Internal: tell the processes that `mpirun` starts the launcher's program and folder.
+    /// Internal: tell the processes that `mpirun` starts the launcher's program and directory.
     TIDEGATE_RANKS_LAUNCHER, TIDEGATE_RANKS_FOLDER;
 
     /// Read, and set for runs, as POSIX defines it.
@@ -87,11 +87,11 @@ names! {
     AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
     /// Where a Pod finds its API server, and what a credential plugin of a kubeconfig is asked.
     KUBERNETES_SERVICE_HOST, KUBERNETES_SERVICE_PORT, KUBERNETES_EXEC_INFO;
-    /// A base directory of XDG. Contexts and default data folders are there, and the files of podman.
+    /// A base directory of XDG. Contexts and default data directories are there, and the files of podman.
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// `json` makes servers and agents write each line of their logs as an object.
     TIDEGATE_LOG_FORMAT;
-    /// A folder from which a server reads the portal's files in place of its own, for work on the portal.
+    /// A directory from which a server reads the portal's files in place of its own, for work on the portal.
     TIDEGATE_PORTAL_FILES;
     /// Read by `tidegate ui`: the program that opens a page, and whether there is a display for it.
     BROWSER, DISPLAY, WAYLAND_DISPLAY;

@@ -91,7 +91,7 @@ test("a node is found on the map, drained, and evicted, and the pages follow", a
   await cluster.sh(`tidegate node resume ${name}`);
 
   await visit(page, "/interruptions");
-  await page.getByText("Nothing was taken away in 7 days").waitFor();
+  await page.getByText("No run was interrupted in 7 days").waitFor();
   await cluster.ask(`/api/v1/nodes/${name}/evict`, { notice_s: 0 });
   await page.getByRole("row", { name: new RegExp(`Evicted by the provider ${name} text pretrain`) }).waitFor();
   assert.deepEqual(await findings(page), []);

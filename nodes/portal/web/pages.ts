@@ -38,7 +38,7 @@ export const PAGES: Entry[] = [
   { path: "/nodes", view: later("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
   { path: "/nodes/:name", view: later("NodePage") },
   { path: "/quota", view: later("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
-  { path: "/interruptions", view: later("Interruptions"), nav: { title: "Taken away", group: "Cluster", icon: "bolt" } },
+  { path: "/interruptions", view: later("Interruptions"), nav: { title: "Interruptions", group: "Cluster", icon: "bolt" } },
   { path: "/cost", view: later("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
   { path: "/planner", view: later("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },
 ];

@@ -206,7 +206,7 @@ impl LocalProvider {
             if node.is_some() && of_node.exists() && of_node.is_copy().map_err(failed("examine"))? {
                 tracing::warn!(
                     folder = %entry.path().display(),
-                    "the data folder is a copy: removing this node's files, since its processes belong to another server"
+                    "the data directory is a copy: removing this node's files, since its processes belong to another server"
                 );
                 of_node.remove().map_err(failed("remove"))?;
                 continue;

@@ -71,7 +71,7 @@ pub enum ProviderError {
     },
     /// Some nodes still existed at the end of the shutdown.
     #[error(
-        "nodes {nodes:?} could not be removed: their processes are still running or their folders cannot be deleted; the next start tries again"
+        "nodes {nodes:?} could not be removed: their processes are still running or their directories cannot be deleted; the next start tries again"
     )]
     StillThere { nodes: Vec<NodeId> },
 }

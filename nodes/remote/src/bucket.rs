@@ -146,7 +146,8 @@ impl Rclone {
         match (!is_file).then(|| self.file(&mut |_| ())) {
             Some(Ok(Some(_))) => {
                 return Err(RemoteFault::Invalid(
-                    "a file is there; choose another path for a folder, or set `type: uri_file`".to_owned(),
+                    "a file is there; choose another path for a directory, or set `type: uri_file`"
+                        .to_owned(),
                 ));
             }
             None | Some(Ok(None) | Err(RemoteFault::Missing)) => {}

@@ -26,7 +26,7 @@ pub enum RemoteFault {
     HostKey,
     #[error("{host} may not be reached: {why}; the controller's file lists the hosts for data")]
     Host { host: String, why: HostRefusal },
-    #[error("{} is in no folder that the controller's file allows for this workspace", .0.display())]
+    #[error("{} is in no directory that the controller's file allows for this workspace", .0.display())]
     Folder(PathBuf),
     #[error("`{0}` cannot be the name of a file; rename it in the store")]
     Name(String),

@@ -163,7 +163,7 @@ impl Remote {
     pub fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteError> {
         let read = match &self.driver {
             _ if !self.list(ListDepth::One)?.is_file => {
-                Err(RemoteFault::Invalid("it is a folder".to_owned()))
+                Err(RemoteFault::Invalid("it is a directory".to_owned()))
             }
             StoreDriver::Folder(folder) => folder.read(to),
             StoreDriver::Web(web) => web.read(to),
@@ -242,7 +242,7 @@ fn beyond_buckets(from: &Path, listing: &RemoteListing) -> [(&'static str, Vec<S
     [
         ("links", names(&|it| it.link.is_some())),
         (
-            "empty folders",
+            "empty directories",
             names(&|it| it.is_folder && fs::read_dir(place(it)).is_ok_and(|mut all| all.next().is_none())),
         ),
         ("execute bits", names(&|it| place(it).symlink_metadata().is_ok_and(is_program))),

@@ -5,7 +5,7 @@ use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputS
 use tidegate_server::{Server, StandaloneOptions};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let data = std::env::args().nth(1).ok_or("give a data folder")?;
+    let data = std::env::args().nth(1).ok_or("give a data directory")?;
     let server = Server::start(StandaloneOptions::new(data))?;
     let client = Client::of(Servers::parse(server.url())?, Some(server.token().to_owned()));
 

@@ -43,7 +43,7 @@ pub struct ServerConfig {
     /// The accounts from which pools [rent VMs](./clouds.md#accounts).
     pub providers: BTreeMap<String, AccountSettings>,
     pub webhooks: WebhookSettings,
-    /// The [hosts and folders](./data.md#allowed-hosts-and-directories) that workspaces may use as data, and the commands
+    /// The [hosts and directories](./data.md#allowed-hosts-and-directories) that workspaces may use as data, and the commands
     /// that mount.
     pub datastores: tidegate_gateway::DataRules,
 }
@@ -64,7 +64,7 @@ pub struct PreparationTable {
     /// Disk space of a machine for environments, images and cached data together. What was unused for longest is
     /// deleted first, and nothing that a run uses. Default: no limit.
     pub limit_mib: Option<u64>,
-    /// A folder that all machines have at this path, such as one on NFS. Packages and images that one machine has
+    /// A directory that all machines have at this path, such as one on NFS. Packages and images that one machine has
     /// downloaded are taken from there by the others. Agents need the same user id on all machines, and on NFS root
     /// must stay root. Tidegate deletes nothing in it.
     pub shared_folder: Option<PathBuf>,
@@ -145,7 +145,7 @@ impl RetentionSettings {
 }
 
 impl ServerConfig {
-    /// Reads a file. Relative paths in it start at its folder.
+    /// Reads a file. Relative paths in it start at its directory.
     pub fn load(path: &Path) -> Result<ServerConfig, ServerError> {
         let (mut config, folder): (ServerConfig, _) = read(path)?;
         config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
@@ -171,7 +171,7 @@ impl ServerConfig {
         }
     }
 
-    /// Makes paths absolute. A local address is a path of the file's folder if it begins with `./` or `../`.
+    /// Makes paths absolute. A local address is a path of the file's directory if it begins with `./` or `../`.
     fn resolve_preparation(&mut self, folder: &Path) {
         for local in self.mirrors.values_mut() {
             if local.starts_with("./") || local.starts_with("../") {
@@ -256,7 +256,7 @@ impl ServerConfig {
     }
 }
 
-/// Reads a TOML file. Also returns its folder.
+/// Reads a TOML file. Also returns its directory.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), ServerError> {
     let unreadable = ServerError::io("read the configuration", path);
     let length = fs::metadata(path).map_err(unreadable)?.len();

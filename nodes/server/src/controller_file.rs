@@ -21,7 +21,7 @@ pub const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALH
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ControllerFile {
-    /// The data folder; required.
+    /// The data directory; required.
     pub data: PathBuf,
     /// Address for other controllers and agents, by UDP with mutual TLS; required.
     pub listen: SocketAddr,
@@ -49,7 +49,7 @@ pub struct ControllerFile {
     /// The file with the clients' token, which is the same for all controllers. Default: `token` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<PathBuf>,
-    /// The folder of local nodes, which controllers on one machine may share. Default: `nodes` in `data`.
+    /// The directory of local nodes, which controllers on one machine may share. Default: `nodes` in `data`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ impl ControllerFile {
         }
     }
 
-    /// Reads a file. Relative paths in it start at its folder.
+    /// Reads a file. Relative paths in it start at its directory.
     pub fn load(path: &Path) -> Result<ControllerFile, ServerError> {
         let (mut file, folder): (ControllerFile, _) = read(path)?;
 

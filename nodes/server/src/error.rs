@@ -44,24 +44,24 @@ pub enum ServerError {
     #[error("{0} does not contain a valid token; remove it to get a new one")]
     InvalidToken(PathBuf),
     #[error(
-        "the clients' token is not in {0}. All controllers of a cluster have the same token: copy it from the data folder of \
+        "the clients' token is not in {0}. All controllers of a cluster have the same token: copy it from the data directory of \
          another one, or set `token` in the configuration to the path of its file"
     )]
     NoToken(PathBuf),
     #[error(
-        "{0} is not the data folder of a controller; initialise it with `--join BUNDLE`. Bundles are written by \
+        "{0} is not the data directory of a controller; initialise it with `--join BUNDLE`. Bundles are written by \
          `tidegate controller init` for a new cluster, and by `tidegate controller add` for an existing one. To replace a \
-         controller whose folder was lost, use `tidegate controller add --replaces ID`"
+         controller whose directory was lost, use `tidegate controller add --replaces ID`"
     )]
     NotJoined(PathBuf),
-    /// The data folder and the bundle belong to different controllers, each given by number and cluster.
+    /// The data directory and the bundle belong to different controllers, each given by number and cluster.
     #[error(
-        "{data} belongs to controller c{} of cluster {}, and {bundle} is for c{} of cluster {}; use another data folder for \
+        "{data} belongs to controller c{} of cluster {}, and {bundle} is for c{} of cluster {}; use another data directory for \
          that one", .known.0, .known.1, .offered.0, .offered.1
     )]
     OtherController { data: Box<Path>, known: (u64, String), bundle: Box<Path>, offered: (u64, String) },
     #[error(
-        "{bundle} does not exist; a bundle is removed after its use. If the data folder {data} was lost, replace the \
+        "{bundle} does not exist; a bundle is removed after its use. If the data directory {data} was lost, replace the \
          controller: `tidegate controller add --replaces ID --out FILE` writes a new bundle"
     )]
     NoBundle { bundle: PathBuf, data: PathBuf },
@@ -79,11 +79,11 @@ pub enum ServerError {
     Listen(#[from] ListenError),
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The data folder has lost acknowledged data and must not be used again.
+    /// The data directory has lost acknowledged data and must not be used again.
     #[error(
-        "{cause}\ncontroller c{id} must not be started on this folder again, since the folder has lost data that the other \
+        "{cause}\ncontroller c{id} must not be started on this directory again, since the directory has lost data that the other \
          controllers rely on. If there are others, replace this one: run `tidegate controller add --replaces {id} --out \
-         c.join`, and then `tidegate controller run --join c.join` with an empty folder. Under systemd, `tidegate token \
+         c.join`, and then `tidegate controller run --join c.join` with an empty directory. Under systemd, `tidegate token \
          create --for controller --replaces {id}` prints one line that does all"
     )]
     Damaged { id: u64, cause: Box<StartError> },

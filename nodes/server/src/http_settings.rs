@@ -39,7 +39,7 @@ impl HttpSettings {
         }
     }
 
-    /// The gateway's settings for a controller with this data folder.
+    /// The gateway's settings for a controller with this data directory.
     pub(crate) fn https(&self, data: &Path) -> Result<HttpsConfig, ServerError> {
         let authority = stored_authority(data).map_err(ServerError::ClusterCertificates)?;
         Ok(HttpsConfig {

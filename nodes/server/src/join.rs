@@ -13,7 +13,7 @@ pub fn token_path(bundle: &Path) -> PathBuf {
     bundle.with_extension("token")
 }
 
-/// Returns which controller the data folder belongs to, after installing the bundle if there is one.
+/// Returns which controller the data directory belongs to, after installing the bundle if there is one.
 pub fn join(data: &Path, bundle: Option<&Path>, notify: impl Fn(String)) -> Result<Membership, ServerError> {
     let known = membership(data)?;
     match (known, bundle) {
@@ -24,7 +24,7 @@ pub fn join(data: &Path, bundle: Option<&Path>, notify: impl Fn(String)) -> Resu
     }
 }
 
-/// The folder already belongs to a controller. The bundle must be of the same controller, and is removed.
+/// The directory already belongs to a controller. The bundle must be of the same controller, and is removed.
 fn check_unused_bundle(
     data: &Path,
     known: Membership,
@@ -64,7 +64,7 @@ fn install(data: &Path, path: &Path) -> Result<Membership, ServerError> {
     Ok(Membership { id, founders, cluster, begun: false })
 }
 
-/// Makes `data` the folder of the bundle's controller. `token` is that of the clients.
+/// Makes `data` the directory of the bundle's controller. `token` is that of the clients.
 pub fn install_bundle(data: &Path, bundle: &JoinBundle, token: Option<&str>) -> Result<(), ServerError> {
     create_private_folder(data)?;
     // Save the token first: installing the bundle is the last step, which makes the folder valid.
@@ -112,7 +112,7 @@ mod tests {
             token::save(&token_path(&at(name)), "a-token-of-this-cluster").unwrap();
         }
         assert!(join(&at("d"), None, drop).unwrap_err().to_string().contains("--join BUNDLE"));
-        assert!(!at("d").exists(), "a refused start creates no folder");
+        assert!(!at("d").exists(), "a refused start creates no directory");
         assert_eq!(join(&at("d"), Some(&at("c1.join")), drop).unwrap().id, 1);
         assert!(!at("c1.join").exists() && !at("c1.token").exists());
         assert_eq!(clients_token(&at("d"), None).unwrap(), "a-token-of-this-cluster");

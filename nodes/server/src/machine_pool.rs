@@ -7,9 +7,9 @@ use std::fmt::Display;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
-/// Said when the pool is added to a data folder that had pools.
+/// Said when the pool is added to a data directory that had pools.
 const ADDED: &str = "\
-    the pool `this-machine` is new in this data folder: runs that name `cpus`, `memory` or `gpus`, but no `compute`, go \
+    the pool `this-machine` is new in this data directory: runs that name `cpus`, `memory` or `gpus`, but no `compute`, go \
     there from now on. The pool `default` stays as it is";
 
 /// Said when the machine has changed and the pool cannot follow yet.

@@ -13,7 +13,7 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
 use tidegate_worker::{Machine, MachineGpus, WorkerConfig};
 
-/// Environments are built in this folder, once for all local nodes.
+/// Environments are built in this directory, once for all local nodes.
 const ENVIRONMENTS: &str = "environments";
 /// In this file, all local nodes note the GPUs that runs have.
 const GPUS_IN_USE: &str = "gpus-in-use";

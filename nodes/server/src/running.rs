@@ -27,7 +27,7 @@ pub const CLUSTER: &str = "local";
 /// How to start a standalone server: a cluster with one controller.
 #[derive(Debug, Clone)]
 pub struct StandaloneOptions {
-    /// The folder with the whole state. It is created if it does not exist.
+    /// The directory with the whole state. It is created if it does not exist.
     pub data: PathBuf,
     /// The address for clients; port 0 selects a free one. `config.http.listen` is not read.
     pub http: SocketAddr,
@@ -52,7 +52,7 @@ impl StandaloneOptions {
 /// How to start one controller of a cluster.
 pub struct MemberOptions {
     pub file: ControllerFile,
-    /// The join bundle that initialises an empty data folder.
+    /// The join bundle that initialises an empty data directory.
     pub join: Option<PathBuf>,
     /// File for a record of all inputs of the core.
     pub record: Option<PathBuf>,
@@ -153,7 +153,7 @@ impl RunningServer {
         ServerError::Fatal(self.running.fatal.happened().await)
     }
 
-    /// Answers the last requests, and stops. Nodes that still run belong to the next start on the same folder.
+    /// Answers the last requests, and stops. Nodes that still run belong to the next start on the same directory.
     pub async fn stop(self) -> Result<(), ServerError> {
         self.stop_gateway.await;
         self.running.stop().await;
@@ -249,7 +249,7 @@ async fn serve(
     Ok(RunningServer { running, url, public_url, token, stop_gateway, serving })
 }
 
-/// Recognises the errors of a data folder that has lost data.
+/// Recognises the errors of a data directory that has lost data.
 fn start_error(error: StartError, id: u64) -> ServerError {
     match error {
         StartError::Gap { .. }

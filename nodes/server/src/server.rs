@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use tokio::sync::oneshot;
 
 /// A server that runs until it is stopped or dropped. Dropping it stops its active runs, which the next start on the same data
-/// folder queues again.
+/// directory queues again.
 pub struct Server {
     url: String,
     token: String,

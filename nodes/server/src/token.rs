@@ -13,10 +13,10 @@ const LENGTH: usize = 43;
 /// A shorter token is refused, since it cannot be one of ours.
 const MIN_LENGTH: usize = 16;
 
-/// Name of the token's file in a data folder.
+/// Name of the token's file in a data directory.
 pub const FILE: &str = "token";
 
-/// Returns the token of the data folder, or creates one at the first start.
+/// Returns the token of the data directory, or creates one at the first start.
 pub fn load_or_make(data: &Path) -> Result<String, ServerError> {
     let path = data.join(FILE);
     match load(&path)? {

@@ -43,7 +43,7 @@ fn of_environment(job: &CommandJob) -> Vec<SpecError> {
         (
             "conda_file",
             matches!(environment.conda_file, Some(CondaFile::Path(_))),
-            "no environment is made from it",
+            "no environment is built from it",
         ),
         ("os_type", is_windows, "runs use the system of the node"),
         ("datastore", environment.datastore.is_some(), "no file of an environment is uploaded"),

@@ -20,7 +20,7 @@ pub(crate) fn read_source(path: &Path) -> Result<Arc<SourceText>, SpecError> {
     let unreadable = |error: std::io::Error| refuse(SpecProblem::Unreadable { error: error.to_string() });
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        let what = if metadata.is_dir() { "a folder" } else { "not a regular file" };
+        let what = if metadata.is_dir() { "a directory" } else { "not a regular file" };
         return Err(refuse(SpecProblem::NotAFile { what }));
     }
     if metadata.len() > FILE_LIMIT {

@@ -94,15 +94,15 @@ impl CommandJob {
         let found = match std::fs::metadata(&local.path) {
             Ok(metadata) if metadata.is_dir() => LocalPathKind::Folder,
             Ok(metadata) if metadata.is_file() => LocalPathKind::File,
-            Ok(_) => return refuse(format!("`{shown}` is neither a file nor a folder")),
+            Ok(_) => return refuse(format!("`{shown}` is neither a file nor a directory")),
             Err(error) => return refuse(format!("`{shown}` cannot be read: {error}")),
         };
         match (local.expected, found) {
             (ExpectedPathKind::File, LocalPathKind::Folder) => {
-                refuse(format!("`{shown}` is a folder, but a file is needed"))
+                refuse(format!("`{shown}` is a directory, but a file is needed"))
             }
             (ExpectedPathKind::Folder, LocalPathKind::File) => {
-                refuse(format!("`{shown}` is a file, but a folder is needed"))
+                refuse(format!("`{shown}` is a file, but a directory is needed"))
             }
             _ => Ok(found),
         }
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(job.check_local_path(&paths[1]).unwrap(), LocalPathKind::File);
         let error = job.check_local_path(&paths[2]).unwrap_err().to_string();
         assert!(error.starts_with("job.yml:7:25: inputs.c.path: `"), "{error}");
-        assert!(error.ends_with("is a file, but a folder is needed"), "{error}");
+        assert!(error.ends_with("is a file, but a directory is needed"), "{error}");
 
         let address = format!("tree:sha256-{}", "a".repeat(64));
         job.set_uploaded(&LocalPathRole::Code, &address).unwrap();

@@ -25,7 +25,7 @@ pub fn supported(job: &CommandJob) -> Result<(), SpecError> {
 pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     let mut findings = UnsupportedKeys::default();
     if let Some(DataPath::Uri(uri)) = &job.code {
-        findings.add("code", format!("code from `{uri}`"), Some("give a local file or folder"));
+        findings.add("code", format!("code from `{uri}`"), Some("give a local file or directory"));
     }
     for (name, input) in &job.inputs {
         if let JobInput::Data(data) = input {
@@ -174,7 +174,7 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
         } else if uri.starts_with("azureml:") {
             "write `azureml:NAME:1` or `azureml:NAME@latest` for a data asset, or `azureml://datastores/NAME/paths/PATH`"
         } else {
-            "give a local file or folder or a path in a datastore, or map the address to one below `mirrors` in the server's configuration"
+            "give a local file or directory or a path in a datastore, or map the address to one below `mirrors` in the server's configuration"
         };
         findings.add(&child("path"), what, Some(advice));
     }

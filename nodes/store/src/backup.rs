@@ -41,9 +41,9 @@ pub enum BackupError {
         "{0} is no backup: it has no file `manifest`. `tidegate backup create` writes that last; run it again if it was interrupted"
     )]
     NoManifest(PathBuf),
-    #[error("{0} has other files, and no backup; name an empty or new folder")]
+    #[error("{0} has other files, and no backup; name an empty or new directory")]
     Occupied(PathBuf),
-    #[error("the backup is cut short: {0} is missing. Copy the whole folder again, or use another backup")]
+    #[error("the backup is cut short: {0} is missing. Copy the whole directory again, or use another backup")]
     CutShort(PathBuf),
     #[error(
         "the backup is damaged: {0} was cut short or changed, and does not match its digest. Use another backup; if the cluster \
@@ -55,17 +55,17 @@ pub enum BackupError {
     )]
     Format(PathBuf),
     #[error(
-        "{folder} has a backup of another cluster: {found}, not {wanted}. Use another folder; do so too if the cluster's \
+        "{folder} has a backup of another cluster: {found}, not {wanted}. Use another directory; do so too if the cluster's \
          authority was renewed since"
     )]
     OtherCluster { folder: PathBuf, found: String, wanted: String },
     #[error(
-        "the new backup was cut short: {0}. An earlier one in the folder is unharmed; run the command again, which keeps what has arrived"
+        "the new backup was cut short: {0}. An earlier one in the directory is unharmed; run the command again, which keeps what has arrived"
     )]
     Interrupted(io::Error),
     #[error(
         "the backup in {0} has changes that this cluster lacks, so it is not replaced. The cluster was restored from an older \
-         backup, or a restored one has taken its place. Use another folder"
+         backup, or a restored one has taken its place. Use another directory"
     )]
     Newer(PathBuf),
     #[error(transparent)]

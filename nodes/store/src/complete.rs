@@ -64,8 +64,8 @@ impl<'a> MissingEntries<'a> {
     /// When content is missing or damaged, or cannot be written.
     pub fn write(&self, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
         let dest = &self.dest;
-        fs::create_dir_all(dest).map_err(|e| StoreError::io("create the folder", dest, e))?;
-        let root = open_root(dest).map_err(|e| StoreError::io("open the folder", dest, e))?;
+        fs::create_dir_all(dest).map_err(|e| StoreError::io("create the directory", dest, e))?;
+        let root = open_root(dest).map_err(|e| StoreError::io("open the directory", dest, e))?;
         self.entries
             .iter()
             .try_for_each(|entry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source))
@@ -121,7 +121,7 @@ impl<'a> EntryTarget<'a> {
         let (parent, name) = split(entry);
         let path = dest.join(entry);
         let folder =
-            open_folder_at(root, parent).map_err(|e| StoreError::io("open the folder of", &path, e))?;
+            open_folder_at(root, parent).map_err(|e| StoreError::io("open the directory of", &path, e))?;
         Ok(EntryTarget { path, folder, name })
     }
 

@@ -48,7 +48,10 @@ impl FileTimes {
         let times =
             (bytes.len() as u64 <= Self::MAX_BYTES).then(|| rmp_serde::from_slice(bytes).ok()).flatten();
         let wrong = || {
-            io::Error::new(io::ErrorKind::InvalidData, "they are not one number for each entry of the folder")
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "they are not one number for each entry of the directory",
+            )
         };
         times.filter(fits).map(FileTimes).ok_or_else(wrong)
     }

@@ -55,7 +55,7 @@ pub enum FileMode {
 #[derive(Debug, thiserror::Error)]
 pub enum MaterializeError {
     /// An entry of the tree exists already.
-    #[error("{} exists already; move it away, or write to another folder", .0.display())]
+    #[error("{} exists already; move it away, or write to another directory", .0.display())]
     Exists(PathBuf),
     /// The source does not have a file's content.
     #[error("the content of {} is missing: blob {digest} is not stored", path.display())]
@@ -83,7 +83,7 @@ pub fn materialize(
     source: &dyn BlobSource,
     mode: FileMode,
 ) -> Result<(), MaterializeError> {
-    let root = open_root(dest).map_err(|e| StoreError::io("open the folder", dest, e))?;
+    let root = open_root(dest).map_err(|e| StoreError::io("open the directory", dest, e))?;
     let mut writer = TreeWriter { dest, root, source, mode, open: None };
     for entry in tree.entries() {
         writer.write(&entry.path, &entry.kind)?;
@@ -105,7 +105,7 @@ impl TreeWriter<'_> {
         let (parent, name) = split(path);
         if self.open.as_ref().is_none_or(|(open, _)| open != parent) {
             let folder =
-                open_folder_at(&self.root, parent).map_err(|e| self.io("open the folder of", path, e))?;
+                open_folder_at(&self.root, parent).map_err(|e| self.io("open the directory of", path, e))?;
             self.open = Some((parent.to_owned(), folder));
         }
         let (_, folder) = self.open.take().expect("opened above");
@@ -128,7 +128,7 @@ impl TreeWriter<'_> {
             Ok(()) => Ok(()),
             // An existing folder is reused, but not a link to a folder.
             Err(Errno::EXIST) if open_folder(parent, name).is_ok() => Ok(()),
-            Err(e) => Err(self.create_failed("create the folder", path, e)),
+            Err(e) => Err(self.create_failed("create the directory", path, e)),
         }
     }
 

@@ -120,7 +120,7 @@ pub fn scan_folder_by(
     options: &ScanOptions,
     code: CodeRules<'_>,
 ) -> Result<ScannedFolder, ScanError> {
-    let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the folder", folder, "", e))?;
+    let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the directory", folder, "", e))?;
     let ignored = match options.ignore {
         IgnoreRules::Code => rules_of_code(folder, code)?,
         IgnoreRules::Credentials | IgnoreRules::Nothing => IgnoreFile::nothing(),
@@ -183,7 +183,7 @@ fn leave_links_out(
         }
         // Other links may have led through the removed ones, so check again.
         entries.retain(|entry| !leaving.contains(&entry.path));
-        left_out.extend(leaving.into_iter().map(|path| (path, "the symbolic link leaves the folder")));
+        left_out.extend(leaving.into_iter().map(|path| (path, "the symbolic link leaves the directory")));
     }
 }
 

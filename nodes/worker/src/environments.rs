@@ -169,7 +169,7 @@ fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
     } else {
         Err(End::CannotStart {
             reason: format!(
-                "environment {key} is mapped to {}, which is not a virtual environment: it has no folder `bin`",
+                "environment {key} is mapped to {}, which is not a virtual environment: it has no directory `bin`",
                 venv.display()
             ),
         })
@@ -194,10 +194,10 @@ impl BuildError {
                 End::CannotStart { reason }
             }
             BuildError::Refused { step, last_lines } => {
-                End::CannotStart { reason: format!("{what} cannot be made: {step} failed: {last_lines}") }
+                End::CannotStart { reason: format!("{what} cannot be built: {step} failed: {last_lines}") }
             }
             BuildError::Io { what: step, error } => {
-                End::System { reason: format!("{what} cannot be made: cannot {step}: {error}") }
+                End::System { reason: format!("{what} cannot be built: cannot {step}: {error}") }
             }
         }
     }

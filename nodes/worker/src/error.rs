@@ -26,7 +26,7 @@ pub enum WorkerError {
         error: io::Error,
     },
     /// Another worker uses the folder, or the folder cannot be locked.
-    #[error("cannot use the worker's folder: {0}")]
+    #[error("cannot use the worker's directory: {0}")]
     Folder(#[from] StoreError),
     /// The certificate of the node or of the cluster's CA cannot be used.
     #[error("cannot use the worker's certificates: {0}")]

@@ -167,7 +167,7 @@ impl WorkerFolder {
             Ok(true) => Ok(()),
             Ok(false) => folder.remove(),
             Err(error) => {
-                tracing::debug!(%error, "cannot keep a folder for another attempt");
+                tracing::debug!(%error, "cannot keep a directory for another attempt");
                 folder.remove()
             }
         }
@@ -179,7 +179,7 @@ impl WorkerFolder {
         match fs::read_to_string(&path) {
             Ok(text) if !text.is_empty() => text.trim().parse().map_err(|error| {
                 let what = format!(
-                    "{} does not contain a number ({error}): delete the node's folder",
+                    "{} does not contain a number ({error}): delete the node's directory",
                     path.display()
                 );
                 io::Error::new(io::ErrorKind::InvalidData, what)

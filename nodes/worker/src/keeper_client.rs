@@ -245,7 +245,7 @@ fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> KeeperClientErro
 }
 
 fn open(folder: &Path) -> Result<KeeperFolder, KeeperClientError> {
-    KeeperFolder::open(folder).map_err(failed(format!("open the folder {}", folder.display())))
+    KeeperFolder::open(folder).map_err(failed(format!("open the directory {}", folder.display())))
 }
 
 /// Whether the error means that there is no keeper: none listens, or it is exiting and has closed its socket.

@@ -25,11 +25,11 @@ const PATIENCE: Duration = Duration::from_secs(600);
 pub fn remove_node(config: &WorkerConfig) -> Result<(), WorkerError> {
     let folder = config.folder.display();
     let node = WorkerFolder::open(&config.folder)
-        .map_err(WorkerError::doing(format!("open its folder {folder}")))?;
+        .map_err(WorkerError::doing(format!("open its directory {folder}")))?;
     let _lock = FolderLock::take(node.root())?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(WorkerError::doing("stop its runs"))?.block_on(stop_runs(config, &node))?;
-    node.clear(false).map_err(WorkerError::doing(format!("delete its folder {folder}")))
+    node.clear(false).map_err(WorkerError::doing(format!("delete its directory {folder}")))
 }
 
 async fn stop_runs(config: &WorkerConfig, node: &WorkerFolder) -> Result<(), WorkerError> {

@@ -96,7 +96,7 @@ pub fn run_joined(
 ) -> Result<ExitReason, WorkerError> {
     config.pass_environment.extend(vm.iter().flat_map(|vm| vm.variables.clone()));
     let node = WorkerFolder::open(&config.folder)
-        .map_err(WorkerError::doing(format!("open its folder {}", config.folder.display())))?;
+        .map_err(WorkerError::doing(format!("open its directory {}", config.folder.display())))?;
     let _lock = FolderLock::take(node.root())?;
     let system = actix::System::new();
     let ended = system.block_on(run_agent(config, node, renew, vm));
@@ -112,7 +112,7 @@ async fn run_agent(
     vm: Option<RentedAgent>,
 ) -> Result<ExitReason, WorkerError> {
     let in_folder =
-        |error| WorkerError::Io { what: format!("use its folder {}", node.root().display()), error };
+        |error| WorkerError::Io { what: format!("use its directory {}", node.root().display()), error };
     let incarnation = node.incarnation().map_err(in_folder)?;
     let found = node.recover().map_err(in_folder)?;
     tracing::info!(node = config.node, folder = %node.root().display(), attempts = found.len(), "the worker starts");

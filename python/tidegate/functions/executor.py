@@ -323,7 +323,7 @@ class Executor(concurrent.futures.Executor):
                 if problem:
                     failed, self._queue = list(self._queue), deque()
             elif isinstance(problem, CallFailed | Refused) and any(other.is_attached for other in self._interpreters):
-                log.warning("the executor goes on with one interpreter less: %s", problem)
+                log.warning("the executor continues with one interpreter less: %s", problem)
             if self._queue:
                 self._find_takers()
         _fail(failed, problem)

@@ -291,7 +291,11 @@ fn check_put(
     }
     let what = format!("the size of {one}'s definition in bytes");
     check_limit(what, definition.len() as u64, key.kind.max_definition_bytes.into())?;
-    check_limit("the number of files and folders of a version", blobs.len() as u64, agreed::KEPT_BLOBS as u64)
+    check_limit(
+        "the number of files and directories of a version",
+        blobs.len() as u64,
+        agreed::KEPT_BLOBS as u64,
+    )
 }
 
 fn check_asset_name(AssetKey { kind, name, .. }: &AssetKey) -> Result<(), Refusal> {

@@ -46,7 +46,7 @@ fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
     let mut cluster = three_nodes(20, 0);
     (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
     insta::assert_snapshot!(cluster.layout(), @r#"
-    n1 Cordoned { with_pool: false, reason: "set aside for 5 minutes: a[2], a[3], a[4] failed here, while their runs work on other nodes" } free 4: 
+    n1 Cordoned { with_pool: false, reason: "quarantined for 5 minutes: a[2], a[3], a[4] failed here, while their runs work on other nodes" } free 4: 
     n2 Ready free 0: a/1
     n3 Ready free 0: a/0
     waits: a x15
@@ -56,7 +56,7 @@ fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
     cluster.crash();
     cluster.advance(Millis::seconds(300));
     end_on(&mut cluster, 1, FAILED);
-    assert!(cluster.layout().contains("set aside for 10 minutes"), "one more failure is enough");
+    assert!(cluster.layout().contains("quarantined for 10 minutes"), "one more failure is enough");
     cluster.execute(ClientCommand::DrainNode { node: NodeId(1), reason: "new GPU".into() }).unwrap();
     cluster.advance(Millis::seconds(601));
     assert!(cluster.layout().contains("new GPU"), "a client's drain does not end with that time");

@@ -128,7 +128,7 @@ fn a_contributor_changes_only_its_own_runs() {
     assert_eq!(
         refused.unwrap_err().to_string(),
         "user reader needs the role `contributor` in workspace default; an owner gives it with `tidegate user grant reader \
-         contributor --in default`; if you mean another workspace, name it with `--workspace`"
+         contributor --for-workspace default`; if you mean another workspace, name it with `--workspace`"
     );
 }
 

@@ -83,7 +83,7 @@ fn a_node_that_is_set_aside_is_told_and_one_that_is_drained_is_not() {
         let (node, fence) = cluster.running()[0];
         cluster.end(node, fence, End::Exited { code: 1 });
     }
-    assert!(told(&mut cluster).starts_with("node.set_aside: n1 | main | set aside for 5 minutes"));
+    assert!(told(&mut cluster).starts_with("node.set_aside: n1 | main | quarantined for 5 minutes"));
 }
 
 #[test]

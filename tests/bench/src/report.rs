@@ -127,7 +127,7 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
         return Ok(PathBuf::from(folder));
     }
     let program = env::current_exe().context("cannot find the path of this program")?;
-    program.ancestors().nth(2).map(PathBuf::from).context("this program is not in cargo's target folder")
+    program.ancestors().nth(2).map(PathBuf::from).context("this program is not in cargo's target directory")
 }
 
 /// Compares Tidegate with the other measurements of this run.

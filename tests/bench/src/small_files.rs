@@ -14,7 +14,7 @@ const FILES: u32 = 100_000;
 const FILES_IN_FOLDER: u32 = 1_000;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
-    report.title("Submitting a folder of 100,000 new small files");
+    report.title("Submitting a directory of 100,000 new small files");
     let server = MeasuredServer::start()?;
     server.make_pool_without_quota()?;
     let yaml = format!("command: ls\nenvironment: azureml:host\ncompute: {POOL}\ncode: src\n");

@@ -42,6 +42,6 @@ pub fn shared_folder(test: &str, part: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    skipped(test, &format!("{} is missing (TIDEGATE_SHARED sets the folder)", path.display()));
+    skipped(test, &format!("{} is missing (TIDEGATE_SHARED sets the directory)", path.display()));
     None
 }

@@ -11,7 +11,8 @@ impl Replicas {
     /// Returns the new one's index and does not start it.
     pub fn add(&mut self, by: usize, replaces: Option<usize>) -> Result<usize> {
         let bundle = self.home.path().join(format!("added-{}.join", self.count()));
-        let path = bundle.to_str().context("the path of the temporary folder is not valid UTF-8")?.to_owned();
+        let path =
+            bundle.to_str().context("the path of the temporary directory is not valid UTF-8")?.to_owned();
         let mut arguments = vec!["controller", "add", "--out", &path, "-o", "json"];
         let old = replaces.map(|at| self.id(at).to_string());
         if let Some(old) = &old {

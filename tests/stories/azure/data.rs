@@ -25,13 +25,13 @@ const SCORING: &str = "cli/endpoints/batch/deploy-pipelines/batch-scoring-with-p
 /// The end of a file's path, the step whose output counts, and what it prints.
 const EXPECTED: [(&str, &str, &str); 8] = [
     ("hello-dataset.yml", "", "iris.csv"),
-    ("hello-iris-datastore-folder.yml", "", "from a folder"),
+    ("hello-iris-datastore-folder.yml", "", "from a directory"),
     ("hello-iris-file.yml", "", "from the web"),
     ("hello-iris-literal.yml", "", "--iris-csv: https://"),
     ("iris/job.yml", "", "from the web"),
     ("4b_datastore_datapath_uri/pipeline.yml", "-component_file", "from a step"),
     ("4c_web_url_input/pipeline.yml", "-hello_python_world_job", "from the web"),
-    ("pipeline-job.yml", "-score_job", "from a folder"),
+    ("pipeline-job.yml", "-score_job", "from a directory"),
 ];
 
 fn web_server() -> Result<String> {
@@ -57,7 +57,7 @@ fn web_server() -> Result<String> {
 fn register(cluster: &TestCluster, rows: &[Vec<&str>]) -> Result<()> {
     let home = cluster.home();
     for file in ["iris.csv", "mltable-sample/MLTable"] {
-        home.write(&format!("sample/{file}"), "from a folder\n")?;
+        home.write(&format!("sample/{file}"), "from a directory\n")?;
     }
     printed(cluster, &format!("data cp sample {OWN}/example-data"))?;
     printed(cluster, &format!("data cp sample {OWN}/azureml"))?;

@@ -60,7 +60,7 @@ fn public_azure_ml_examples_run_unchanged() -> Result<()> {
 fn check(cluster: &TestCluster, original: &Path, path: &Path, expected: &PublicJob) -> Result<()> {
     let root = cluster.home().path().join("copies").join(expected.file);
     let copy = root.join(path);
-    fs::create_dir_all(copy.parent().context("the path has no parent folder")?)?;
+    fs::create_dir_all(copy.parent().context("the path has no parent directory")?)?;
     fs::copy(original, &copy)?;
     stand_ins::make(&copy, &root)?;
 

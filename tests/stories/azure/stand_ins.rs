@@ -10,7 +10,7 @@ const PROGRAM: &str = "print(\"a stand-in\")\n";
 
 /// Creates all missing local files and folders to which a job refers, but only below `root`.
 pub(crate) fn make(job: &Path, root: &Path) -> Result<()> {
-    let folder = job.parent().context("the path has no parent folder")?;
+    let folder = job.parent().context("the path has no parent directory")?;
     match read_file(job)? {
         Document::Command(spec) => make_for(&spec, job, root),
         Document::Pipeline(document) | Document::Component(document) => {
@@ -29,7 +29,7 @@ pub(crate) fn make(job: &Path, root: &Path) -> Result<()> {
 }
 
 fn make_for(spec: &CommandJob, job: &Path, root: &Path) -> Result<()> {
-    let folder = job.parent().context("the path has no parent folder")?;
+    let folder = job.parent().context("the path has no parent directory")?;
     for local in spec.local_paths(folder) {
         let path = &local.path;
         if path.exists() {
@@ -48,7 +48,7 @@ fn make_for(spec: &CommandJob, job: &Path, root: &Path) -> Result<()> {
                 fs::write(path.join("Dockerfile"), "FROM scratch\n")?;
             }
             LocalPathRole::Input(_) if path.extension().is_some() => {
-                fs::create_dir_all(path.parent().context("the path has no parent folder")?)?;
+                fs::create_dir_all(path.parent().context("the path has no parent directory")?)?;
                 fs::write(path, "a stand-in\n")?;
             }
             LocalPathRole::Input(_) => {

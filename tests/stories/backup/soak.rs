@@ -256,7 +256,7 @@ fn workers_follow_a_restored_controller_and_not_the_deposed_one() -> Result<()> 
     let mut story = || {
         site.add_machine("w1")?;
         site.completes("before", "w1")?;
-        site.starts_from_a_copied_folder().context("a copied folder")?;
+        site.starts_from_a_copied_folder().context("a copied directory")?;
         site.waits_in_standby_and_takes_over().context("standby")?;
         site.refuses_the_deposed_controller().context("the deposed controller")?;
         site.is_restored_again_at_another_address().context("another address")?;

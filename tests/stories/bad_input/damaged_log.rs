@@ -103,7 +103,7 @@ fn damaged_acknowledged_data_is_refused_and_not_changed() -> Result<()> {
         let words =
             ["the log is damaged", &file.display().to_string(), "a valid one follows", "nothing was deleted"];
         says(&cluster.log(), &words);
-        says(&cluster.log(), &["Restore the data folder from a backup"]);
+        says(&cluster.log(), &["Restore the data directory from a backup"]);
         let after = contents(cluster.data())?;
         let changed: Vec<_> = before
             .iter()

@@ -79,7 +79,7 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
     let folder =
         std::path::Path::new(&path).parent().map(|folder| folder.display().to_string()).unwrap_or_default();
     let refused = cluster.tidegate(["submit", &folder])?.ended_with(2)?;
-    says(&refused.stderr, &["folder", "not a file"]);
+    says(&refused.stderr, &["directory", "not a file"]);
 
     let body = format!("command: \"{}\"\nenvironment: azureml:any\n", "x".repeat(70_000));
     let refused = cluster.tidegate(["submit", &cluster.job(&body)?])?.ended_with(3)?;

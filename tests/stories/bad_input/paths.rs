@@ -21,7 +21,7 @@ fn broken_links_and_missing_paths_are_refused() -> Result<()> {
 
     let src = Path::new(&file).with_file_name("src");
     fs::create_dir(&src)?;
-    for (target, why) in [("/nowhere", "leads to nothing"), ("../..", "a folder that it lies in")] {
+    for (target, why) in [("/nowhere", "leads to nothing"), ("../..", "a directory that it lies in")] {
         symlink(target, src.join("link"))?;
         let refused = cluster.tidegate(["submit", &file])?.ended_with(2)?;
         says(&refused.stderr, &["src/link", why, ".amlignore"]);
@@ -31,7 +31,7 @@ fn broken_links_and_missing_paths_are_refused() -> Result<()> {
     symlink(".", src.join("here"))?;
     symlink("here/../..", src.join("out"))?;
     let refused = cluster.tidegate(["submit", &file])?.ended_with(2)?;
-    says(&refused.stderr, &["src/out", "a folder that it lies in"]);
+    says(&refused.stderr, &["src/out", "a directory that it lies in"]);
     fs::remove_file(src.join("out"))?;
     rustix::fs::mkfifoat(rustix::fs::CWD, src.join("pipe"), rustix::fs::Mode::RUSR)?;
     let refused = cluster.tidegate(["submit", &file])?.ended_with(2)?;

@@ -37,7 +37,7 @@ fn the_error_for_a_port_in_use_says_what_to_do() -> Result<()> {
     says(&in_use, &["port", &address[10..], "in use", "--http"]);
     let wrong = refusal(&cluster, &["up", "--data", &new, "--http", "nonsense"])?;
     says(&wrong, &["nonsense", "--http"]);
-    assert!(!cluster.home().path().join("new").exists(), "the data folder must not be created");
+    assert!(!cluster.home().path().join("new").exists(), "the data directory must not be created");
     assert_eq!(cluster.json(["status"])?["leader"], true, "the first server must keep running");
     Ok(())
 }
@@ -61,7 +61,7 @@ fn a_folder_with_other_files_is_not_used_as_data_folder() -> Result<()> {
     let file = cluster.home().write("boat/log/monday.txt", "wind from the west")?;
     let boat = cluster.home().path().join("boat").display().to_string();
     let error = refusal(&cluster, &["up", "--data", &boat, "--http", "127.0.0.1:0"])?;
-    says(&error, &["is not a data folder", "log", "empty or a new"]);
+    says(&error, &["is not a data directory", "log", "empty or a new"]);
     let names: Vec<_> = fs::read_dir(&boat)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
     assert_eq!(names, ["log"]);
     assert_eq!(fs::read_to_string(&file)?, "wind from the west");

@@ -76,7 +76,7 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
     for (name, content, told) in programs {
         let program = cluster.home().write(&format!("{name}/program"), content)?;
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-        let code = program.parent().context("the path has no parent folder")?.display().to_string();
+        let code = program.parent().context("the path has no parent directory")?.display().to_string();
         let file = cluster.job(&job("./program", &format!("code: {code}\n")))?;
         cluster.tidegate(["submit", &file, "--name", name, "--wait"])?.ended_with(1)?;
         let run = cluster.run(name)?;

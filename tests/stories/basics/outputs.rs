@@ -44,7 +44,7 @@ fn outputs_are_downloaded_byte_for_byte() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let file = cluster.job(JOB)?;
-    let folder = Path::new(&file).parent().context("the path has no parent folder")?.to_owned();
+    let folder = Path::new(&file).parent().context("the path has no parent directory")?.to_owned();
     let (one, big) = (noise(70_000, 1), noise(3_000_001, 2));
     fs::create_dir(folder.join("data"))?;
     fs::write(folder.join("one.bin"), &one)?;
@@ -73,7 +73,7 @@ fn outputs_are_downloaded_byte_for_byte() -> Result<()> {
     assert!(missing.stderr.contains("modle") && missing.stderr.contains("copy"), "{missing}");
 
     let plain = cluster.tidegate(["run", "download", "files"])?.succeeded()?;
-    assert_eq!(plain.stdout, "files\n", "the default folder has the run's name");
+    assert_eq!(plain.stdout, "files\n", "the default directory has the run's name");
     assert!(read(&cluster.home().path().join("files/outputs/one.bin"))? == one);
     assert!(!cluster.home().path().join("files/named").exists());
     too_deep_folders_are_left_out(&cluster)

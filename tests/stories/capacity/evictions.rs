@@ -34,7 +34,7 @@ pub(super) fn node_folder(cluster: &TestCluster, node: &str) -> Result<PathBuf> 
     let mut folders = pools.flatten().map(|pool| pool.path().join(number));
     folders
         .find(|folder| folder.join("worker.toml").exists())
-        .with_context(|| format!("node {node} has no folder"))
+        .with_context(|| format!("node {node} has no directory"))
 }
 
 /// Waits until an attempt has saved a checkpoint, and returns the folder of its node.

@@ -54,7 +54,7 @@ fn every_example_can_be_run() {
     for path in all() {
         let wrong = match read_file(&path).unwrap_or_else(|error| panic!("{error}")) {
             Document::Command(job) => {
-                for local in job.local_paths(path.parent().expect("the path has a parent folder")) {
+                for local in job.local_paths(path.parent().expect("the path has a parent directory")) {
                     job.check_local_path(&local).unwrap_or_else(|error| panic!("{error}"));
                 }
                 unsupported(&job)
@@ -84,7 +84,7 @@ fn the_readme_lists_every_example() {
     for path in all().into_iter().chain(plans()) {
         let name = path
             .strip_prefix(folder())
-            .expect("the path is below the examples' folder")
+            .expect("the path is below the examples' directory")
             .display()
             .to_string();
         assert!(readme.contains(&format!("]({name})")), "examples/README.md does not list {name}");

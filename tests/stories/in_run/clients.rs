@@ -181,7 +181,7 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         "127.0.0.1",
         "--reload_interval=1",
     ]);
-    let programs = program.parent().context("a program is in a folder")?;
+    let programs = program.parent().context("a program is in a directory")?;
     let told = cluster.home().path().join("board.err");
     let mut board =
         command.env("PATH", programs).stdout(Stdio::null()).stderr(fs::File::create(&told)?).spawn()?;

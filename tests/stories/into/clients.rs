@@ -46,7 +46,7 @@ impl Person<'_> {
     }
 
     fn config(&self) -> Result<&str> {
-        self.ssh_config.to_str().context("the path of the temporary folder is not UTF-8")
+        self.ssh_config.to_str().context("the path of the temporary directory is not UTF-8")
     }
 
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
@@ -88,7 +88,7 @@ fn start_run(replicas: &Replicas) -> Result<()> {
     let code = replicas.home().write("code/readme", "")?;
     let line = ["submit", "--name", RUN, "--env", "MODEL=a b", "--", "sleep", "100000"];
     let mut submit = replicas.command(0, &line);
-    submit.current_dir(code.parent().context("a file is in a folder")?);
+    submit.current_dir(code.parent().context("a file is in a directory")?);
     CommandResult::run(&mut submit)?.succeeded()?;
     // The state alone does not tell that every controller knows it.
     wait::until("the run to be entered", || {

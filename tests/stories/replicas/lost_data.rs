@@ -59,7 +59,7 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
             &mut replicas,
             lost,
             2,
-            &["is not the data folder of a controller", "controller add --replaces"],
+            &["is not the data directory of a controller", "controller add --replaces"],
         )?;
         replace(&mut replicas, &model, lost, &mut voters)?;
         fs::rename(&copy, replicas.data(lost))?;
@@ -70,7 +70,8 @@ fn a_controller_with_a_lost_or_damaged_folder_can_only_join_as_a_new_one() -> Re
         replicas.kill(leader.at)?;
         let (file, bytes) = flip_a_byte(replicas.data(leader.at))?;
         let place = file.display().to_string();
-        let words = ["must not be started on this folder again", "controller add --replaces", place.as_str()];
+        let words =
+            ["must not be started on this directory again", "controller add --replaces", place.as_str()];
         refuses(&mut replicas, leader.at, 1, &words)?;
         refuses(&mut replicas, leader.at, 1, &words)?;
         replace(&mut replicas, &model, leader.at, &mut voters)?;

@@ -61,7 +61,7 @@ fn the_next_test_unmounts_the_disk_of_a_killed_one() -> Result<()> {
     )?);
     assert!(!is_mounted()?);
     // The folder of a killed test remains, like its other files.
-    fs::remove_dir_all(std::path::Path::new(&at).parent().context("the path has no parent folder")?)?;
+    fs::remove_dir_all(std::path::Path::new(&at).parent().context("the path has no parent directory")?)?;
     Ok(())
 }
 

@@ -52,7 +52,7 @@ fn hosts_share_the_machines_cgroups() -> Result<()> {
         command
     };
     let inside = groups(hosts.host(0).output(&mut list())?);
-    assert!(!inside.is_empty(), "agents need the cgroups in this folder");
+    assert!(!inside.is_empty(), "agents need the cgroups in this directory");
     assert_eq!(inside, groups(list().output()?));
     Ok(())
 }

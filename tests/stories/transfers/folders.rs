@@ -72,8 +72,8 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
 
     let closed = lab.home.write("closed/file", "not for runs")?;
     symlink(lab.home.path().join("closed"), allowed.join("link"))?;
-    lab.fails("reads", &input("share/paths/link", ""), &["/closed is in no folder that"])?;
-    lab.fails("writes", &output("share/paths/link/new", ""), &["/closed is in no folder that"])?;
+    lab.fails("reads", &input("share/paths/link", ""), &["/closed is in no directory that"])?;
+    lab.fails("writes", &output("share/paths/link/new", ""), &["/closed is in no directory that"])?;
     ensure!(!closed.with_file_name("new").exists());
     lab.fails("typo", &input("share/paths/sett", ""), &["share/paths/sett", "nothing is there"])?;
     Ok(())
@@ -108,7 +108,7 @@ fn pools_and_jobs_have_mounts_and_no_clean_up_crosses_one() -> Result<()> {
         &[],
     )?;
     let point = lab.line("own")?;
-    let cleaned = wait::until("the run's folder to be deleted", || {
+    let cleaned = wait::until("the run's directory to be deleted", || {
         Ok((!Path::new(&point).with_file_name("wd").exists()).then_some(()))
     })
     .and_then(|()| lab.cluster.tidegate(["pool", "delete", "two"])?.succeeded())

@@ -192,7 +192,7 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
     let steps = "cli/endpoints/batch/deploy-pipelines/batch-scoring-with-preprocessing";
     stand_ins::make(&home.path().join(steps).join("components/score/score.yml"), home.path())?;
     for file in files("\tdeployment.batch") {
-        let folder = file.rsplit_once('/').context("no folder")?.0;
+        let folder = file.rsplit_once('/').context("no directory")?.0;
         for code in ["code", "code/score-by-batch", "code/score-by-file"] {
             home.write(&format!("{folder}/{code}/batch_driver.py"), "")?;
         }

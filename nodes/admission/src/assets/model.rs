@@ -36,7 +36,7 @@ impl Definition for ModelDefinition {
         if let Some(path) = &model.path {
             references.push(reference("definition.path".to_owned(), &DataPath::parse(path))?);
             if !references[0].tree {
-                let why = "a model is a folder, `tree:sha256-…`; for one file upload a folder with it, and set `is_file`";
+                let why = "a model is a directory, `tree:sha256-…`; for one file upload a directory with it, and set `is_file`";
                 return Err(wrong(".path", why.to_owned()));
             }
         }

@@ -126,7 +126,7 @@ fn version_in<'a>(job: &'a Value, input: &str) -> Option<(&'a str, &'a str)> {
 fn set_kind(json: &mut Value, input: &DataInput, is_file: bool) -> Result<(), AdmissionError> {
     match (input.kind, is_file) {
         (Some(DataKind::UriFile), false) => {
-            Err(wrong("this is a folder, but the input's type is `uri_file`"))
+            Err(wrong("this is a directory, but the input's type is `uri_file`"))
         }
         (Some(kind @ (DataKind::UriFolder | DataKind::Mltable)), true) => {
             Err(wrong(format!("this is a file, but the input's type is `{}`", kind.name())))

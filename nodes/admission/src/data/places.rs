@@ -105,7 +105,7 @@ impl DataPlaces {
             return Ok((store, path));
         }
         if is_folder {
-            return Err(wrong("a web address gives one file, and no folder; set `type: uri_file`"));
+            return Err(wrong("a web address gives one file, and no directory; set `type: uri_file`"));
         }
         Ok((RemoteStore::Web { url: url.to_owned() }, String::new()))
     }
@@ -168,7 +168,7 @@ impl DataPlaces {
             RemoteStore::S3 { endpoint: None, .. } => {
                 "; for a bucket elsewhere, add a datastore with its `endpoint`"
             }
-            RemoteStore::Web { .. } => ", or by a local copy below `mirrors`",
+            RemoteStore::Web { .. } => ", or by a mirror below `mirrors`",
             _ => "",
         };
         Err(AdmissionFault::PlaceNotAllowed(format!(

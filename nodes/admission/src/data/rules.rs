@@ -31,7 +31,7 @@ struct AllowRule {
 struct AllowedFolder(PathBuf);
 
 #[derive(Debug, thiserror::Error)]
-#[error("`{0}` is a folder of the machines, so it must begin with `/`")]
+#[error("`{0}` is a directory of the machines, so it must begin with `/`")]
 struct RelativeFolder(String);
 
 impl TryFrom<PathBuf> for AllowedFolder {

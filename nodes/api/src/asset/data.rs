@@ -14,7 +14,7 @@ pub struct DataDefinition {
     /// `uri_file`, `uri_folder` or `mltable`. By default one of the first two, by what is found.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The address of an uploaded folder, of a path in a datastore or bucket, of a file on the web, or
+    /// The address of an uploaded directory, of a path in a datastore or bucket, of a file on the web, or
     /// `azureml://jobs/RUN/outputs/OUTPUT`. For files in the cluster's store, answers have the address of the version's own copy.
     pub path: String,
     /// What it is for.
@@ -83,7 +83,7 @@ pub struct DataUse {
 pub struct DataListing {
     /// The address is that of the only item.
     pub is_file: bool,
-    /// The first files and folders, by name.
+    /// The first files and directories, by name.
     pub items: Vec<DataEntry>,
     /// How many there are without the limit.
     pub total: u64,
@@ -95,12 +95,12 @@ pub struct DataListing {
     pub has_changed: bool,
 }
 
-/// A file or folder.
+/// A file or directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DataEntry {
     /// Its path below the address.
     pub path: String,
-    /// Whether it is a folder.
+    /// Whether it is a directory.
     pub is_folder: bool,
     /// The size of a file in bytes.
     pub size: u64,
@@ -113,19 +113,19 @@ pub struct DataEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DataCopy {
-    /// The address of an uploaded folder, or of other files in the cluster's store.
+    /// The address of an uploaded directory, or of other files in the cluster's store.
     pub from: String,
-    /// The only file of that folder is meant.
+    /// The only file of that directory is meant.
     #[serde(default)]
     pub is_file: bool,
-    /// The folder that gets the content of a folder, or the path of a file. A file keeps its name if this ends with `/`.
+    /// The directory that gets the content of a directory, or the path of a file. A file keeps its name if this ends with `/`.
     pub to: String,
 }
 
 /// What was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DataCopied {
-    /// The address of the file or folder.
+    /// The address of the file or directory.
     pub to: String,
     /// The number of files.
     pub files: u64,

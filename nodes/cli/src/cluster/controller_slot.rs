@@ -116,7 +116,11 @@ fn set_data_aside(supervisor: &Supervisor, slot: &ControllerSlot) -> anyhow::Res
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let aside = data.with_extension(format!("damaged-{now}"));
     fs::rename(&data, &aside).with_context(|| format!("cannot move {} aside", data.display()))?;
-    note(format_args!("c{}: the data folder is damaged and was moved to {}", slot.number, aside.display()));
+    note(format_args!(
+        "c{}: the data directory is damaged and was moved to {}",
+        slot.number,
+        aside.display()
+    ));
     Ok(())
 }
 

@@ -81,7 +81,7 @@ impl Supervisor {
 
     pub(super) fn slot(&self, number: u32) -> anyhow::Result<ControllerSlot> {
         let found = self.cluster_file.borrow_mut().slot(number).cloned();
-        found.ok_or_else(|| anyhow!("there is no controller c{number} in this data folder"))
+        found.ok_or_else(|| anyhow!("there is no controller c{number} in this data directory"))
     }
 
     /// The slots whose controllers were not removed.
@@ -98,7 +98,7 @@ impl Supervisor {
         let mut cluster_file = self.cluster_file.borrow_mut();
         let slot = cluster_file
             .slot(number)
-            .ok_or_else(|| anyhow!("there is no controller c{number} in this data folder"))?;
+            .ok_or_else(|| anyhow!("there is no controller c{number} in this data directory"))?;
         change(slot);
         let slot = slot.clone();
         cluster_file.save(&self.folder)?;
@@ -128,8 +128,8 @@ impl Supervisor {
             return Ok(());
         }
         Err(anyhow!(
-            "{} of {} controllers in {} have lost their data folders. The others are not a majority and cannot elect a \
-             leader. Restore those folders, or make the cluster again from one that is left: `tidegate backup restore \
+            "{} of {} controllers in {} have lost their data directories. The others are not a majority and cannot elect a \
+             leader. Restore those directories, or make the cluster again from one that is left: `tidegate backup restore \
              {}/cN --data NEW_FOLDER`",
             lost.join(", "),
             slots.len(),

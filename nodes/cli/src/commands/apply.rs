@@ -55,7 +55,7 @@ impl ApplyArgs {
         }
         fail_on(errors, global)?;
         if items.is_empty() {
-            let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into folders within";
+            let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into directories within";
             return Err(CliError::Usage(text.to_owned()));
         }
         let items = order::by_dependencies(items)?;

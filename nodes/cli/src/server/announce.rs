@@ -31,7 +31,7 @@ pub(crate) fn up(
     let next = if is_standby {
         format!("no run starts in standby: {}", Blocker::Standby)
     } else {
-        "in the folder of your program: tidegate submit --stream -- COMMAND".to_owned()
+        "in the directory of your program: tidegate submit --stream -- COMMAND".to_owned()
     };
     let pool = pool.replace('\n', "\n        ");
     note(format_args!(

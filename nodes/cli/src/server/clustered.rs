@@ -83,7 +83,7 @@ async fn serve_until_stopped(
         () = supervisor_ended(supervised) => note(format_args!("c{id} stops, since its supervisor has ended; its nodes continue")),
         () = server.running.removed.happened() => {
             note(format_args!(
-                "controller c{id} was removed from cluster {cluster} and stops; its data folder {} is no longer needed",
+                "controller c{id} was removed from cluster {cluster} and stops; its data directory {} is no longer needed",
                 data.display()
             ));
             if supervised {

@@ -66,10 +66,10 @@ pub(crate) async fn stop_runs(
             drained = drain(true) => return drained,
             _ = signals.next() => {}
         }
-        note("some runs may still be stopping; the next start on the same data folder finds them again");
+        note("some runs may still be stopping; the next start on the same data directory finds them again");
         return Ok(());
     }
-    note("the runs continue; the next start on the same data folder finds them again");
+    note("the runs continue; the next start on the same data directory finds them again");
     Ok(())
 }
 

@@ -178,7 +178,7 @@ fn a_controller_without_data_is_replaced() {
     assert_eq!(
         aside.filter(|name| name.starts_with("c3.damaged-")).count(),
         1,
-        "the damaged folder must be kept"
+        "the damaged directory must be kept"
     );
     assert_eq!(home.run("run logs j").ok(), "kept\n");
 }

@@ -194,7 +194,7 @@ fn a_folder_or_port_in_use_is_refused() {
     let address = up.server.trim_start_matches("http://");
     let port = home.run(&format!("up --http {address} --data other"));
     assert!(port.code == 2 && port.err.contains("is in use by another program"), "{port:?}");
-    assert!(!home.path().join("other").exists(), "a port in use must not leave a folder behind");
+    assert!(!home.path().join("other").exists(), "a port in use must not leave a directory behind");
     let many = home.run("up --controllers 3");
     assert!(many.code == 2 && many.err.contains("tidegate controller add"), "{many:?}");
     home.write("bad.toml", "[http]\nnmaes = []\n");

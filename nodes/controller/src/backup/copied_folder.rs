@@ -43,7 +43,7 @@ pub(crate) fn go_on_if_copied(
             durable.restored = begin_log(&mut durable.log, point)?;
             durable.state = state;
             durable.notices.push(
-                "the data folder was copied: terms, fences and node numbers go on above those that the original can have used"
+                "the data directory was copied: terms, fences and node numbers go on above those that the original can have used"
                     .to_owned(),
             );
         }

@@ -12,8 +12,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A controller of several has found no leader since its start.
 #[derive(Debug, Error)]
 #[error(
-    "{folder} is the folder of one controller of several, and no leader is elected without a majority of them. Start the others \
-     ({others}). If they are lost for good, stop this one and make the cluster again from this folder: `tidegate backup restore \
+    "{folder} is the directory of one controller of several, and no leader is elected without a majority of them. Start the others \
+     ({others}). If they are lost for good, stop this one and make the cluster again from this directory: `tidegate backup restore \
      {folder} --data NEW_FOLDER`"
 )]
 pub struct LostMajority {

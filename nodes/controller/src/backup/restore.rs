@@ -32,13 +32,13 @@ pub enum RestoreError {
     /// One of the two data folders cannot be read or written.
     #[error(transparent)]
     Folder(Box<StartError>),
-    #[error("{0} is no data folder of a controller that has started")]
+    #[error("{0} is no data directory of a controller that has started")]
     NoController(PathBuf),
     #[error("the keys in the backup cannot be read: {0}")]
     Keys(#[from] rmp_serde::decode::Error),
-    #[error("{folder} belongs to another cluster: {found}, not {wanted}. Restore into an empty folder")]
+    #[error("{folder} belongs to another cluster: {found}, not {wanted}. Restore into an empty directory")]
     OtherCluster { folder: PathBuf, found: String, wanted: String },
-    #[error("{0} is not empty, and nothing is overwritten: move it away, or name a new folder")]
+    #[error("{0} is not empty, and nothing is overwritten: move it away, or name a new directory")]
     NotEmpty(PathBuf),
     #[error("{cause}; {folder} is incomplete: delete it before you try again")]
     Incomplete { folder: PathBuf, cause: Box<RestoreError> },

@@ -24,20 +24,20 @@ pub enum StartError {
     /// The log continues a snapshot that is missing.
     #[error(
         "the durable log begins at entry {first}, but the newest valid snapshot ends at entry {snapshot}: the entries \
-         between them are missing. Restore the data folder from a backup, or start on an empty one"
+         between them are missing. Restore the data directory from a backup, or start on an empty one"
     )]
     Gap { first: u64, snapshot: u64 },
     /// The log is gone, and with it the votes and entries that this controller has acknowledged to others.
     #[error(
         "the durable log of controller c{id} is missing, and with it the votes and entries that it has acknowledged: do not \
-         use this folder again. Add a new controller in its place; if the cluster has only this one, restore the whole \
-         folder from a backup"
+         use this directory again. Add a new controller in its place; if the cluster has only this one, restore the whole \
+         directory from a backup"
     )]
     LogLost { id: u64 },
     /// Run history ends before the snapshot, and there is no other controller.
     #[error(
         "{} was deleted, emptied or replaced by an older file: it lacks earlier runs, the log no longer has them, and \
-         there is no other controller to copy them from. Put the file back, or restore the whole data folder from a \
+         there is no other controller to copy them from. Put the file back, or restore the whole data directory from a \
          backup. To start without these runs, their usage and the audit log, and have their logs and outputs deleted: touch {}",
         path.display(),
         consent.display()

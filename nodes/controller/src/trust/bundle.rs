@@ -31,7 +31,7 @@ pub enum BundleError {
     Unreadable { path: PathBuf, reason: String },
     /// The folder belongs to another controller.
     #[error(
-        "{} already belongs to controller c{} of cluster {}; install the bundle into an empty folder",
+        "{} already belongs to controller c{} of cluster {}; install the bundle into an empty directory",
         path.display(), of.id, of.cluster
     )]
     Taken { path: PathBuf, of: Membership },

@@ -39,7 +39,7 @@ pub enum MachineError {
     /// A copy of a connected machine wants to leave.
     #[error(
         "{node} is connected from {place}, and this machine is a copy of that one: leaving would remove the original. Stop \
-         `tidegate worker run` here and delete its data folder, or make the copy a machine of its own with `tidegate worker \
+         `tidegate worker run` here and delete its data directory, or make the copy a machine of its own with `tidegate worker \
          join TOKEN --new`. To remove the original: `tidegate node revoke {node}`. If this is the original, just rebooted, \
          try again in some seconds"
     )]

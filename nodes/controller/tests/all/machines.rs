@@ -155,7 +155,7 @@ fn a_copy_cannot_leave_while_the_original_is_connected() {
             controller.leave_machine(tidegate_scheduler::ids::RequestKey([1; 16]), &request, Some(boot), true)
         };
         let refused = leave("b").await.unwrap_err().to_string();
-        for part in ["n1 is connected from gpu1", "delete its data folder", "worker join TOKEN --new"] {
+        for part in ["n1 is connected from gpu1", "delete its data directory", "worker join TOKEN --new"] {
             assert!(refused.contains(part), "{refused}");
         }
         assert!(link.close_reason().is_none());

@@ -35,7 +35,7 @@ fn acknowledged_entries_survive_a_kill_during_writes() {
     let seed = rand::random();
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let mut torn = 0;
     for round in 0..20 {
         let mut child = Command::new(std::env::current_exe().expect("the test program has a path"))

@@ -17,13 +17,13 @@ fn refused_and_unchanged(path: &Path) -> LogError {
     let before = contents(path);
     let error = refusal(path);
     assert_eq!(contents(path), before, "{error}");
-    assert!(error.to_string().contains("Restore the data folder from a backup"), "{error}");
+    assert!(error.to_string().contains("Restore the data directory from a backup"), "{error}");
     error
 }
 
 #[test]
 fn a_flipped_bit_before_the_last_record_is_refused() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let files = several_files(source.path());
     for (position, file) in files.iter().enumerate() {
         let is_last_file = position + 1 == files.len();
@@ -82,7 +82,7 @@ fn a_flipped_bit_before_the_last_record_is_refused() {
 
 #[test]
 fn a_missing_file_is_refused() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let files = several_files(source.path());
     for (position, file) in files.iter().enumerate() {
         let bytes = fs::read(file).expect("the file can be read");
@@ -103,7 +103,7 @@ fn a_missing_file_is_refused() {
 
 #[test]
 fn a_log_without_its_files_is_refused() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     for file in several_files(source.path()) {
         fs::remove_file(file).expect("the file can be removed");
     }
@@ -112,7 +112,7 @@ fn a_log_without_its_files_is_refused() {
 
 #[test]
 fn an_emptied_log_is_refused() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (_folder, mut log, _) = open(source.path());
     fill(&mut log, 1..=3, 1);
     drop((log, _folder));
@@ -132,7 +132,7 @@ fn an_emptied_log_is_refused() {
 
 #[test]
 fn a_log_that_lacks_a_committed_entry_is_refused() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (_folder, mut log, _) = open(source.path());
     fill(&mut log, 1..=5, 1);
     // The next record's hard state marks entry 5 as committed. Then the record of entry 5 is removed.

@@ -11,7 +11,7 @@ struct TmpfsMount(tempfile::TempDir);
 impl TmpfsMount {
     /// Returns `None` if this process must not mount file systems.
     fn mount(test: &str, kib: u64) -> Option<Self> {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={kib}k,mode=700"), "tmpfs"])
             .arg(dir.path())
@@ -76,7 +76,7 @@ fn a_full_disk_stops_the_log_only_after_its_reserve_is_used() {
     else {
         return;
     };
-    let folder = DataFolder::open(disk.data()).expect("the data folder opens");
+    let folder = DataFolder::open(disk.data()).expect("the data directory opens");
     let (mut log, _) = DurableLog::open(&folder, options()).expect("the log opens");
     assert_eq!(log.pressure(), None);
     disk.fill_until_free(500);
@@ -103,7 +103,7 @@ fn a_full_disk_stops_the_log_only_after_its_reserve_is_used() {
     drop((log, folder));
 
     // The log opens on the full disk with all its entries, and compaction frees space.
-    let folder = DataFolder::open(disk.data()).expect("the data folder opens");
+    let folder = DataFolder::open(disk.data()).expect("the data directory opens");
     let (mut log, recovered) = DurableLog::open(&folder, options()).expect("the log opens");
     assert_eq!((recovered.last_index, recovered.torn_tail), (last, None));
     log.compact_to(last - 10).expect("the log can be compacted");
@@ -136,7 +136,7 @@ fn a_disk_smaller_than_the_reserve_counts_as_full() {
     let Some(disk) = TmpfsMount::mount(name, 1 << 10) else {
         return;
     };
-    let folder = DataFolder::open(disk.data()).expect("the data folder opens");
+    let folder = DataFolder::open(disk.data()).expect("the data directory opens");
     let (mut log, _) = DurableLog::open(&folder, options()).expect("the log opens");
     let pressure = log.pressure().expect("the disk counts as full");
     assert_eq!((pressure.reserve_bytes, pressure.reserve_full_bytes), (0, 2 << 20));
@@ -148,13 +148,13 @@ fn a_snapshot_that_does_not_fit_keeps_the_earlier_ones() {
     let Some(disk) = TmpfsMount::mount("a_snapshot_that_does_not_fit_keeps_the_earlier_ones", 1 << 10) else {
         return;
     };
-    let folder = DataFolder::open(disk.data()).expect("the data folder opens");
+    let folder = DataFolder::open(disk.data()).expect("the data directory opens");
     let store = super::super::SnapshotStore::of(&folder);
     let point = |index| tidegate_scheduler::consensus::SnapshotPoint { index, term: 1, ..Default::default() };
     store.save(&point(1), &b"one"[..]).expect("the snapshot is saved");
     let error = store.save(&point(2), &vec![1; 2 << 20][..]).expect_err("the snapshot does not fit");
     assert!(error.to_string().contains("No space left"), "{error}");
-    assert_eq!(fs::read_dir(folder.snapshots()).expect("the folder can be listed").count(), 1);
+    assert_eq!(fs::read_dir(folder.snapshots()).expect("the directory can be listed").count(), 1);
     assert_eq!(
         store.load_latest().expect("the snapshots can be read").found,
         Some((point(1), b"one".to_vec()))

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_new_log_is_empty_after_every_start() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     for _ in 0..3 {
         let (_folder, log, recovered) = open(dir.path());
         let hard_state = HardState::default();
@@ -18,7 +18,7 @@ fn a_new_log_is_empty_after_every_start() {
 
 #[test]
 fn several_persists_are_written_as_one_record() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     let persists = [
         write(vec![entry(1, 1), entry(2, 1)], committed(1, 0)),
@@ -37,7 +37,7 @@ fn several_persists_are_written_as_one_record() {
 
 #[test]
 fn a_batch_that_only_moves_commit_waits_for_the_next_write() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     fill(&mut log, 1..=2, 1);
     let file = record_files(dir.path()).remove(0);
@@ -53,7 +53,7 @@ fn a_batch_that_only_moves_commit_waits_for_the_next_write() {
 
 #[test]
 fn conflicting_entries_are_overwritten_across_files() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     for index in 1..=100 {
         log.append(&[write(vec![entry(index, 1)], committed(1, index.min(60)))])
@@ -74,7 +74,7 @@ fn conflicting_entries_are_overwritten_across_files() {
 
 #[test]
 fn a_write_that_does_not_continue_the_log_is_refused() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (_folder, mut log, _) = open(dir.path());
     fill(&mut log, 1..=5, 1);
     log.compact_to(2).expect("the log can be compacted");
@@ -96,7 +96,7 @@ fn a_write_that_does_not_continue_the_log_is_refused() {
 
 #[test]
 fn a_compacted_log_is_the_same_after_a_restart() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     let mut indexes = 1..;
     for round in 1..=6 {
@@ -122,7 +122,7 @@ fn a_compacted_log_is_the_same_after_a_restart() {
 
 #[test]
 fn a_log_can_be_compacted_up_to_its_last_entry() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     fill(&mut log, 1..=90, 1);
     log.append(&[write(vec![], committed(1, 90))]).expect("the log accepts the write");
@@ -140,7 +140,7 @@ fn a_log_can_be_compacted_up_to_its_last_entry() {
 
 #[test]
 fn the_log_restarts_after_a_snapshot_from_another_controller() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, mut log, _) = open(dir.path());
     for snapshot in [200, 210, 1000] {
         let first = log.last_index() + 1;
@@ -168,7 +168,7 @@ fn the_log_restarts_after_a_snapshot_from_another_controller() {
 
 #[test]
 fn reading_stops_at_the_byte_limit() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (_folder, mut log, _) = open(dir.path());
     let entries = (1..=10).map(|index| LogEntry { data: vec![7; 100], ..entry(index, 1) }).collect();
     log.append(&[write(entries, None)]).expect("the log accepts the write");
@@ -180,7 +180,7 @@ fn reading_stops_at_the_byte_limit() {
 
 #[test]
 fn two_logs_read_by_one_thread_do_not_share_cached_blocks() {
-    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
     let logs = [1, 2].map(|term| {
         let (_folder, mut log, _) = open(dirs[term as usize - 1].path());
         fill(&mut log, 1..=1, term);
@@ -194,12 +194,12 @@ fn two_logs_read_by_one_thread_do_not_share_cached_blocks() {
 
 #[test]
 fn an_open_log_keeps_its_folder_locked() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, log, _) = open(dir.path());
     drop(folder);
-    DataFolder::open(dir.path()).expect_err("the folder is locked");
+    DataFolder::open(dir.path()).expect_err("the directory is locked");
     drop(log);
-    DataFolder::open(dir.path()).expect("the folder is no longer locked");
+    DataFolder::open(dir.path()).expect("the directory is no longer locked");
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn random_operations_match_a_plain_list() {
     for seed in 0..12 {
         println!("seed {seed}");
         let mut random = StdRng::seed_from_u64(seed);
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let (folder, mut log, _) = open(dir.path());
         let (mut expected, mut first, mut commit, mut term) = (Vec::new(), 1u64, 0u64, 1);
         for _ in 0..150 {

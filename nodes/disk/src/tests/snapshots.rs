@@ -14,15 +14,15 @@ fn image(index: u64) -> Vec<u8> {
 }
 
 fn store(path: &Path) -> (DataFolder, SnapshotStore) {
-    let folder = DataFolder::open(path).expect("the data folder opens");
+    let folder = DataFolder::open(path).expect("the data directory opens");
     let store = SnapshotStore::of(&folder);
     (folder, store)
 }
 
 fn files(folder: &DataFolder) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(folder.snapshots())
-        .expect("the folder can be listed")
-        .map(|file| file.expect("the folder can be listed").path())
+        .expect("the directory can be listed")
+        .map(|file| file.expect("the directory can be listed").path())
         .collect();
     files.sort();
     files
@@ -30,7 +30,7 @@ fn files(folder: &DataFolder) -> Vec<PathBuf> {
 
 #[test]
 fn the_newest_two_snapshots_are_kept() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, store) = store(dir.path());
     assert!(store.load_latest().expect("the snapshots can be read").found.is_none());
     for index in [5, 90, 1000] {
@@ -39,12 +39,12 @@ fn the_newest_two_snapshots_are_kept() {
         assert_eq!((latest.found, latest.refused), (Some((point(index), image(index))), vec![]));
     }
     assert_eq!(files(&folder).len(), 2);
-    assert_eq!(store.compactable_index().expect("the folder can be listed"), Some(90));
+    assert_eq!(store.compactable_index().expect("the directory can be listed"), Some(90));
 }
 
 #[test]
 fn a_damaged_snapshot_is_replaced_by_the_previous_one() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, store) = store(dir.path());
     store.save(&point(1), &image(1)[..]).expect("the snapshot is saved");
     store.save(&point(2), &image(2)[..]).expect("the snapshot is saved");
@@ -69,17 +69,17 @@ fn a_damaged_snapshot_is_replaced_by_the_previous_one() {
 
 #[test]
 fn a_damaged_snapshot_does_not_count_as_one_of_the_two() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (folder, store) = store(dir.path());
     store.save(&point(1), &image(1)[..]).expect("the snapshot is saved");
     store.save(&point(2), &image(2)[..]).expect("the snapshot is saved");
     fs::write(files(&folder).remove(1), "garbage").expect("the file can be written");
     assert_eq!(store.load_latest().expect("the snapshots can be read").refused.len(), 1);
     store.save(&point(3), &image(3)[..]).expect("the snapshot is saved");
-    assert_eq!(store.compactable_index().expect("the folder can be listed"), Some(1));
+    assert_eq!(store.compactable_index().expect("the directory can be listed"), Some(1));
     fs::write(folder.snapshots().join("00000000000000000009-00000000000000000001.new"), "half")
         .expect("the file can be written");
     store.save(&point(4), &image(4)[..]).expect("the snapshot is saved");
-    assert_eq!(store.compactable_index().expect("the folder can be listed"), Some(3));
+    assert_eq!(store.compactable_index().expect("the directory can be listed"), Some(3));
     assert_eq!(files(&folder).len(), 2, "{:?}", files(&folder));
 }

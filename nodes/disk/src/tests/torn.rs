@@ -14,13 +14,13 @@ fn three_entries(path: &Path) -> (PathBuf, usize, usize) {
 
 #[test]
 fn a_last_record_cut_at_any_byte_is_removed() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
     let name = file.file_name().expect("the file has a name");
     let whole = fs::read(&file).expect("the file can be read");
     assert!(end == whole.len() && end - start > 40, "the last record is {start}..{end} of {}", whole.len());
     for cut in start..end {
-        let case = tempfile::tempdir().expect("a temporary folder");
+        let case = tempfile::tempdir().expect("a temporary directory");
         copy(source.path(), case.path());
         let torn = case.path().join("log").join(name);
         fs::write(&torn, &whole[..cut]).expect("the file can be written");
@@ -44,7 +44,7 @@ fn a_last_record_cut_at_any_byte_is_removed() {
 
 #[test]
 fn a_last_record_with_missing_pages_is_removed() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
     let whole = fs::read(&file).expect("the file can be read");
     // Any part of the record can still be zeros while the rest is on disk, followed by allocated zeros.
@@ -63,7 +63,7 @@ fn a_last_record_with_missing_pages_is_removed() {
 
 #[test]
 fn a_last_record_with_a_flipped_bit_is_removed() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (file, start, end) = three_entries(source.path());
     let whole = fs::read(&file).expect("the file can be read");
     for at in start..end {
@@ -82,11 +82,11 @@ fn a_last_record_with_a_flipped_bit_is_removed() {
 
 #[test]
 fn an_incomplete_new_file_is_removed() {
-    let source = tempfile::tempdir().expect("a temporary folder");
+    let source = tempfile::tempdir().expect("a temporary directory");
     let (file, _, _) = three_entries(source.path());
     let header = fs::read(&file).expect("the file can be read")[..super::super::record::FILE_HEADER].to_vec();
     for (len, zeros) in [(0, 0), (0, 100), (10, 0), (10, 100), (header.len() - 1, 0), (header.len(), 100)] {
-        let case = tempfile::tempdir().expect("a temporary folder");
+        let case = tempfile::tempdir().expect("a temporary directory");
         copy(source.path(), case.path());
         let mut bytes = header[..len].to_vec();
         bytes.resize(len + zeros, 0);

@@ -103,7 +103,7 @@ async fn an_unknown_entry_or_a_lost_part_of_the_folder_stops_the_start() -> Test
     std::fs::remove_file(folder.path().join("log/0000000000000001.raftlog"))?;
     assert_error(
         start().await,
-        "is missing; nothing was changed. Restore the folder from a backup, or use an empty one",
+        "is missing; nothing was changed. Restore the directory from a backup, or use an empty one",
     );
     std::fs::remove_dir_all(folder.path().join("log"))?;
     assert_error(start().await, "has lost its log");

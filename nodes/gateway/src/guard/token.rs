@@ -28,7 +28,7 @@ impl ServerToken {
         let Some(header) = authorization else {
             return Err(unauthorized(
                 "the request has no header `Authorization: Bearer TOKEN`; an owner of the cluster makes a token with `tidegate user \
-                 create`, and the file `token` in the server's data folder has the first one",
+                 create`, and the file `token` in the server's data directory has the first one",
             ));
         };
         let given = header
@@ -46,7 +46,7 @@ impl ServerToken {
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
             return if users.is_revoked(&self.id()) {
                 Err(unauthorized(
-                    "the server's first token was revoked; use your own, or remove the file `token` in the data folder of a \
+                    "the server's first token was revoked; use your own, or remove the file `token` in the data directory of a \
                      controller and restart it, which makes another one",
                 ))
             } else {

@@ -53,7 +53,7 @@ pub(crate) async fn lead(app: &App) {
                 tracing::debug!(
                     deployment = key.name,
                     reason = problem.detail,
-                    "a deployment cannot go on now"
+                    "a deployment cannot make progress now"
                 );
             }
         }

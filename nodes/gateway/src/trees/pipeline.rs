@@ -55,7 +55,7 @@ pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<Op
         };
         if let Err(problem) = done {
             if last_problem.as_ref() != Some(&problem) {
-                tracing::warn!(run = %id, reason = problem.detail, "a pipeline cannot go on now");
+                tracing::warn!(run = %id, reason = problem.detail, "a pipeline cannot make progress now");
             }
             last_problem = Some(problem);
             tokio::time::sleep(RETRY_AFTER).await;

@@ -97,7 +97,9 @@ impl EndingRun<'_> {
             return Err(bad_request("the command has written no file to it"));
         }
         if is_needed && kind == DataKind::Mltable && tree.get("MLTable").is_none() {
-            return Err(bad_request("the folder has no file `MLTable`; add it, or set `type: uri_folder`"));
+            return Err(bad_request(
+                "the directory has no file `MLTable`; add it, or set `type: uri_folder`",
+            ));
         }
         if let Some(path) = own_path {
             let (whole, _) = admission.own_files(&admission.data_places(&self.workspace).await?, "").await?;

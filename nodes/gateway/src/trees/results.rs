@@ -73,7 +73,7 @@ async fn united(
         entries.extend(tree.entries().iter().map(|entry| (entry.path.clone(), entry.clone())));
     }
     let tree = FolderTree::new(entries.into_values().collect()).map_err(|error| {
-        bad_request(format!("what the instances wrote to `{name}` is not one folder: {error}"))
+        bad_request(format!("what the instances wrote to `{name}` is not one directory: {error}"))
     })?;
     let stored = app.controller.blobs().put_many(vec![tree.encode()]).await?;
     app.admission.note_upload(SERVER_USER, Some(workspace), stored).await?;

@@ -74,7 +74,7 @@ async fn act(parent: &OpenPipeline<'_>, memory: &mut SweepMemory, now: &SweepSna
                 }
                 Err(problem) if !is_passing(&problem) => {
                     let why = format!(
-                        "a trial could not be submitted: {}; `tidegate run retry` goes on",
+                        "a trial could not be submitted: {}; `tidegate run retry` resumes the sweep",
                         problem.detail
                     );
                     TreeCommand::End { parent: id, revision, result: RunResult::new(Ending::Failed, why) }

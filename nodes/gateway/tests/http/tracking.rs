@@ -140,7 +140,7 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     server.begin(&format!("{head}\nAuthorization: Bearer {TOKEN}")).write_all(b"half").unwrap();
     assert_eq!(server.put_bytes(&format!("{folder}/d/a%20b"), b"notes").status, 200);
     assert_eq!(server.put_bytes(&format!("{FILES}/0/models/{model}/artifacts/w"), b"weights").status, 200);
-    assert_eq!(server.put_bytes(&format!("{folder}/d"), b"a folder").status, 400);
+    assert_eq!(server.put_bytes(&format!("{folder}/d"), b"a directory").status, 400);
     let files = ask(&server, &format!("GET artifacts/list?run_id={run}"), Value::Null)["files"].take();
     assert_eq!(files, json!([{"path": "d", "is_dir": true}]));
     let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", &folder[2..], server.address);

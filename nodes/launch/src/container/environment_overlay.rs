@@ -53,7 +53,7 @@ pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     }
     // A process that changes its user loses it.
     set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
-    std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
+    std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
 }
 
 /// Covers the directory above the path too. Another attempt may have the path on the host, and would take a mount with it.

@@ -68,19 +68,19 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
     let identity = EtcFiles::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
     layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
-    let parts = host_parts(plan).map_err(doing("open a folder of the host"))?;
+    let parts = host_parts(plan).map_err(doing("open a directory of the host"))?;
     let processes = Path::new("/proc");
-    let processes = HostPart::open(processes, processes).map_err(doing("open a folder of the host"))?;
+    let processes = HostPart::open(processes, processes).map_err(doing("open a directory of the host"))?;
     let driver = plan.driver.clone().map_or_else(|| GpuDriver::find(&plan.root), Ok);
     let driver = driver.and_then(GpuDriver::open).map_err(doing("open the files of the GPU driver"))?;
     let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;
     let environment =
         environment_overlay::part(plan).map_err(doing("make a writable layer on the environment"))?;
     layers::change_root(&root).map_err(doing("enter the image"))?;
-    make_temporary_folders().map_err(doing("make folders for temporary files"))?;
+    make_temporary_folders().map_err(doing("make directories for temporary files"))?;
     driver.install().map_err(doing("put the GPU driver into the image"))?;
     for part in parts.into_iter().chain(environment) {
-        part.attach().map_err(doing("attach a folder of the host"))?;
+        part.attach().map_err(doing("attach a directory of the host"))?;
     }
     own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
     // It is the run's own, so its files end with the run.
@@ -90,13 +90,13 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     }
     identity.write().map_err(doing("write the run's user and the host's names into `/etc`"))?;
     // Last, since a link of the image could lead through it to the host's files while this process writes as root.
-    processes.attach().map_err(doing("attach a folder of the host"))?;
+    processes.attach().map_err(doing("attach a directory of the host"))?;
     if let Some(user) = &plan.user {
         user.become_it().map_err(doing("take the rights of the run's user"))?;
     }
     // A process that changes its user loses it.
     set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
-    std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
+    std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
 }
 
 /// The folders of the host that the command sees.

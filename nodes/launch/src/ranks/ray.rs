@@ -111,7 +111,7 @@ impl Drop for RayInstance {
         if self.owns_folder
             && let Err(error) = fs::remove_file(&self.folder)
         {
-            tracing::debug!(%error, "cannot remove the link to a folder of Ray");
+            tracing::debug!(%error, "cannot remove the link to a directory of Ray");
         }
     }
 }

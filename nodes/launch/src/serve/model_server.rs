@@ -65,7 +65,7 @@ impl ModelServer {
         let (words, folder) = image.filter(|_| words.is_empty()).unwrap_or((words, String::new()));
         let (program, arguments) = words.split_first().ok_or(InstanceFailure::NoCommand)?;
         let (mut command, port) = (Command::new(program), OnceLock::new());
-        command.args(arguments).env(AML_APP_ROOT, env::current_dir().map_err(doing("find its folder"))?);
+        command.args(arguments).env(AML_APP_ROOT, env::current_dir().map_err(doing("find its directory"))?);
         if !folder.is_empty() {
             command.current_dir(folder);
         }

@@ -225,7 +225,7 @@ function Activity() {
               }
             </Show>
           </Card>
-          <Card title="Pools with the longest queues" actions={more("What was taken away", "/interruptions")}>
+          <Card title="Pools with the longest queues" actions={more("Interruptions", "/interruptions")}>
             <Show of={pools}>
               {({ items }) => (
                 <Table

@@ -350,9 +350,9 @@ fn make(
     context: &LocalNodeContext,
 ) -> Result<AgentProcess, BootError> {
     context.check_disk()?;
-    folder.make().map_err(BootError::io("create the node's folder", folder.path()))?;
+    folder.make().map_err(BootError::io("create the node's directory", folder.path()))?;
     (context.prepare)(order, folder.path()).map_err(BootError::Prepare)?;
-    folder.set_prepared().map_err(BootError::io("write to the node's folder", folder.path()))?;
+    folder.set_prepared().map_err(BootError::io("write to the node's directory", folder.path()))?;
     context.agent.start(folder).map_err(|error| cannot_start(context, error))
 }
 

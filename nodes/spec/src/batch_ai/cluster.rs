@@ -161,7 +161,7 @@ impl BatchAiTranslation {
             "secrets in a setup task",
             advice,
         );
-        self.warn(task.get("stdOutErrPathPrefix"), "the output goes to `setup.log` in the node's folder");
+        self.warn(task.get("stdOutErrPathPrefix"), "the output goes to `setup.log` in the node's directory");
         let as_user = task.get("runElevated").filter(|it| it.node.to_json() == false);
         self.warn(as_user, "the task always has the rights of the node's agent");
         self.keys["tidegate"]["setup"] = script.into();

@@ -125,7 +125,7 @@ impl JobInput {
             }
             Value::Map(_) => JobInput::read_data(field),
             Value::Null | Value::List(_) => {
-                Err(field.wrong_type("a literal, or a map with the `path` of a file or folder"))
+                Err(field.wrong_type("a literal, or a map with the `path` of a file or directory"))
             }
             _ => Literal::read(field).map(JobInput::Literal),
         }

@@ -13,7 +13,7 @@ pub const TABLE_FILE: &str = "MLTable";
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
     #[error(
-        "the folder has no file `MLTable` of at most {} bytes; add it, or use the mode `ro_mount`",
+        "the directory has no file `MLTable` of at most {} bytes; add it, or use the mode `ro_mount`",
         crate::FILE_LIMIT
     )]
     NoFile,
@@ -24,7 +24,7 @@ pub enum TableError {
     )]
     Paths,
     #[error(
-        "MLTable: `{0:.300}` is outside of its folder; move the data there, or name it as an input of its own"
+        "MLTable: `{0:.300}` is outside of its directory; move the data there, or name it as an input of its own"
     )]
     Outside(String),
     #[error("MLTable: there is no file at `{0:.300}`; check the path, and that no ignore file leaves it out")]

@@ -208,7 +208,7 @@ impl ParentValues {
 
 fn data_in_text(field: &Field<'_>, expression: &str) -> SpecError {
     field.contradiction(format!(
-        "`{}` is a file or folder, which must be the whole value of an input of the step; the command can then use \
+        "`{}` is a file or directory, which must be the whole value of an input of the step; the command can then use \
          `${{{{inputs.NAME}}}}/more`",
         shorten(expression)
     ))

@@ -104,12 +104,12 @@ fn data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecErr
     let text = field.text()?;
     let found = expressions(&text).next().filter(|(place, _)| place.len() == text.trim().len());
     let ["inputs", name] = found.unwrap_or_default().1[..] else {
-        return Err(field.invalid("`${{inputs.NAME}}`, which names a file or folder under `inputs`"));
+        return Err(field.invalid("`${{inputs.NAME}}`, which names a file or directory under `inputs`"));
     };
     match inputs.get(name) {
         Some(InputValue::Data(_) | InputValue::Open) => Ok(name.to_owned()),
         Some(_) => {
-            Err(field.contradiction(format!("the input `{name}` is no file or folder; give it a `path`")))
+            Err(field.contradiction(format!("the input `{name}` is no file or directory; give it a `path`")))
         }
         None => {
             let known = instead(name, inputs.keys().map(String::as_str));
@@ -142,7 +142,7 @@ pub(super) fn redirected(text: &str, outputs: &OutputKinds) -> String {
 /// The path of the file that gets the rows, as a word for the shell.
 fn rows_file(field: &Field<'_>, outputs: &OutputKinds) -> Result<String, SpecError> {
     let text = field.text()?;
-    let wrong = || field.invalid("`${{outputs.NAME}}`, or for a folder also `${{outputs.NAME}}/FILE`");
+    let wrong = || field.invalid("`${{outputs.NAME}}`, or for a directory also `${{outputs.NAME}}/FILE`");
     let (place, words) = expressions(&text).next().filter(|(place, _)| place.start == 0).ok_or_else(wrong)?;
     let ["outputs", name] = words[..] else { return Err(wrong()) };
     let file = match (known_output(field, name, outputs)?, text[place.end..].trim_end()) {

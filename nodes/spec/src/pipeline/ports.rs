@@ -74,7 +74,7 @@ impl PlanCompiler<'_> {
                     if is_written_file(file) && kind == PortType::Data(Some(DataKind::UriFolder)) =>
                 {
                     self.warn(at.contradiction(
-                        "the component expects a folder; its command gets the path of this file",
+                        "the component expects a directory; its command gets the path of this file",
                     ));
                     checked(&at, file.clone(), PortType::Data(None), &port)?
                 }
@@ -167,7 +167,7 @@ fn checked(
             Ok(InputValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
         }
         (InputValue::Data(_), _) => wrong(
-            "a file or folder".to_owned(),
+            "a file or directory".to_owned(),
             "give a literal, or change the input's `type` in the component",
         ),
         (InputValue::Literal(literal), _) => {
@@ -175,7 +175,7 @@ fn checked(
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
             let found = format!("the literal `{}`", shorten(&text));
             let fits = match kind {
-                PortType::Data(_) => return wrong(found, "write a file or folder as a map with `path`"),
+                PortType::Data(_) => return wrong(found, "write a file or directory as a map with `path`"),
                 PortType::Boolean => ["true", "false"].contains(&text.to_lowercase().as_str()),
                 PortType::Integer => text.trim().parse::<i64>().is_ok(),
                 PortType::Number => number.is_some(),
@@ -232,7 +232,7 @@ pub(super) fn agreed_kind(
             Err(at.error(SpecProblem::WrongType {
                 expected: format!("the type {}", wanted.name()),
                 found: format!("the type {}", given.name()),
-                hint: Some("one is a file and the other a folder, so change one `type`".to_owned()),
+                hint: Some("one is a file and the other a directory, so change one `type`".to_owned()),
             }))
         }
         _ => Ok(given.or(wanted)),

@@ -217,7 +217,7 @@ impl PlanCompiler<'_> {
         let fields = self.lenient(component, &known)?;
         fields.required(if draft.origin.is_spark { "entry" } else { "command" })?;
         for path in present(&fields, "additional_includes").map_or(Ok(Vec::new()), |paths| paths.list())? {
-            path.node.to_json().as_str().ok_or_else(|| path.wrong_type("the path of a file or folder"))?;
+            path.node.to_json().as_str().ok_or_else(|| path.wrong_type("the path of a file or directory"))?;
         }
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         draft.inputs = self.bind_inputs(&fields, caller)?;

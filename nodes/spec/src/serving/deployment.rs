@@ -73,7 +73,7 @@ const OWN: MapSchema = MapSchema {
 const OF_JOB: [&str; 6] = ["priority", "preemptible", "team", "require", "prepare", "grace_period"];
 
 const CATALOGUE: &str =
-    "download the model, and name its folder or register it with `tidegate model register`";
+    "download the model, and name its directory or register it with `tidegate model register`";
 
 /// An online deployment.
 #[derive(Debug, Clone)]

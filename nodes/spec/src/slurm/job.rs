@@ -33,7 +33,7 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ),
 ];
 
-const OWN_COPY: &str = "works in its own copy of this folder; to share files, give --chdir the absolute path of a folder that all nodes have";
+const OWN_COPY: &str = "works in its own copy of this directory; to share files, give --chdir the absolute path of a directory that all nodes have";
 
 /// What an amount is given for.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -67,7 +67,7 @@ pub(super) fn current_folder() -> Result<String, SpecError> {
     std::env::current_dir().map(|folder| folder.display().to_string()).map_err(|error| {
         SpecError::new(
             SpecProblem::Unreadable { error: error.to_string() },
-            ErrorLocation::in_file("the current folder"),
+            ErrorLocation::in_file("the current directory"),
         )
     })
 }

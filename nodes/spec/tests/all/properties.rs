@@ -125,7 +125,7 @@ fn a_request_body_follows_the_same_rules_as_a_file() {
     assert!(refused(&"[".repeat(100_000)).starts_with("malformed: "));
     assert!(refused(&" ".repeat(2_000_000)).starts_with("is too large: "));
     assert!(
-        refused(r#"{"command":"x","environment":"file:e.yml"}"#).contains("a request body has no folder")
+        refused(r#"{"command":"x","environment":"file:e.yml"}"#).contains("a request body has no directory")
     );
 }
 

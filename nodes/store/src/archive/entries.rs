@@ -120,7 +120,7 @@ fn path(name: &[u8]) -> Result<String, ArchiveError> {
     let refuse = |reason| Err(ArchiveError::entry(name, reason));
     let Ok(text) = std::str::from_utf8(name) else { return refuse("the name is not UTF-8; rename it") };
     if text.starts_with('/') || text.split('/').any(|part| part == "..") {
-        return refuse("the path leaves the folder; use paths relative to it, without `..`");
+        return refuse("the path leaves the directory; use paths relative to it, without `..`");
     }
     let parts: Vec<&str> = text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     let path = parts.join("/");

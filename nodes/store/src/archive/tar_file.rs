@@ -83,7 +83,7 @@ fn add(
         }
         // Attributes for all entries, such as the commit that `git archive` notes.
         EntryType::XGlobalHeader => Ok(()),
-        _ => refuse("a folder can have only files, folders and links"),
+        _ => refuse("a directory can have only files, directories and links"),
     }
 }
 

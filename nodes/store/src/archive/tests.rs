@@ -122,15 +122,15 @@ fn nothing_outside_of_the_folder_can_be_named() {
         let error = read(&tar_of(entries)).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     };
-    refused(&[file("../a", b"")], "leaves the folder");
-    refused(&[file("a/../../b", b"")], "leaves the folder");
-    refused(&[file("/etc/a", b"")], "leaves the folder");
-    refused(&[link("a", "../b")], "leaves the folder");
-    refused(&[link("a", "/etc")], "leaves the folder");
+    refused(&[file("../a", b"")], "leaves the directory");
+    refused(&[file("a/../../b", b"")], "leaves the directory");
+    refused(&[file("/etc/a", b"")], "leaves the directory");
+    refused(&[link("a", "../b")], "leaves the directory");
+    refused(&[link("a", "/etc")], "leaves the directory");
     refused(&[link("a", "b"), file("a/c", b"")], "not listed");
-    refused(&[(EntryType::Link, "a", "../b", 0o644, b"")], "leaves the folder");
+    refused(&[(EntryType::Link, "a", "../b", 0o644, b"")], "leaves the directory");
     refused(&[(EntryType::Link, "a", "b", 0o644, b"")], "not before it");
-    refused(&[(EntryType::Fifo, "a", "", 0o644, b"")], "only files, folders and links");
+    refused(&[(EntryType::Fifo, "a", "", 0o644, b"")], "only files, directories and links");
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub enum StoreError {
     /// The file system is full, or has less free space than [`StoreOptions::keep_free`](super::StoreOptions::keep_free).
     #[error(
         "no space left in {}: {free} bytes are free, {}{keep_free} must stay free; \
-         free some space on that file system, or move the folder to a larger one",
+         free some space on that file system, or move the directory to a larger one",
         folder.display(),
         if *more > 0 { format!("{more} are to be written, and ") } else { "and ".to_owned() }
     )]
@@ -52,7 +52,7 @@ pub enum StoreError {
     #[error("the blob could not be read to its end: {0}; nothing was stored")]
     Source(Arc<io::Error>),
     /// Another process, or this one, has the folder open already.
-    #[error("{} is in use by another process; stop it, or choose another folder", folder.display())]
+    #[error("{} is in use by another process; stop it, or choose another directory", folder.display())]
     InUse { folder: PathBuf },
     /// The store takes no writes, because after an earlier write error it does not know what is on disk.
     #[error(

@@ -355,7 +355,7 @@ impl Drop for IncomingBlob<'_> {
 
 /// Syncs a folder, which makes its file names durable.
 pub(crate) fn sync_folder(folder: &Path) -> Result<(), StoreError> {
-    tidegate_os::atomic_file::sync_folder(folder).map_err(|e| StoreError::io("sync the folder", folder, e))
+    tidegate_os::atomic_file::sync_folder(folder).map_err(|e| StoreError::io("sync the directory", folder, e))
 }
 
 fn make_folder(folder: &Path) -> Result<(), StoreError> {

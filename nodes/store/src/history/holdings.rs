@@ -69,7 +69,7 @@ impl WorkspaceContent {
                     later.push(content);
                     // One damaged blob must not keep a workspace from the rest of its content.
                     if let Err(error) = unread {
-                        tracing::warn!(%error, "a folder or job cannot be read, so its content is not known");
+                        tracing::warn!(%error, "a directory or job cannot be read, so its content is not known");
                     }
                     continue;
                 }

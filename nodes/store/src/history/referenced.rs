@@ -278,7 +278,7 @@ impl ReferencedBlobs<'_> {
                 match FolderTree::decode(&bytes) {
                     Ok(tree) => self.digests.extend(tree.contents()),
                     Err(error) if is_certain => {
-                        self.cannot_read(format!("the files of folder {digest}"), &error)
+                        self.cannot_read(format!("the files of directory {digest}"), &error)
                     }
                     Err(_) if bytes.starts_with(b"{") && self.scanned.insert(digest) => self.text(&bytes),
                     Err(_) => {}

@@ -17,7 +17,7 @@ pub const DOWNLOAD_MARK: &str = ".tidegate-download";
 /// The rule that leaves out a directory with that mark.
 pub const DOWNLOAD: &str = "the download of a run";
 /// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
-pub const DATA_FOLDER: &str = "the data folder or a backup of a server, with its keys";
+pub const DATA_FOLDER: &str = "the data directory or a backup of a server, with its keys";
 
 /// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {

@@ -18,7 +18,7 @@ pub enum ScanError {
         source: io::Error,
     },
     /// A file that a tree cannot contain, such as a socket.
-    #[error("{}: {reason}; move it out of the folder{}", path.display(), or_ignore_it(*.ignore_file))]
+    #[error("{}: {reason}; move it out of the directory{}", path.display(), or_ignore_it(*.ignore_file))]
     Odd {
         path: PathBuf,
         reason: &'static str,
@@ -42,7 +42,7 @@ pub enum ScanError {
     },
     #[error(
         "{} has {bytes} bytes in {files} files, more than the limit of {limit}; the largest are {largest}. \
-         Move files that the run does not need out of the folder{}",
+         Move files that the run does not need out of the directory{}",
         folder.display(), or_ignore_it(*.ignore_file)
     )]
     TooLarge {

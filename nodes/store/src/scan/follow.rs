@@ -37,7 +37,7 @@ pub(super) fn gather(folder: &Path, ignored: &IgnoreFile) -> Result<FolderConten
 impl LinkedFolder<'_> {
     fn gather(&self) -> Result<FolderContents, ScanError> {
         let root =
-            open_root(self.folder).map_err(|e| ScanError::io("open the folder", self.folder, "", e))?;
+            open_root(self.folder).map_err(|e| ScanError::io("open the directory", self.folder, "", e))?;
         let mut found =
             walk(&root, self.folder, self.at, self.ignored, self.verdict, UnsupportedFiles::Refuse)?;
         let leaving: BTreeSet<String> =
@@ -76,7 +76,7 @@ impl LinkedFolder<'_> {
             return Ok(());
         }
         if !metadata.is_dir() {
-            return unsupported("the target of the symbolic link is neither a file nor a folder");
+            return unsupported("the target of the symbolic link is neither a file nor a directory");
         }
         // The target is a folder, so the ignore rules for folders apply to it.
         let at = if self.at.is_empty() { link.clone() } else { format!("{}/{link}", self.at) };
@@ -88,7 +88,7 @@ impl LinkedFolder<'_> {
             return Ok(());
         }
         if self.around.iter().any(|around| around.starts_with(&target)) {
-            return unsupported("the symbolic link leads to a folder that it lies in");
+            return unsupported("the symbolic link leads to a directory that it lies in");
         }
         let around = self.around.iter().cloned().chain([target.clone()]).collect();
         let inner =

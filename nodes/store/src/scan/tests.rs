@@ -186,8 +186,8 @@ fn broken_and_circular_links_are_refused() {
     symlink(code.join("link"), &loose).unwrap();
     for (target, reason) in [
         (outer.path().join("nowhere"), "leads to nothing"),
-        (outer.path().to_owned(), "a folder that it lies in"),
-        (elsewhere.path().to_owned(), "a folder that it lies in"),
+        (outer.path().to_owned(), "a directory that it lies in"),
+        (elsewhere.path().to_owned(), "a directory that it lies in"),
         (loose.clone(), "back to itself"),
     ] {
         if target == elsewhere.path() {
@@ -261,8 +261,8 @@ fn ignored_paths_are_listed_with_the_reason() {
             "data/2 false .amlignore line 2: data/",
             "env/ true a virtual environment",
             "log/ false .amlignore line 3: log",
-            "nightly/ true the data folder or a backup of a server, with its keys",
-            "server/ true the data folder or a backup of a server, with its keys",
+            "nightly/ true the data directory or a backup of a server, with its keys",
+            "server/ true the data directory or a backup of a server, with its keys",
         ]
     );
 }

@@ -145,7 +145,7 @@ impl Walk<'_> {
         if verdict.left_out && opened.is_err() {
             return Ok(());
         }
-        let opened = opened.map_err(|e| ScanError::io("open the folder", self.folder, &path, e))?;
+        let opened = opened.map_err(|e| ScanError::io("open the directory", self.folder, &path, e))?;
         let count = |found: &FolderContents| found.files.len() + found.others.len();
         let (before, ignored) = (count(&self.found), self.found.ignored.len());
         self.folder(&opened, &path, verdict)?;

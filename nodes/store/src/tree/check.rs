@@ -14,10 +14,10 @@ const MAX_DEPTH: usize = 256;
 /// Why a tree is invalid. Long paths are shortened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    #[error("not a folder snapshot: {0}")]
+    #[error("not a directory snapshot: {0}")]
     NotATree(String),
     #[error(
-        "the folder has {0} entries; at most {MAX_ENTRIES} are allowed; leave some out or pack them into an archive"
+        "the directory has {0} entries; at most {MAX_ENTRIES} are allowed; leave some out or pack them into an archive"
     )]
     TooMany(usize),
     /// The path is absolute, too long, or has invalid components.
@@ -25,10 +25,10 @@ pub enum TreeError {
     Path { path: String, reason: &'static str },
     #[error("entry {0:?} is listed twice or out of order")]
     Order(String),
-    #[error("entry {0:?} is in a folder that is not listed")]
+    #[error("entry {0:?} is in a directory that is not listed")]
     NoFolder(String),
     #[error(
-        "symbolic link {path:?} -> {target:?} leaves the folder; use a relative path to a file or folder inside it"
+        "symbolic link {path:?} -> {target:?} leaves the directory; use a relative path to a file or directory inside it"
     )]
     Link { path: String, target: String },
     #[error("entry {0:?}: the total size of all files exceeds 2^64 bytes")]
@@ -90,7 +90,7 @@ pub(crate) fn check_path(path: &str) -> Result<(), TreeError> {
             "" => return refuse("the path has an empty component"),
             "." | ".." => return refuse("the path has a component `.` or `..`"),
             name if name.len() > MAX_NAME => return refuse("a name is longer than 255 bytes"),
-            _ if depth > MAX_DEPTH => return refuse("folders are nested more than 256 deep"),
+            _ if depth > MAX_DEPTH => return refuse("directories are nested more than 256 deep"),
             _ => {}
         }
     }

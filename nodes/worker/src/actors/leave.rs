@@ -78,7 +78,7 @@ fn is_running(pid: Pid) -> bool {
 }
 
 async fn delete_files(threads: FileThreads, node: WorkerFolder, keep_runs: bool) -> Result<(), WorkerError> {
-    let what = format!("delete its folder {}", node.root().display());
+    let what = format!("delete its directory {}", node.root().display());
     let work = move || {
         threads.close();
         node.clear(keep_runs)

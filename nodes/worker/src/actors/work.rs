@@ -171,7 +171,7 @@ impl AgentActor {
             for fence in &fences {
                 data::release(&preparer, *fence);
                 if let Err(error) = node.release(&node.attempt(*fence)) {
-                    tracing::warn!(%fence, %error, "cannot delete the whole folder of an attempt");
+                    tracing::warn!(%fence, %error, "cannot delete the whole directory of an attempt");
                 }
                 api.forget(*fence);
                 preparer.checkpoints.forget(*fence);

@@ -131,7 +131,7 @@ impl Attempts {
     fn clear_unknown(&mut self, list: BTreeMap<Fence, KeeperPhase>) {
         let (over, live): (Vec<_>, Vec<_>) = list.into_iter().partition(|(_, phase)| phase.is_over());
         for (fence, _) in live {
-            tracing::warn!(%fence, "the keeper runs an attempt whose folder is gone: stopping it");
+            tracing::warn!(%fence, "the keeper runs an attempt whose directory is gone: stopping it");
             let order = ToKeeper::Stop { fence: fence.0, grace_ms: 0, cause: Cause::Stopped };
             self.actions.push(Action::Order(Arc::new(order)));
         }

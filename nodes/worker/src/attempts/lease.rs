@@ -126,7 +126,7 @@ impl Attempts {
             self.keeper_freezes && lease.freeze_ms() <= self.now.elapsed.0 && self.named.iter().any(is_live);
         match (std::mem::replace(&mut self.was_frozen, is_frozen), is_frozen) {
             (false, true) => tracing::warn!("no controller is heard, and the lease ends: runs are frozen"),
-            (true, false) => tracing::info!("the freeze is over: runs go on, unless they were replaced"),
+            (true, false) => tracing::info!("the freeze is over: runs resume, unless they were replaced"),
             _ => {}
         }
     }

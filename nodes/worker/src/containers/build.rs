@@ -57,7 +57,7 @@ impl ImageBuild<'_> {
         let build =
             build.ok_or_else(|| cannot_start("the environment names neither an image nor a build"))?;
         let Some(DataPath::Local(context)) = &build.path else {
-            return Err(cannot_start("`build.path` must be a folder with a Dockerfile"));
+            return Err(cannot_start("`build.path` must be a directory with a Dockerfile"));
         };
         let context = PathBuf::from(context);
         let written = build.dockerfile_path.as_deref().unwrap_or("Dockerfile");
@@ -118,7 +118,7 @@ impl ImageBuild<'_> {
 fn read_in(context: &Path, name: &str) -> std::io::Result<String> {
     let file = context.join(name).canonicalize()?;
     if !file.starts_with(context.canonicalize()?) {
-        return Err(std::io::Error::other("it is outside of the folder of the build"));
+        return Err(std::io::Error::other("it is outside of the directory of the build"));
     }
     if fs::metadata(&file)?.len() > MAX_DOCKERFILE_BYTES {
         return Err(std::io::Error::other("it has more than 1 MiB"));

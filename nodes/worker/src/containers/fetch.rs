@@ -192,5 +192,5 @@ pub(super) async fn take_turn(folder: &Path, image: &ImageName, log: &Preparatio
         Ok::<_, io::Error>(file)
     };
     let taken = spawn_blocking(wait).await.map_err(io::Error::other).flatten();
-    taken.map_err(|error| End::System { reason: format!("cannot lock the folder of images: {error}") })
+    taken.map_err(|error| End::System { reason: format!("cannot lock the directory of images: {error}") })
 }

@@ -171,7 +171,7 @@ pub(crate) async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<
     };
     if !preparer.environments.live().conda {
         return Err(refuse(
-            "it makes no conda environments; on rented VMs, let the pool's `tidegate.setup` install it",
+            "it builds no conda environments; on rented VMs, let the pool's `tidegate.setup` install it",
         ));
     }
     let packages = serde_json::json!({"channels": ["conda-forge"], "dependencies": [format!("rclone>={RCLONE_VERSION}")]});

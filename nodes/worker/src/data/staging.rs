@@ -188,7 +188,7 @@ impl<'a> DataStaging<'a> {
         match (item.is_file, listing.is_file) {
             (Some(true), false) => {
                 return Err(TransferFailure::lasting(format!(
-                    "{address} is a folder; its `type` is `uri_folder`"
+                    "{address} is a directory; its `type` is `uri_folder`"
                 )));
             }
             (Some(false), true) => {
@@ -255,7 +255,7 @@ impl<'a> DataStaging<'a> {
     ) -> Staged<()> {
         if !geteuid().is_root() {
             return Err(TransferFailure::lasting(
-                "only a node that is root mounts NFS; mount it on the machine, and use a folder",
+                "only a node that is root mounts NFS; mount it on the machine, and use a directory",
             ));
         }
         let checked = checked_addresses(&self.access, server, port.unwrap_or(2049));

@@ -214,7 +214,7 @@ impl NodeEnvironments {
         make_once(&place, requester.log, Box::pin(build)).await.map_err(|error| error.into_end(name))?;
         if again.is_some() {
             atomic_file::write(&newest, &key, PRIVATE, Durability::Synced).map_err(|error| {
-                BuildError::Io { what: "note the new folder".to_owned(), error }.into_end(name)
+                BuildError::Io { what: "note the new directory".to_owned(), error }.into_end(name)
             })?;
         }
         Ok((place, key))

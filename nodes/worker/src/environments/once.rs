@@ -87,7 +87,7 @@ fn failure_after(folder: &Path, waited: WaitedForBuild) -> Option<BuildError> {
 
 /// Takes the lock in a thread of its own: another build may hold it for minutes. Also returns whether it had to wait.
 async fn lock(folder: PathBuf, log: PreparationLog) -> Result<(File, Option<WaitedForBuild>), BuildError> {
-    on_thread("lock the folder of environments", move || {
+    on_thread("lock the directory of environments", move || {
         let place = folder.parent().unwrap_or(Path::new("/"));
         DirBuilder::new().recursive(true).mode(0o700).create(place)?;
         let file = open_lock(&folder)?;
@@ -95,7 +95,7 @@ async fn lock(folder: PathBuf, log: PreparationLog) -> Result<(File, Option<Wait
             return Ok((file, None));
         }
         let waited = WaitedForBuild(last_failure(&folder));
-        log.line("another run makes the same environment: this one waits for it");
+        log.line("another run is building the same environment, so this one waits for it");
         flock(&file, FlockOperation::LockExclusive)?;
         Ok((file, Some(waited)))
     })

@@ -165,7 +165,7 @@ impl Maker<'_> {
             let tools = tools.join(" and ");
             self.programs
                 .log
-                .line(&format!("{tools} cannot be installed from the machine's index: the build goes on"));
+                .line(&format!("{tools} cannot be installed from the machine's index: the build continues"));
         }
         Ok(())
     }

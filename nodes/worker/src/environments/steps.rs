@@ -87,7 +87,7 @@ impl Maker<'_> {
     pub(super) async fn make(&self) -> Result<(), BuildError> {
         let _downloads = match self.downloads.clone() {
             Some(downloads) => {
-                Some(on_thread("use the folder of downloads", move || keep(&downloads)).await?)
+                Some(on_thread("use the directory of downloads", move || keep(&downloads)).await?)
             }
             None => None,
         };
@@ -131,7 +131,7 @@ impl Maker<'_> {
     /// The first line of the run's log.
     pub(super) fn announce(&self, program: &Path) {
         let program = program.file_name().unwrap_or_default().display();
-        self.programs.log.line(&format!("{program} makes the environment `{}`", self.name));
+        self.programs.log.line(&format!("{program} is building the environment `{}`", self.name));
     }
 
     /// Runs a step, whose output goes to the log.
@@ -184,6 +184,6 @@ impl Maker<'_> {
 
 /// The program, or the error that says how to get `usual`.
 pub(super) fn needed<'a>(program: Option<&'a Path>, usual: &str) -> Result<&'a Path, BuildError> {
-    let error = || io::Error::other("this node has no program that can make the environment");
+    let error = || io::Error::other("this node has no program that can build the environment");
     program.ok_or_else(|| BuildError::NoProgram { program: usual.into(), error: error() })
 }

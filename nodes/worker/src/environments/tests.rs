@@ -81,7 +81,7 @@ async fn an_existing_virtual_environment_is_used_and_a_missing_one_refused() {
             .insert("sk".to_owned(), MappedEnvironment::Existing { venv: folder.join("venv") });
     });
     let reason = node.choose(&wanted("sk:1")).await.unwrap_err();
-    assert!(reason.contains("sk is mapped to") && reason.contains("no folder `bin`"), "{reason}");
+    assert!(reason.contains("sk is mapped to") && reason.contains("no directory `bin`"), "{reason}");
     let venv = node.temp.path().join("venv");
     fs::create_dir_all(venv.join("bin")).unwrap();
     let chosen = node.choose(&wanted("sk:1")).await.unwrap();
@@ -123,7 +123,10 @@ async fn packages_of_conda_are_installed_from_their_channels_and_not_on_the_host
         assert!(variables.contains(&(name.to_owned(), value)), "{name}: {variables:?}");
     }
     let log = node.log();
-    assert!(log.starts_with("[tidegate: micromamba makes the environment `conda:e`]\ncuda= create"), "{log}");
+    assert!(
+        log.starts_with("[tidegate: micromamba is building the environment `conda:e`]\ncuda= create"),
+        "{log}"
+    );
     assert!(log.contains("--channel conda-forge -- r-base=4.3\n") && log.contains("is ready after"), "{log}");
     assert_eq!(node.choose(&described).await.unwrap(), chosen);
     assert_eq!(node.log(), log, "it is made once");

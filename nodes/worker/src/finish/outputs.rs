@@ -27,7 +27,7 @@ pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<String>) -> Vec<
             Ok(true) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                notes.push(format!("`{kept}` is not a folder any more: it was not kept"));
+                notes.push(format!("`{kept}` is not a directory any more: it was not kept"));
             }
             // Scanning the folder reports any other error.
             Ok(false) | Err(_) => rest.push(kept),
@@ -94,7 +94,7 @@ pub(super) fn collect_named(
     let path = folder.output(name);
     let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
     if !is_folder {
-        notes.push(format!("output `{name}` is not a folder any more: it was not kept"));
+        notes.push(format!("output `{name}` is not a directory any more: it was not kept"));
         return Ok(add_blob(FolderTree::default().encode(), contents));
     }
     let tree = folder_tree(&path, name, contents, notes)?;
@@ -183,7 +183,7 @@ mod tests {
         );
         assert!(blobs.iter().any(|blob| blob.as_ref() == b"weights"));
         let notes = notes.join("\n");
-        for expected in ["outputs/outside", "outputs/socket", "`logs` is not a folder"] {
+        for expected in ["outputs/outside", "outputs/socket", "`logs` is not a directory"] {
             assert!(notes.contains(expected), "{notes}");
         }
     }

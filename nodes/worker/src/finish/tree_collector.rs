@@ -200,7 +200,7 @@ fn join(path: &str, name: &str) -> String {
 fn obstacle(path: &str) -> Option<&'static str> {
     match path {
         _ if path.len() > PATH_BYTES => Some("its path is longer than 4096 bytes"),
-        _ if path.split('/').count() > DEPTH => Some("folders are nested more than 256 deep"),
+        _ if path.split('/').count() > DEPTH => Some("directories are nested more than 256 deep"),
         _ => None,
     }
 }
@@ -210,11 +210,11 @@ fn obstacle(path: &str) -> Option<&'static str> {
 enum EntryNotKept {
     #[error("it cannot be read: {0}")]
     Unreadable(#[from] io::Error),
-    #[error("in a folder that is kept only in part, links are kept only if they lead to a path below it")]
+    #[error("in a directory that is kept only in part, links are kept only if they lead to a path below it")]
     LinkLeaves,
-    #[error("the symbolic link leaves the folder")]
+    #[error("the symbolic link leaves the directory")]
     LinkOutside,
-    #[error("it is neither a file nor a folder")]
+    #[error("it is neither a file nor a directory")]
     Special,
 }
 

@@ -122,7 +122,7 @@ mod tests {
 
         let closed = |path: &Path| closed_folder(path, &nobody).unwrap();
         let real = temp.path().canonicalize().unwrap();
-        assert_eq!(closed(&mine.work()), Some(real), "the folder above the node's is not ours to open");
+        assert_eq!(closed(&mine.work()), Some(real), "the directory above the node's is not ours to open");
         let_pass(temp.path()).unwrap();
         assert_eq!(closed(&mine.work()), None);
         assert_eq!(closed(&other.work()), Some(other.root().to_owned()));

@@ -60,7 +60,7 @@ fn plain_path_by(root: PathBuf, places: &[&Path]) -> (PathBuf, Option<PlainLink>
             }
         }
     }
-    tracing::warn!(folder = %root.display(), "commands must put their paths in quotes: the node's folder has a special character");
+    tracing::warn!(folder = %root.display(), "commands must put their paths in quotes: the node's directory has a special character");
     (root, None)
 }
 

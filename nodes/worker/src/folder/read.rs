@@ -74,7 +74,7 @@ impl WorkerFolder {
         for entry in fs::read_dir(self.runs())? {
             let entry = entry?;
             let Some(fence) = entry.file_name().to_str().and_then(|name| name.parse().ok()).map(Fence) else {
-                tracing::warn!(path = %entry.path().display(), "ignoring a folder that is not an attempt's");
+                tracing::warn!(path = %entry.path().display(), "ignoring a directory that is not an attempt's");
                 continue;
             };
             let folder = self.attempt(fence);
@@ -82,7 +82,7 @@ impl WorkerFolder {
                 Ok(Some(recovered)) => found.push((fence, recovered)),
                 Ok(None) => folder.remove()?,
                 Err(error) => {
-                    tracing::error!(%fence, %error, "cannot read the record or report of an attempt: deleting its folder");
+                    tracing::error!(%fence, %error, "cannot read the record or report of an attempt: deleting its directory");
                     folder.remove()?;
                 }
             }

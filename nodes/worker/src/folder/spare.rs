@@ -49,7 +49,7 @@ impl SpareFolders {
             }
             // Something else is at its path. Making a new folder handles that.
             Err(error) => {
-                tracing::debug!(%error, "cannot use a spare folder");
+                tracing::debug!(%error, "cannot use a spare directory");
                 if error.kind() == io::ErrorKind::DirectoryNotEmpty {
                     locked(&self.free).push((number, stamps));
                 }
@@ -84,7 +84,7 @@ impl SpareFolders {
         match untouched.written_logs.iter().try_for_each(|log| empty(&spare.join(log))) {
             Ok(()) => locked(&self.free).push((number, untouched.stamps)),
             Err(error) => {
-                tracing::debug!(%error, "cannot keep a folder for another attempt");
+                tracing::debug!(%error, "cannot keep a directory for another attempt");
                 fs::remove_dir_all(spare)?;
             }
         }
@@ -152,7 +152,7 @@ mod tests {
             node.release(&made(node, 9, ""))?;
             Ok(locked(&node.spares.free)[0].1.are_complete().then_some(()))
         };
-        tidegate_tests::wait::until("the folder to be old enough for stamps", is_stamped).unwrap();
+        tidegate_tests::wait::until("the directory to be old enough for stamps", is_stamped).unwrap();
     }
 
     #[test]
@@ -211,9 +211,9 @@ mod tests {
     fn a_changed_folder_is_deleted() {
         type Touch = fn(&AttemptFolder) -> io::Result<()>;
         let touches: [(&str, Touch); 12] = [
-            ("a file in the working folder", |folder| fs::write(folder.work().join("x"), "")),
+            ("a file in the working directory", |folder| fs::write(folder.work().join("x"), "")),
             ("an output", |folder| fs::write(folder.work().join("outputs/x"), "")),
-            ("a folder of logs", |folder| fs::create_dir(folder.work().join("logs/x"))),
+            ("a directory of logs", |folder| fs::create_dir(folder.work().join("logs/x"))),
             ("a temporary file", |folder| fs::write(folder.temporary().join("x"), "")),
             ("a checkpoint", |folder| fs::write(folder.checkpoint().join("x"), "")),
             ("an input", |folder| fs::create_dir(folder.root().join("inputs"))),

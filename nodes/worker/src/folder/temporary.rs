@@ -58,7 +58,7 @@ pub(super) fn remove_dangling_links() {
             && entry.path().try_exists().is_ok_and(|exists| !exists)
             && let Err(error) = super::remove::ignore_absent(fs::remove_file(entry.path()))
         {
-            tracing::debug!(%error, "cannot remove the link to a temporary folder that is gone");
+            tracing::debug!(%error, "cannot remove the link to a temporary directory that is gone");
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) enum JobPlanError {
     #[error(transparent)]
     Template(#[from] SpecError),
     #[error(
-        "`{key}` is not the address of an uploaded folder or file: submit the job with `tidegate submit`"
+        "`{key}` is not the address of an uploaded directory or file: submit the job with `tidegate submit`"
     )]
     NotUploaded { key: String },
 }

@@ -96,7 +96,7 @@ pub(super) async fn fetch_folder(preparer: &Preparer, tree: Digest, place: &Path
 /// Why the list of a folder cannot be read from the cache.
 #[derive(Debug, thiserror::Error)]
 enum CachedTreeError {
-    #[error("{digest} has {size} bytes, which is too much for the list of a folder")]
+    #[error("{digest} has {size} bytes, which is too much for the list of a directory")]
     TooLarge { digest: Digest, size: u64 },
     #[error("{0} was dropped from the cache")]
     Dropped(Digest),
@@ -202,7 +202,7 @@ impl FetchedContents {
         match (files.next(), files.next()) {
             (Some((name, ..)), None) => Ok(format!("{shown}/{name}")),
             _ => Err(End::CannotStart {
-                reason: format!("`inputs.{}` must be one file, but a folder was uploaded", input.name),
+                reason: format!("`inputs.{}` must be one file, but a directory was uploaded", input.name),
             }
             .into()),
         }
@@ -263,7 +263,9 @@ pub(crate) fn write(
         MaterializeError::Store(StoreError::Io { source, .. }) if is_disk_full(&source) => {
             folder_failure(place, &source)
         }
-        error => FolderFailure::End(End::System { reason: format!("cannot make the run's folder: {error}") }),
+        error => {
+            FolderFailure::End(End::System { reason: format!("cannot make the run's directory: {error}") })
+        }
     })
 }
 
@@ -273,6 +275,6 @@ pub(crate) fn folder_failure(place: &Path, error: &std::io::Error) -> FolderFail
         place.ancestors().find_map(|folder| DiskSpace::of(folder).ok()).filter(|_| is_disk_full(error));
     let disk_space = disk_space.map(|disk_space| format!("; {disk_space}")).unwrap_or_default();
     FolderFailure::End(End::System {
-        reason: format!("cannot make the run's folder: {}: {error}{disk_space}", place.display()),
+        reason: format!("cannot make the run's directory: {}: {error}{disk_space}", place.display()),
     })
 }

@@ -132,8 +132,9 @@ impl State {
         let names: Vec<String> = evidence.iter().filter_map(name).collect();
         let times = self.failing.get(&id).map_or(0, |failing| failing.times);
         let pause = Millis(FIRST_PAUSE.0 << times.min(DOUBLINGS));
+        let verb = if self.version >= version::QUARANTINE_REASON { "quarantined" } else { "set aside" };
         let reason = format!(
-            "set aside for {} minutes: {} failed here, while their runs work on other nodes",
+            "{verb} for {} minutes: {} failed here, while their runs work on other nodes",
             pause.0 / 60_000,
             names.join(", ")
         );

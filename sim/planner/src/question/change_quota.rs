@@ -137,7 +137,7 @@ impl<'a> ChangedQuota<'a> {
         }
         if change > 0 && usable + step <= there {
             findings.notes.push(format!(
-                "This quota does not bind: `max_instances` lets its pools use only {usable} of its {there} vCPU. The figures \
+                "This quota is not the bottleneck: `max_instances` lets its pools use only {usable} of its {there} vCPU. The figures \
                  are for as many more nodes."
             ));
         }
@@ -145,7 +145,9 @@ impl<'a> ChangedQuota<'a> {
         let bound = bound.filter(|(_, limit)| *limit == Limit::Quota).map(|(pool, _)| pool);
         let narrower = self.narrower(&changed, after, bound);
         findings.notes.extend(
-            narrower.iter().map(|other| format!("Another quota binds first: {}.", quota_in_words(other))),
+            narrower
+                .iter()
+                .map(|other| format!("Another quota is the bottleneck: {}.", quota_in_words(other))),
         );
         if let (None, Some(_), Some(other)) = (&findings.best, bound, narrower.first()) {
             let family = other.family.as_deref().unwrap_or(ALL).to_owned();

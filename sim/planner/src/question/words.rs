@@ -143,7 +143,7 @@ impl Answer {
             let targets: Vec<String> = self.targets.iter().map(ToString::to_string).collect();
             let has_wait = self.targets.iter().any(|target| !target.is_cost());
             let each = if has_wait { " Times count for each pool by itself." } else { "" };
-            remarks.push(format!("A seed keeps it if {}.{each}", targets.join(", ")));
+            remarks.push(format!("A simulation meets the target if {}.{each}", targets.join(", ")));
         }
         if self.one_less.as_ref().is_some_and(|less| less.scenario.pools.len() > 1)
             && !self.question.is_about_a_change()

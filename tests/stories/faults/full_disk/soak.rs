@@ -22,7 +22,7 @@ fn outputs_that_do_not_fit_on_the_leaders_disk_move_leadership() -> Result<()> {
     let job = replicas.home().path().join("large.yml");
     let command = "mkdir -p outputs && head -c 200000000 /dev/zero > outputs/large";
     std::fs::write(&job, format!("command: {command}\nenvironment: azureml:any\ncompute: busy\n"))?;
-    let job = job.to_str().context("the path of the temporary folder is not valid UTF-8")?;
+    let job = job.to_str().context("the path of the temporary directory is not valid UTF-8")?;
     replicas.tidegate(leader.at, &["submit", job, "--name", "large", "--wait"])?.succeeded()?;
     assert_ne!(replicas.leader()?.at, leader.at, "a controller with enough disk space must lead");
     let run: Value = replicas.caller(leader.at).get("/runs/large")?.json()?;

@@ -10,7 +10,7 @@ fn real_jupyter_and_tensorboard_start_in_the_run_and_jupyter_asks_for_its_token(
     let Some(program) = tool_in("mlflow3", "real_jupyter_and_tensorboard", "jupyter-lab")? else {
         return Ok(());
     };
-    let programs = program.parent().context("a program is in a folder")?.display();
+    let programs = program.parent().context("a program is in a directory")?.display();
     let cluster = TestCluster::up()?;
     let job = format!(
         "command: touch mine.txt; sleep 1000\nenvironment_variables: {{PATH: '{programs}:/usr/bin:/bin'}}\n\

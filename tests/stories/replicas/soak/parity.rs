@@ -81,7 +81,7 @@ fn replay(replicas: &Replicas, record: &Path) -> Result<ReplayComparison> {
 }
 
 fn path(of: &Path) -> Result<&str> {
-    of.to_str().context("the path of the temporary folder is not valid UTF-8")
+    of.to_str().context("the path of the temporary directory is not valid UTF-8")
 }
 
 /// Flips a bit in a hundred places. Some of them may be times, whose change may have no effect.

@@ -79,7 +79,7 @@ fn scheduled_job(file: &Path) -> Option<PathBuf> {
 
 fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let mut entries = entries.with_context(|| format!("cannot read the folder {}", folder.display()))?;
+    let mut entries = entries.with_context(|| format!("cannot read the directory {}", folder.display()))?;
     entries.compact_sort_by_key(std::fs::DirEntry::file_name);
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
@@ -110,7 +110,7 @@ pub(super) fn read(
         Ok(Err(Skipped { file: file.clone(), reason }))
     };
     if *is_code {
-        return skip("it is in the `code` folder of a job", "");
+        return skip("it is in the `code` directory of a job", "");
     }
     if *is_scheduled {
         return skip("a schedule submits it", "");

@@ -112,7 +112,10 @@ impl AssetFile {
                 )));
             }
             if path.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
-                return Err(CliError::Usage(format!("the {kind} `{}` is an empty folder", path.display())));
+                return Err(CliError::Usage(format!(
+                    "the {kind} `{}` is an empty directory",
+                    path.display()
+                )));
             }
             let input = json!({"path": format!("file:{}", path.display())});
             let mut job = CommandJob::from_json(&json!({"command": "true", "inputs": {"model": input}}))?;

@@ -95,7 +95,7 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
     let receiver = BackupReceiver::open(folder)?;
     if status.standby && receiver.earlier.is_some() {
         return Err(anyhow!(
-            "the cluster at {} is a restored copy in standby, and may be older than the backup in {}; choose another folder, \
+            "the cluster at {} is a restored copy in standby, and may be older than the backup in {}; choose another directory, \
              or the real cluster with `tidegate context use`",
             client.server(),
             folder.display()
@@ -207,7 +207,7 @@ fn survivors_token(folder: &Path) -> Result<String, CliError> {
         Some(place) => Ok(token::load_or_make(&place)?),
         None => {
             note(
-                "the folder lacks the clients' token, so the new data folder has a new one; tokens of users stay valid",
+                "the directory lacks the clients' token, so the new data directory has a new one; tokens of users stay valid",
             );
             Ok(token::make())
         }

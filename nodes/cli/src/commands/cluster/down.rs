@@ -38,7 +38,9 @@ impl DownArgs {
         };
         // The signal comes last: during a drain, the server would take that of a second `down` as the order to stop the runs.
         client.drain(&Drain { force: self.force })?;
-        interrupt::detach_with("the server goes on, and starts no runs until `tidegate resume`".to_owned())?;
+        interrupt::detach_with(
+            "the server keeps running, but starts no runs until `tidegate resume`".to_owned(),
+        )?;
         let mut told = self.force;
         while holder(&lock) == Some(process) {
             let status = client.status()?;

@@ -89,7 +89,7 @@ fn choose_controller_count(data: &Path, wanted: Option<usize>) -> Result<usize, 
         (Some(existing), Some(wanted)) if existing == wanted => Ok(existing),
         (Some(existing), Some(wanted)) => Err(CliError::Usage(format!(
             "--controllers {wanted}: {} was started with {existing}, which cannot be changed. Use `tidegate controller add` to \
-             add a controller to a cluster, or another --data folder for a new cluster",
+             add a controller to a cluster, or another --data directory for a new cluster",
             data.display()
         ))),
     }

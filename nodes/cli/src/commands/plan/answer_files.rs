@@ -17,7 +17,7 @@ pub(super) fn check(folder: &Path, questions: usize) -> Result<(), CliError> {
     }
     // Files of an earlier answer would be applied with the new ones.
     if folder.exists() && !folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
-        return refuse("this is no empty folder; name a new one");
+        return refuse("this is no empty directory; name a new one");
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ fn binds(report: &PlanReport) -> Option<String> {
         let line = |text: &String| crate::printable::one_line(&format!("{}: {text}", plan.name)).into_owned();
         lines.extend(verdict.overload.iter().chain(&verdict.binds).map(line));
     }
-    (!lines.is_empty()).then(|| format!("\nwhat binds\n- {}", lines.join("\n- ")))
+    (!lines.is_empty()).then(|| format!("\nbottlenecks\n- {}", lines.join("\n- ")))
 }
 
 /// The parts of each plan's cost a week, and its window. Where nothing is paid or a price is unknown, they are node hours.

@@ -34,7 +34,7 @@ impl ReportArgs {
                 ))),
                 "html" | "csv" | "json" if folder.is_dir() => Ok(()),
                 "html" | "csv" | "json" => Err(CliError::Usage(format!(
-                    "--report {}: there is no folder {}",
+                    "--report {}: there is no directory {}",
                     file.display(),
                     folder.display()
                 ))),

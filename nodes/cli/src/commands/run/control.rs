@@ -28,7 +28,7 @@ impl RunNamesArgs {
             client.hold_run(name)?;
             let workspace = client.workspace_option();
             note(format_args!(
-                "run {name} is held: what runs goes on, and nothing else starts until `tidegate run release {name}{workspace}`"
+                "run {name} is held: running attempts continue, but nothing else starts until `tidegate run release {name}{workspace}`"
             ));
             Ok(())
         })

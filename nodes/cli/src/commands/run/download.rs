@@ -321,7 +321,7 @@ pub(crate) fn mark_new_folder(folder: &Path) -> anyhow::Result<()> {
     let is_below = folder.is_relative() || std::env::current_dir().is_ok_and(|here| folder.starts_with(here));
     if is_below && !folder.exists() {
         let made = std::fs::create_dir_all(folder.join(DOWNLOAD_MARK));
-        made.with_context(|| format!("cannot create the folder {}", folder.display()))?;
+        made.with_context(|| format!("cannot create the directory {}", folder.display()))?;
     }
     Ok(())
 }

@@ -55,7 +55,7 @@ fn note_parent(client: &Client, name: &str, (kind, parts): (&str, &str)) -> Resu
         format!("is still held; after `tidegate run release {name}{}` it ", client.workspace_option())
     });
     note(format_args!(
-        "{kind} {name} {}goes on with the {parts} that have not completed, as they were submitted; to run changed code, \
+        "{kind} {name} {}resumes the {parts} that have not completed, as they were submitted; to run changed code, \
          submit it again",
         held.unwrap_or_default()
     ));

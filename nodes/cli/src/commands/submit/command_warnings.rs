@@ -40,7 +40,7 @@ pub(super) fn command_warnings(
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
     if let Some(slurm) = &job.tidegate.slurm {
         if job.code.is_some() && (slurm.chdir.is_some() || slurm.output.is_some()) {
-            let copy = "the script writes into a copy of this folder, which `tidegate download` fetches; with an absolute \
+            let copy = "the script writes into a copy of this directory, which `tidegate download` fetches; with an absolute \
                         --chdir it works in place";
             warnings.push(copy.to_owned());
         }

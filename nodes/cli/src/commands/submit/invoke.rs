@@ -81,7 +81,7 @@ impl BatchInvokeOptions {
         let (mut inputs, outputs) = (map("inputs"), map("outputs"));
         self.add_inputs(&job, &mut inputs)?;
         if inputs.is_empty() && PipelineDocument::is_parallel(&job.json) {
-            return Err(CliError::Usage("give the file or folder to score by --input PATH".to_owned()));
+            return Err(CliError::Usage("give the file or directory to score by --input PATH".to_owned()));
         }
         job.invoke(endpoint, deployment, inputs)?;
         outputs.into_iter().for_each(|(name, output)| job.json["outputs"][name] = output);
@@ -119,7 +119,7 @@ impl BatchInvokeOptions {
             };
             if inputs.insert(name.to_owned(), input).is_some() {
                 return Err(CliError::Usage(format!(
-                    "the input `{name}` is given twice; put several files into one folder"
+                    "the input `{name}` is given twice; put several files into one directory"
                 )));
             }
         }

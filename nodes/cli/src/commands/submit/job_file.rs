@@ -86,7 +86,7 @@ impl JobFile {
             if !plan.force_rerun && !can_change && plan.steps.iter().all(|step| step.is_deterministic) {
                 note(
                     "warning: steps run only once, and are then reused until their code, environment or inputs change; if they \
-                     read a database or a shared folder, add `settings: {force_rerun: true}` to the pipeline",
+                     read a database or a shared directory, add `settings: {force_rerun: true}` to the pipeline",
                 );
             }
         }

@@ -124,11 +124,13 @@ pub(crate) async fn describe(
         let kind = if is_file { DataKind::UriFile } else { DataKind::UriFolder };
         let kind = data.kind.get_or_insert_with(|| kind.name().to_owned());
         if said_file == Some(!is_file) {
-            let is = if is_file { "file" } else { "folder" };
+            let is = if is_file { "file" } else { "directory" };
             return Err(bad_request(format!("this is a {is}, but the `type` is `{kind}`")));
         }
         if kind == DataKind::Mltable.name() && !has_table {
-            return Err(bad_request("the folder has no file `MLTable`; add it, or set `type: uri_folder`"));
+            return Err(bad_request(
+                "the directory has no file `MLTable`; add it, or set `type: uri_folder`",
+            ));
         }
     }
     data.origin = Some(DataOrigin { source: (given != data.path).then_some(given), run, ..origin });

@@ -47,7 +47,7 @@ pub(crate) async fn set_traffic(
     status::answer(&app, &scope, &name).await
 }
 
-/// Makes a key for an endpoint. It is shown only now; earlier keys go on working.
+/// Makes a key for an endpoint. It is shown only now; earlier keys remain valid.
 #[utoipa::path(operation_id = "create_endpoint_key", tag = "endpoints",
     params(("name" = String, Path, description = "The endpoint"), WorkspaceQuery), responses(
     (status = 201, description = "The key", body = EndpointKey),

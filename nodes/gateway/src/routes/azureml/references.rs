@@ -44,7 +44,7 @@ async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<
             Some(format!("tree:{name}").into())
         }
         RestReference::Code { name, .. } => {
-            return Err(not_found(format!("there is no code {name:.100}; name a local folder")));
+            return Err(not_found(format!("there is no code {name:.100}; name a local directory")));
         }
         RestReference::Environment { name, version } | RestReference::Component { name, version } => {
             if ANONYMOUS.contains(&name.as_str()) {

@@ -64,7 +64,7 @@ async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let parent = allowed.folders.into_iter().next().ok_or_else(|| {
         unsupported(format!(
             "Tidegate makes no VM for a file server; add a datastore named {name} with `tidegate datastore apply`, or let an \
-             operator allow a folder that all nodes have, by `folders` below `[[datastores.allow]]` in the server's configuration"
+             operator allow a directory that all nodes have, by `folders` below `[[datastores.allow]]` in the server's configuration"
         ))
     })?;
     let path = Path::new(&parent).join(format!("{}.{name}", call.workspace));

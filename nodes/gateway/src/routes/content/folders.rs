@@ -22,7 +22,7 @@ use tidegate_store::ArchiveError;
 /// execute it is kept. When the response arrives, the folder is durable on a majority of the controllers. A folder to which
 /// no run refers may be removed after a day.
 #[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
-    (status = 201, description = "The folder is stored", body = UploadedFolder),
+    (status = 201, description = "The directory is stored", body = UploadedFolder),
 ))]
 #[post("/api/v1/folders")]
 pub(crate) async fn upload(
@@ -35,7 +35,7 @@ pub(crate) async fn upload(
     let workspace = scope.checked(&app, &caller)?;
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
-    let stored = store_body(&app, &request, body, ("an uploaded folder", limit), async |mut reader| {
+    let stored = store_body(&app, &request, body, ("an uploaded directory", limit), async |mut reader| {
         let memory = request_memory::for_unpacking(reader.peek().await?, request.headers()).await?;
         // The thread keeps the memory, since it goes on if the client disconnects.
         web::block(move || {
@@ -70,7 +70,7 @@ impl From<ArchiveError> for ApiError {
             ArchiveError::TooLarge { .. }
             | ArchiveError::ZipTooLarge { .. }
             | ArchiveError::ListTooLarge { .. } => problem::too_large(error.to_string()),
-            _ => ApiError::new(422, "bad-archive", "The archive is not a folder", error.to_string()),
+            _ => ApiError::new(422, "bad-archive", "The archive is not a directory", error.to_string()),
         }
     }
 }

@@ -276,7 +276,7 @@ pub(crate) fn tree_of(files: Vec<StoredFile>) -> ApiResult<FolderTree> {
 /// Stores the list of a folder, and lets the workspace use it and its files as it does an upload.
 pub(crate) async fn store_tree(app: &App, workspace: &str, tree: &FolderTree) -> ApiResult<Digest> {
     let stored = app.controller.blobs().put_many(vec![tree.encode()]).await?;
-    let digest = *stored.first().ok_or_else(|| internal("a folder was not stored"))?;
+    let digest = *stored.first().ok_or_else(|| internal("a directory was not stored"))?;
     app.admission.note_upload(SERVER_USER, Some(workspace), [stored, tree.contents()].concat()).await?;
     Ok(digest)
 }

@@ -28,7 +28,7 @@ pub(crate) struct ArtifactsQuery {
 #[utoipa::path(operation_id = "list_artifacts_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), ArtifactsQuery,
 ), responses(
-    (status = 200, description = "All folders", body = Page<OutputView>),
+    (status = 200, description = "All directories", body = Page<OutputView>),
 ))]
 #[get("/api/v1/tracked-runs/{name}/artifacts")]
 pub(crate) async fn list(

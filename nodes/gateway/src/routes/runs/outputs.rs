@@ -87,7 +87,9 @@ pub(crate) async fn file(
     }
     let content = match tree.get(file) {
         Some(TreeKind::File { digest, .. }) => *digest,
-        Some(TreeKind::Dir) => return Err(problem::not_found(format!("`{file}` of {output} is a folder"))),
+        Some(TreeKind::Dir) => {
+            return Err(problem::not_found(format!("`{file}` of {output} is a directory")));
+        }
         Some(TreeKind::Symlink { target }) => {
             return Err(problem::not_found(format!("`{file}` of {output} is a link to `{target}`")));
         }

@@ -43,7 +43,7 @@ export function Interruptions() {
   const drill = command("drill", "evict", "--pool", pool ?? "POOL", "--rate", "20%/h");
   return (
     <Page
-      title="Taken away"
+      title="Interruptions"
       about={
         <>
           Nodes and room that runs have lost{pool && ` in pool ${visible(pool)}`}.{" "}
@@ -56,7 +56,7 @@ export function Interruptions() {
         {(report) =>
           report.items.length === 0 ? (
             <Card>
-              <Empty title={`Nothing was taken away in ${SPANS[since ?? ""] ?? "this time"}`} commands={[drill]}>
+              <Empty title={`No run was interrupted in ${SPANS[since ?? ""] ?? "this time"}`} commands={[drill]}>
                 A drill shows how your runs would cope.
               </Empty>
             </Card>

@@ -27,9 +27,8 @@ pub(super) fn read_for_job(
     folder: Option<&Path>,
 ) -> Result<InlineEnvironment, SpecError> {
     let Some(folder) = folder else {
-        return Err(
-            field.invalid("an environment without a `file:` reference, because a request body has no folder")
-        );
+        return Err(field
+            .invalid("an environment without a `file:` reference, because a request body has no directory"));
     };
     let whole = folder.join(path);
     let source = read_source(&whole).map_err(|error| {

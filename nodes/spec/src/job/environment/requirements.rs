@@ -20,7 +20,7 @@ const LINE_ENDS: [char; 10] =
     ['\n', '\r', '\u{b}', '\u{c}', '\u{1c}', '\u{1d}', '\u{1e}', '\u{85}', '\u{2028}', '\u{2029}'];
 
 pub(super) const RELATIVE_INDEX: &str = "names an index by a relative path, which a node does not have; give its URL, or \
-                                         `file:///PATH` if every node has the folder there";
+                                         `file:///PATH` if every node has the directory there";
 
 /// The lines of a list so far.
 pub(super) struct Requirements<'a> {

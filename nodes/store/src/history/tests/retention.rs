@@ -40,7 +40,7 @@ fn forgetting_a_run_removes_its_rows_and_only_its_own_blobs() {
     let kind = TreeKind::File { digest: code, size: 7, executable: false };
     let code_tree = FolderTree::new(vec![TreeEntry { path: "train.py".into(), kind }]).unwrap();
     let code_tree = blobs.put(code_tree.encode()).unwrap();
-    let input = blobs.put(b"an input that is no folder".to_vec()).unwrap();
+    let input = blobs.put(b"an input that is no directory".to_vec()).unwrap();
     let body = format!(r#"{{"code": "tree:{code_tree}", "inputs": {{"x": {{"path": "blob:{input}"}}}}}}"#);
 
     let empty = fixture.dump();
@@ -96,7 +96,7 @@ fn outputs_can_expire_before_their_run() {
         [old].into()
     };
     fixture.history().expire_outputs(Box::new(select_old));
-    assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2, "the folder and its file");
+    assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 2, "the directory and its file");
     let all = [&[old_file, old_tree, old_log][..], &kept_blobs].concat();
     assert_eq!(blobs.missing(&all).unwrap(), [old_file, old_tree]);
     assert!(fixture.history().body(old).unwrap().is_some());
@@ -162,7 +162,7 @@ fn nothing_is_removed_if_the_results_of_an_attempt_cannot_be_read() {
         let fence = fixture.start(run, 0);
         // As a later release may write them.
         let artifacts = if is_tree {
-            let tree = blobs.put(b"another kind of folder".to_vec()).unwrap();
+            let tree = blobs.put(b"another kind of directory".to_vec()).unwrap();
             Artifacts { default: Some(tree), ..Artifacts::default() }.encode()
         } else {
             b"other results".to_vec()

@@ -130,7 +130,7 @@ pub enum TrackingRefusal {
     )]
     NotYours(ItemKind, String),
     #[error(
-        "The artifact '{0}' cannot be stored, because '{1}' exists: one name cannot be a file and a folder."
+        "The artifact '{0}' cannot be stored, because '{1}' exists: one name cannot be a file and a directory."
     )]
     FileOrFolder(String, String),
     #[error("The tag 'mlflow.log-model.history' of this run is full. Delete it to note more models.")]

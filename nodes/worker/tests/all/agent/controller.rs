@@ -341,7 +341,7 @@ impl TestController {
             tidegate_store::scan_folder(folder, &tidegate_store::ScanOptions::input(u64::MAX)).unwrap();
         let has_files =
             scanned.tree.entries().iter().any(|entry| matches!(entry.kind, TreeKind::File { .. }));
-        assert!(has_files, "the test needs a folder with files");
+        assert!(has_files, "the test needs a directory with files");
         format!("tree:{}", scanned.store_in(&self.blobs).unwrap())
     }
 }

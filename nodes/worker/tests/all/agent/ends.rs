@@ -89,7 +89,7 @@ async fn a_job_that_cannot_start_gives_the_reason() {
         assert_eq!(ended.report.started.0, 0);
         node.controller.acknowledge(fence).await;
     }
-    until("all folders are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
+    until("all directories are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
         .await;
 }
 

@@ -35,7 +35,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
     node.run_job(1, &job_with(ONE_PACKAGE, "echo the command; echo $CONDA_PREFIX >&2")).await;
     let mut log = node.controller.log(1, LogStream::Stdout, 0, true).await;
     let begin = log.until("solving\n").await;
-    assert_eq!(begin, "[tidegate: conda makes the environment `conda:e`]\nsolving\n");
+    assert_eq!(begin, "[tidegate: conda is building the environment `conda:e`]\nsolving\n");
     fs::write(node.path("conda.go"), "").unwrap();
     let (rest, end) = log.rest().await;
     assert!(matches!(end, BulkReply::LogEnd { complete: true, .. }), "{end:?}");
@@ -49,7 +49,7 @@ async fn the_log_of_a_run_begins_with_its_preparation_and_can_be_followed_meanwh
     assert!(node.controller.stderr(&ended).contains("/envs/"));
     assert!(ended.artifacts.environment.starts_with("conda:e (made by conda"), "{:?}", ended.artifacts);
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
     node.run_job(2, &job_with(ONE_PACKAGE, "echo the command")).await;
     let second = node.controller.ended(2).await;
     assert_eq!(node.controller.stdout(&second), "the command\n", "the environment is there");
@@ -70,7 +70,7 @@ async fn a_preparation_that_fails_ends_the_run_with_its_reason_and_its_log() {
     let live = node.controller.log(1, LogStream::Stdout, 0, true).await.rest().await.0;
     assert_eq!(String::from_utf8(live).unwrap(), log);
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
 }
 
 #[actix_rt::test]

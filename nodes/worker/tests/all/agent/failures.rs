@@ -50,7 +50,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
     assert!(first.notes().contains("not mapped"), "the first agent's notes are lost: {}", first.notes());
     assert_eq!(lines(&node.path("count")), 1);
     node.controller.acknowledge(1).await;
-    until("their folders are gone", || !node.attempt(1).exists() && !node.attempt(2).exists()).await;
+    until("their directories are gone", || !node.attempt(1).exists() && !node.attempt(2).exists()).await;
 }
 
 #[actix_rt::test]
@@ -148,7 +148,7 @@ async fn an_end_is_sent_on_every_link_until_it_is_acknowledged() {
         assert_eq!(node.controller.accept().await.1, [(Fence(1), Phase::Finalizing)]);
     }
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
     node.controller.close_link();
     assert_eq!(node.controller.accept().await.1, []);
 }
@@ -178,7 +178,7 @@ async fn a_superseded_attempt_is_stopped_and_deleted() {
     node.controller.say(ToWorker::Stop { fence: Fence(1), cause: StopCause::Superseded }).await;
     assert_eq!(*node.controller.ended(1).await.end(), End::Stopped);
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
 }
 
 #[actix_rt::test]

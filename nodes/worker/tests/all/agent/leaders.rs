@@ -47,7 +47,7 @@ async fn an_end_is_sent_to_the_current_leader_only() {
     let ended = second.ended(1).await;
     assert_eq!((ended.end(), second.stdout(&ended).as_str()), (&End::Succeeded, "here\ndone\n"));
     second.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
     // The first controller gets messages again only now: all that was held back from it would come first.
     assert_eq!(third.lead(3).await, []);
     assert_eq!(second.lead(4).await, []);
@@ -64,7 +64,7 @@ async fn an_end_that_the_former_leader_did_not_acknowledge_is_sent_to_the_next()
     let ended = second.ended(1).await;
     assert_eq!(second.files(&ended.artifacts.default.unwrap())[0].1.len(), 20_000);
     second.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
 }
 
 #[actix_rt::test]
@@ -229,6 +229,6 @@ async fn a_leader_that_reads_nothing_does_not_delay_the_next() {
         assert_eq!(*second.ended(fence).await.end(), End::Succeeded);
         second.acknowledge(fence).await;
     }
-    until("all folders are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
+    until("all directories are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
         .await;
 }

@@ -27,7 +27,7 @@ async fn a_log_can_be_followed_to_its_end_without_gaps() {
     let (errors, end) = node.controller.log(1, LogStream::Stderr, 0, true).await.rest().await;
     assert_eq!((errors.as_slice(), end), (&b"oops\n"[..], BulkReply::LogEnd { len: 5, complete: true }));
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
     // Now only the controller has the log.
     assert_eq!(node.controller.log(1, LogStream::Stdout, 0, true).await.rest().await.1, BulkReply::Missing);
 }

@@ -32,7 +32,7 @@ async fn a_command_runs_and_its_output_is_kept() {
     );
     assert!(node.attempt(1).exists());
     node.controller.acknowledge(1).await;
-    until("its folder is gone", || !node.attempt(1).exists()).await;
+    until("its directory is gone", || !node.attempt(1).exists()).await;
 }
 
 #[actix_rt::test]
@@ -189,7 +189,7 @@ async fn many_runs_at_once_all_end() {
         assert_eq!(*node.controller.ended(fence).await.end(), End::Succeeded);
         node.controller.acknowledge(fence).await;
     }
-    until("all folders are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
+    until("all directories are gone", || fs::read_dir(node.config.folder.join("runs")).unwrap().count() == 0)
         .await;
     assert!(!node.config.folder.join("cache").exists(), "nothing was fetched");
 }

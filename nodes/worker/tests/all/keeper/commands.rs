@@ -104,7 +104,7 @@ async fn a_command_that_cannot_start_gives_the_reason() {
         node.start(bad_folder).await;
         let error = node.failed(3).await;
         assert!(
-            error.contains("working folder /no/such/folder") && error.contains("No such file"),
+            error.contains("working directory /no/such/folder") && error.contains("No such file"),
             "{error}"
         );
         let mut bad_log = base(4, &["/bin/true"], &node);

@@ -16,7 +16,7 @@ pub(super) fn binds(report: &PlanReport) -> String {
         Some(format!("<p><b>{}</b>: {}</p>\n", escape(&plan.name), with_code(&binds.join(" "))))
     };
     let items: String = report.plans.iter().filter_map(item).collect();
-    if items.is_empty() { items } else { format!("<section><h2>What binds</h2>\n{items}</section>\n") }
+    if items.is_empty() { items } else { format!("<section><h2>Bottlenecks</h2>\n{items}</section>\n") }
 }
 
 /// Text as markup, in which what stands in backticks is code.

@@ -37,7 +37,7 @@ fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
 #[test]
 fn a_quota_that_does_not_bind_is_not_asked_for() {
     let roomy = asked("+8 vcpu of standardDSv3Family", |scenario| scenario.quotas[0].vcpu = 200);
-    assert!(roomy.to_string().contains("This quota does not bind"));
+    assert!(roomy.to_string().contains("This quota is not the bottleneck"));
     let best = roomy.best.expect("one more node helps");
     assert_eq!((best.quota_requests.len(), best.commands.len()), (0, 1), "{:?}", best.commands);
     let narrow = asked("+8 vcpu of standardDSv3Family", |scenario| {
@@ -45,7 +45,7 @@ fn a_quota_that_does_not_bind_is_not_asked_for() {
         scenario.quotas.push(PlannedQuota { family: None, ..scenario.quotas[0].clone() });
     });
     assert!(narrow.best.is_none() && narrow.sentence.contains("not advised: this shortens no wait"));
-    assert!(narrow.to_string().contains("Another quota binds first: 48 vCPU of all families."));
+    assert!(narrow.to_string().contains("Another quota is the bottleneck: 48 vCPU of all families."));
 }
 
 #[test]

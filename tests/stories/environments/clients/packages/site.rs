@@ -54,7 +54,7 @@ impl PackageSite {
     pub(super) fn write(&self, folder: &str, files: &[(&str, &str)]) -> Result<PathBuf> {
         let folder = self.path().join(folder);
         for (name, text) in files {
-            fs::create_dir_all(folder.join(name).parent().context("no folder")?)?;
+            fs::create_dir_all(folder.join(name).parent().context("no directory")?)?;
             fs::write(folder.join(name), text.replace("SITE", &self.address))?;
         }
         Ok(folder)

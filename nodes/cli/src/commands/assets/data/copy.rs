@@ -107,7 +107,7 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
             Ok(there) if there.is_file() && there.len() == file.size => {}
             Ok(_) => {
                 return Err(anyhow::anyhow!(
-                    "{} exists already; move it away, or write to another folder",
+                    "{} exists already; move it away, or write to another directory",
                     target.display()
                 )
                 .into());

@@ -150,7 +150,7 @@ impl DeployArgs {
         );
         note(format_args!(
             "endpoint {name} is ready; its new key is shown only now{}",
-            if is_new { "" } else { ", and earlier keys go on working" }
+            if is_new { "" } else { ", and earlier keys remain valid" }
         ));
         if example.is_none() {
             note("put your own request behind `--data`");

@@ -58,7 +58,7 @@ impl ControllerJoinArgs {
     fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
         // Before the token is used.
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
-            return Err(taken(data, &known, "use another folder"));
+            return Err(taken(data, &known, "use another directory"));
         }
         let (bundle, clients_token) = ask(&join_token::read(&self.join_token)?)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;

@@ -109,7 +109,7 @@ impl ControllerRemoveArgs {
         warn_of_two(&others);
         note(format_args!(
             "controller c{} is being removed; its process will end by itself once the others have all files and history. \
-             Keep its folder until then: `tidegate controller list` says what the removal waits for",
+             Keep its directory until then: `tidegate controller list` says what the removal waits for",
             self.id
         ));
         format

@@ -101,7 +101,7 @@ impl ControllerService {
             let Membership { id, cluster, .. } = &former.member;
             if former.fingerprint.0 != authority {
                 let text = format!(
-                    "--replaces: c{id} of {cluster} in {DATA} has another authority than the token; move the folder away first"
+                    "--replaces: c{id} of {cluster} in {DATA} has another authority than the token; move the directory away first"
                 );
                 return Err(CliError::Usage(text));
             }

@@ -165,7 +165,7 @@ impl Examination<'_> {
                     away.join(", ")
                 )
             };
-            let remedy = "start the missing controllers, or mend the network. If their folders are lost: see docs/reference/failures.md";
+            let remedy = "start the missing controllers, or repair the network. If their directories are lost: see docs/reference/failures.md";
             self.add("majority", Failed, format!("no controller leads: {why}"), remedy);
         } else if voters.len().is_multiple_of(2)
             && cluster.controllers.iter().all(|it| it.role != ControllerRole::Joining)

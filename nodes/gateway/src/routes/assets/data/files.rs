@@ -78,7 +78,7 @@ fn check_reachable(app: &App, caller: &Caller, path: &RemotePath) -> ApiResult<(
 
 /// Lists the files at an address: in a datastore, a data asset or the output of a run.
 #[utoipa::path(operation_id = "list_data_files", tag = "data", params(DataPathQuery, DataListQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The files and folders", body = DataListing),
+    (status = 200, description = "The files and directories", body = DataListing),
 ))]
 #[get("/api/v1/data-files")]
 pub(crate) async fn list(
@@ -160,7 +160,7 @@ pub(crate) async fn content(
     let path = match find(&app, &caller, &scope.name(), &at).await? {
         FoundFiles::Stored(tree, is_file) => {
             let digest =
-                tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a folder"))?.1;
+                tree.files().next().filter(|_| is_file).ok_or_else(|| bad_request("this is a directory"))?.1;
             let opened = blob_body(&app, digest, 0).await?;
             let (length, body) = opened.ok_or_else(|| internal(format!("blob {digest} is not stored")))?;
             return Ok(HttpResponse::Ok().content_type(BINARY).no_chunking(length).streaming(body));
@@ -194,14 +194,13 @@ pub(crate) async fn copy(
     let (DataCopy { from, is_file: said_file, mut to }, workspace) = (wanted.into_inner().0, scope.name());
     let found = find(&app, &caller, &workspace, &DataPathQuery { path: from, below: None }).await;
     let FoundFiles::Stored(tree, is_file) = found.map_err(|problem| problem.at("from"))? else {
-        return Err(
-            bad_request("files go from one datastore to another by a run, or by a local folder").at("from")
-        );
+        return Err(bad_request("files go from one datastore to another by a run, or by a local directory")
+            .at("from"));
     };
     let is_file = is_file || said_file;
     let file = match (tree.entries(), is_file) {
         ([TreeEntry { path, kind: TreeKind::File { .. } }], true) => Some(path.clone()),
-        (_, true) => return Err(bad_request("the folder must have one file").at("is_file")),
+        (_, true) => return Err(bad_request("the directory must have one file").at("is_file")),
         (_, false) => None,
     };
     let is_top = |it| matches!(it, DataAddress::Datastore { path, .. } | DataAddress::Bucket { path, .. } if path.is_empty());
@@ -227,7 +226,7 @@ pub(crate) async fn copy(
 
 pub(crate) fn conflict(error: TreeError) -> AdmissionError {
     AdmissionFault::Definition(format!(
-        "{OWN_DATASTORE} cannot have a file and a folder of one name, or this name: {error}"
+        "{OWN_DATASTORE} cannot have a file and a directory of one name, or this name: {error}"
     ))
     .into()
 }
@@ -275,7 +274,7 @@ pub(crate) async fn remove(
     let address = format!("{}/{}", at.path.trim_end_matches('/'), at.below.as_deref().unwrap_or_default());
     let Some(path) = DataAddress::own_path(&address).filter(|path| !path.is_empty()) else {
         return Err(bad_request(format!(
-            "name a file or folder in {OWN_DATASTORE}; Tidegate deletes no file of another datastore"
+            "name a file or directory in {OWN_DATASTORE}; Tidegate deletes no file of another datastore"
         )));
     };
     app.admission.await_published(&scope.name()).await?;

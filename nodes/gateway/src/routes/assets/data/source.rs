@@ -123,10 +123,10 @@ pub(super) fn only_for_nodes(app: &App, caller: &Caller, store: &RemoteStore) ->
     match store {
         RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => Some("only nodes mount this kind of store"),
         RemoteStore::Folder { root } if !Path::new(root).is_dir() => {
-            Some("the server's machine does not have this folder")
+            Some("the server's machine does not have this directory")
         }
         RemoteStore::Folder { .. } if app.controller.users().unix_user(caller.user()).is_some() => {
-            Some("your runs have a Unix user, and the server would use this folder with other rights")
+            Some("your runs have a Unix user, and the server would use this directory with other rights")
         }
         _ => None,
     }

@@ -78,7 +78,7 @@ fn with_upload<T>(
         > BYTES_OF_USER
     {
         return Err(too_large(
-            "your unfinished uploads have too many files; `tidegate data cp` copies large folders",
+            "your unfinished uploads have too many files; `tidegate data cp` copies large directories",
         ));
     }
     let new = || OpenUpload { begun: Instant::now(), bytes: 0, parts: BTreeMap::new(), folder: None };
@@ -177,7 +177,7 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
     let is_code = container.starts_with(CODE);
     let tree = blocking(move || folder_of(files, is_code)).await?;
     if tree.total_bytes() > limit {
-        return Err(too_large(format!("a folder has at most {limit} bytes")));
+        return Err(too_large(format!("a directory has at most {limit} bytes")));
     }
     let digest = call.app.admission.store_tree(&call.workspace, &tree).await?;
     if !is_code {
@@ -228,7 +228,7 @@ pub(super) async fn start_code(call: ArmCall) -> ApiResult {
 /// Names the code by its digest.
 pub(super) async fn finish_code(call: ArmCall) -> ApiResult {
     let uri = call.body["properties"]["codeUri"].as_str().unwrap_or_default();
-    let unknown = || unsupported("code must be a local folder or file, which the SDK uploads");
+    let unknown = || unsupported("code must be a local directory or file, which the SDK uploads");
     let upload = uri
         .split('/')
         .find_map(|container| Some((container, container.strip_prefix(CODE)?)))

@@ -79,7 +79,7 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
         let ended = node.controller.ended(fence).await;
         let log = node.controller.stdout(&ended);
         assert!(log.contains("hello from a wheel\n"), "{log}");
-        built += log.matches("uv makes the environment").count();
+        built += log.matches("uv is building the environment").count();
     }
     assert_eq!(built, 1);
     node.run_job(3, &job_with(&packages("nosuch"), "true")).await;
