@@ -87,6 +87,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
         let away = exchange(&mut replicas, 0, new.clone())?;
         println!("upgraded controller 0 in {away:.3?}");
         a_new_follower_forwards_to_an_old_leader(&replicas)?;
+        a_new_follower_refuses_what_an_old_leader_cannot_read(&replicas)?;
         model.wait_for_more(BETWEEN)?;
         let away = exchange(&mut replicas, 0, old.clone())?;
         println!("downgraded controller 0 in {away:.3?}");
@@ -132,13 +133,22 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     replicas.finish()
 }
 
-/// Once this build has a newer machine version, check here too that a command which needs it gets 409 `not-upgraded`.
 fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {
     let job = json!({"type": "pipeline", "jobs": {"step": {"command": "true", "compute": "busy"}}});
     let answer = replicas.caller(0).post("/runs", &json!({"name": "early", "job": job}))?;
     ensure!(answer.status == 201, "{answer:?}");
     let file = replicas.home().write("environment.yml", "{name: known, image: python}")?;
     replicas.tidegate(0, &["environment", "apply", &file.display().to_string()])?.succeeded()?;
+    Ok(())
+}
+
+fn a_new_follower_refuses_what_an_old_leader_cannot_read(replicas: &Replicas) -> Result<()> {
+    let job = json!({"command": "false", "compute": "busy"});
+    let answer = replicas.caller(0).post("/runs", &json!({"name": "failing", "job": job}))?;
+    ensure!(answer.status == 201, "{answer:?}");
+    replicas.tidegate(0, &["run", "wait", "failing"])?.ended_with(1)?;
+    let answer = replicas.caller(0).post("/runs/failing/retry?checkpoint=none", &json!({}))?;
+    ensure!(answer.status == 409 && answer.body.contains("not-upgraded"), "{answer:?}");
     Ok(())
 }
 
