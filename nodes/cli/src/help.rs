@@ -2,7 +2,7 @@
 
 pub(crate) mod pages;
 #[cfg(test)]
-mod reference;
+mod reference_tests;
 
 use crate::args::{self, TypedLine};
 use crate::error::CliError;

@@ -93,6 +93,16 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     };
     let (count, logs) =
         (run.summary.count, format!("tidegate run logs {}{}", target.name, client.workspace_option()));
+    // A command that has just submitted the run explains the wait itself.
+    if run.summary.state == tidegate_api::RunState::Queued
+        && run.attempts.is_empty()
+        && target.attempts != LogAttempts::All
+    {
+        let (name, workspace) = (target.name, client.workspace_option());
+        output::note(format_args!(
+            "run {name} is still queued; `tidegate explain {name}{workspace}` says why"
+        ));
+    }
     if target.element.is_none() && count > 1 {
         let option = part_name(&run);
         let one = if run.gang.is_some() { "instance" } else { "element" };

@@ -27,6 +27,8 @@ fn a_failure_is_shown_with_its_last_lines() -> Result<()> {
         says(&printed(&cluster, &format!("tidegate show {name}"))?, &wanted);
         assert_eq!(cluster.run(name)?["tags"]["a.b"], "c");
     }
+    let again = sh(&cluster, "tidegate submit --wait --tag a.b=c --name one -- sh fail.sh")?.ended_with(1)?;
+    says(again.stderr.lines().last().unwrap_or_default(), &["`tidegate retry one`"]);
     let streamed = sh(&cluster, "tidegate submit --stream -- sh fail.sh")?.ended_with(1)?;
     assert_eq!(streamed.stderr.matches("line30.").count(), 1, "{streamed}");
     Ok(())
@@ -40,12 +42,21 @@ fn a_guess_works_or_names_the_command_that_does() -> Result<()> {
         ("submit true", "`tidegate submit -- true`"),
         ("run sh train.sh", "`tidegate submit -- sh train.sh`"),
         ("submit task.yaml", "a SkyPilot task"),
+        ("launch -c dev task.yaml", "`tidegate submit --gpus A100:1 -- 'python train.py'`"),
         ("help squeue", "`tidegate list`"),
     ] {
         says(&sh(&cluster, &format!("tidegate {guess}"))?.ended_with(2)?.stderr, &[wanted]);
     }
     printed(&cluster, "tidegate submit --hold -n held -- true; tidegate cancel -u nobody -y")?;
     assert_eq!(printed(&cluster, "tidegate ls -q --state R,PENDING --since 1-00:00:00")?, "held\n");
+    for (line, wanted) in [
+        ("logs held", "`tidegate explain held`"),
+        ("list -u root", "you are logged in as admin"),
+        ("sbatch --hold -J nice --wrap true", "`tidegate logs -f "),
+        ("show nice", "`nice` is run "),
+    ] {
+        says(&sh(&cluster, &format!("tidegate {line}"))?.succeeded()?.stderr, &[wanted]);
+    }
     printed(&cluster, "tidegate cancel --me -y")?;
     assert_eq!(cluster.state("held")?, "Canceled");
     Ok(())

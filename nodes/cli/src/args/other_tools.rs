@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("version", "--version", ""),
 ];
 
-/// Their options; an option that our command must have for the advice to apply; and the advice.
+/// Their options; our command, or an option that it must have; and the advice.
 pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     (
         "--image --image-id --container-image --docker",
@@ -94,6 +94,11 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "--gpus --num-nodes --env",
         "tty",
         "`exec` enters a running run; to start one, use `tidegate submit --gpus 1 -- COMMAND`",
+    ),
+    (
+        "--state --status --all --experiment",
+        "tidegate run delete",
+        "name the runs to delete; `tidegate list --state Failed -q` prints the names of failed runs",
     ),
     ("--account -A", "team", "use `--team TEAM`"),
     ("--qos --nice", "priority", "use `--priority`"),

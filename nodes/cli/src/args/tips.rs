@@ -3,12 +3,12 @@
 use super::other_tools::{COMMANDS, OPTIONS, PREFIXES};
 use super::{TypedLine, short_forms};
 use crate::help::{full_name, help_command, listed_commands, pages};
-use crate::printable::one_line;
+use crate::printable;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::path::Path;
 use tidegate_os::search_path::find_program;
-use tidegate_spec::{is_batch_script, nearest, read_file};
+use tidegate_spec::{is_batch_script, nearest, read_file, read_keys};
 
 /// Replaces clap's tips by our own.
 pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Error {
@@ -18,7 +18,7 @@ pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Er
     if let Some(tip) = tip(&error, line) {
         error.insert(
             ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![one_line(&tip).into_owned().into()]),
+            ContextValue::StyledStrs(vec![printable::lines(&tip).into_owned().into()]),
         );
     }
     error
@@ -60,7 +60,8 @@ fn shown_options(command: &Command) -> impl Iterator<Item = &str> {
 
 fn advice_for(command: &Command, option: &str) -> Option<String> {
     let (.., advice) = OPTIONS.iter().find(|(theirs, ours, _)| {
-        theirs.split(' ').any(|known| known == option) && shown_options(command).any(|long| long == *ours)
+        theirs.split(' ').any(|known| known == option)
+            && shown_options(command).chain([full_name(command)]).any(|name| name == *ours)
     })?;
     Some((*advice).to_owned())
 }
@@ -81,6 +82,9 @@ fn misspelt<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a 
 
 pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
     let unknown = line.rest.first().copied().unwrap_or_default();
+    if let Some(tip) = line.rest.iter().find_map(|word| for_skypilot_task(line, word)) {
+        return tip;
+    }
     let similar = || {
         let short = short_forms(line.command).map(|(_, verb)| verb);
         let name = misspelt(unknown, listed_commands(line.command).chain(short).map(Command::get_name))?;
@@ -92,6 +96,7 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
         (!names.is_empty()).then(|| format!("put the kind of resource first, as in {}", names.join(" or ")))
     };
     line.meant(&line.words())
+        .or_else(|| line.with_arguments(&["run"], &line.words()).filter(|_| line.path.is_empty()))
         .map(did_you_mean)
         .or_else(with_nouns)
         .or_else(|| line.as_submission().or_else(similar).map(did_you_mean))
@@ -102,11 +107,27 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
         })
 }
 
+fn for_skypilot_task(line: &TypedLine<'_>, file: &str) -> Option<String> {
+    let task = serde_json::Value::from(read_keys(Path::new(is_document(file).then_some(file)?)).ok()?);
+    let run = task["run"].as_str().filter(|_| task["service"].is_null())?;
+    let nodes = task["num_nodes"].as_u64().map(|nodes| nodes.to_string());
+    let mut words = vec!["submit"];
+    words.extend(task["resources"]["accelerators"].as_str().into_iter().flat_map(|gpus| ["--gpus", gpus]));
+    words.extend(nodes.iter().flat_map(|nodes| ["--nodes", nodes.as_str()]));
+    words.extend(["--", run.trim()]);
+    Some(format!(
+        "Tidegate cannot run SkyPilot's task files. Submit the command with `{}`, and give the other settings as options, \
+         such as `--environment requirements.txt` for `setup`",
+        line.written(&words)
+    ))
+}
+
 /// Whether an argument of another tool's command can be passed on to ours.
 fn means_the_same(word: &str) -> bool {
     // `-n` counts tasks in Slurm, and is the name here.
-    let is_other_letter =
-        word.starts_with('-') && !word.starts_with("--") && !["-u", "-p", "-N", "-f"].contains(&word);
+    let is_other_letter = word.starts_with('-')
+        && !word.starts_with("--")
+        && !["-c", "-f", "-G", "-J", "-N", "-p", "-u"].contains(&word);
     let is_slurm_setting = word.starts_with(char::is_uppercase) && word.contains('=');
     let is_other_file = is_document(word) && read_file(Path::new(word)).is_err();
     !is_other_letter && !is_slurm_setting && !is_other_file
@@ -261,7 +282,9 @@ mod tests {
             ("down mine", "`tidegate cancel mine`"),
             ("list pools", "`tidegate pool list`"),
             ("delete pool small", "`tidegate pool delete small`"),
-            ("delete a", "`tidegate run delete`"),
+            ("delete a", "`tidegate run delete a`"),
+            ("run delete --state failed", "`tidegate list --state Failed -q`"),
+            ("srun -c 1 --mem=1G true", "`tidegate submit --stream -c 1 --mem=1G -- true`"),
             ("sumbit", "`tidegate submit`"),
             ("transfers", "`tidegate help`"),
         ] {

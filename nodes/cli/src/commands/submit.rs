@@ -237,21 +237,30 @@ impl SubmitArgs {
             send_files(&upload, &client)?;
             earlier_job
         };
-        // The client chooses the name, so that a repeated request cannot create a second run.
-        let name = self.name.clone().or_else(|| job.name.clone());
-        let request = SubmitRequest {
-            name: name.or_else(|| sbatch::job_number(&client, &job)).or_else(|| Some(friendly_name())),
-            job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
-            count,
-            experiment: self.experiment.clone(),
-            workspace: client.workspace(),
-        };
+        let request = self.request(&client, &job, count)?;
         if self.dry_run {
             return dry_run::run(format, &client, &request).map(|()| run_warnings::warn(&client, &job));
         }
         let answer = send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job)
+    }
+
+    fn request(
+        &self,
+        client: &Client,
+        job: &CommandJob,
+        count: Option<u32>,
+    ) -> Result<SubmitRequest, CliError> {
+        // The client chooses the name, so that a repeated request cannot create a second run.
+        let name = self.name.clone().or_else(|| job.name.clone());
+        Ok(SubmitRequest {
+            name: name.or_else(|| sbatch::job_number(client, job)).or_else(|| Some(friendly_name())),
+            job: serde_json::to_value(job).map_err(anyhow::Error::from)?,
+            count,
+            experiment: self.experiment.clone(),
+            workspace: client.workspace(),
+        })
     }
 
     /// Applies the options to the job.
@@ -283,6 +292,10 @@ impl SubmitArgs {
         if job.tidegate.hold == Some(true) && !answer.known {
             let (name, workspace) = (&answer.name, client.workspace_option());
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
+        }
+        if job.tidegate.slurm.is_some() && !self.stream {
+            let logs = format!("tidegate logs -f {}{}", answer.name, client.workspace_option());
+            note(format_args!("for its output: `{logs}`"));
         }
         if let Some(team) = &job.tidegate.team {
             let run = client.run(&answer.name, None).ok();
@@ -363,13 +376,25 @@ impl SubmitArgs {
         if self.wait && format != OutputFormat::Table {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
-        self.conclude(client, &status)
+        self.conclude(client, answer, &status)
     }
 
-    fn conclude(&self, client: &Client, status: &tidegate_api::RunStatus) -> Result<(), CliError> {
+    fn conclude(
+        &self,
+        client: &Client,
+        answer: &SubmitAnswer,
+        status: &tidegate_api::RunStatus,
+    ) -> Result<(), CliError> {
         let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
         let code = code.filter(|code| self.repeats_exit_code && *code > 0);
-        follow::conclude(client, status, !self.stream).map_err(|error| code.map_or(error, CliError::Command))
+        let result = follow::conclude(client, status, !self.stream);
+        if answer.known && result.is_err() {
+            let retry = format!("tidegate retry {}{}", answer.name, client.workspace_option());
+            note(format_args!(
+                "this is the result of the earlier submission; to run it again, use `{retry}` or another name"
+            ));
+        }
+        result.map_err(|error| code.map_or(error, CliError::Command))
     }
 }
 

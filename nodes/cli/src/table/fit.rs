@@ -25,20 +25,13 @@ const NAMES: &[&str] = &[
     "OWNER",
     "TARGET",
 ];
+/// Columns that are left out last.
+const ESSENTIALS: &[&str] = &["STATE", "RESULT", "AGE", "WAITS FOR", "DISPLAY NAME", "COMMAND"];
+/// This much of a command is enough to tell runs apart.
+const MIN_COMMAND: usize = 18;
 /// Columns that are left out before others, the last one first. The others are left out from the right.
-const DETAILS: &[&str] = &[
-    "COMMAND",
-    "EXPERIMENT",
-    "DISPLAY NAME",
-    "OWNER",
-    "FOR",
-    "STEP",
-    "LOCATION",
-    "FROM",
-    "AUTHOR",
-    "ADDED",
-    "STARTED",
-];
+const DETAILS: &[&str] =
+    &["EXPERIMENT", "OWNER", "FOR", "STEP", "LOCATION", "FROM", "AUTHOR", "ADDED", "STARTED"];
 
 pub(super) struct TableColumn<'a> {
     heading: &'a str,
@@ -64,11 +57,17 @@ pub(super) fn widths(columns: &[TableColumn<'_>], terminal: usize) -> Vec<Option
     let mut free = terminal.saturating_sub(first.width);
     let mut by_importance: Vec<usize> = (1..columns.len()).collect();
     by_importance.compact_sort_by_key(|at| {
-        (columns[*at].is_empty, DETAILS.iter().position(|detail| *detail == columns[*at].heading), *at)
+        let TableColumn { heading, is_empty, .. } = columns[*at];
+        let place_in = |headings: &[&str]| headings.iter().position(|listed| *listed == heading);
+        (is_empty, place_in(ESSENTIALS).unwrap_or(usize::MAX), place_in(DETAILS), *at)
     });
     for at in by_importance {
         let TableColumn { heading, width, .. } = columns[at];
-        let least = if NAMES.contains(&heading) { width } else { width.min(MIN_CELL).max(heading.width()) };
+        let least = match heading {
+            _ if NAMES.contains(&heading) => width,
+            "COMMAND" => width.min(MIN_COMMAND),
+            _ => width.min(MIN_CELL).max(heading.width()),
+        };
         if let Some(rest) = free.checked_sub(GAP + least) {
             widths[at] = Some(least);
             free = rest;

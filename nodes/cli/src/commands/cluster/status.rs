@@ -48,14 +48,14 @@ fn table(server: &str, status: &StatusView) -> String {
         ("refusing", refusing),
         ("draining", draining),
         ("standby", status.standby.then(|| Blocker::Standby.to_string())),
-        ("authority", status.authority.as_ref().map(|authority| authority.fingerprint.clone())),
+        ("CA fingerprint", status.authority.as_ref().map(|authority| authority.fingerprint.clone())),
         (
             "former authority",
             status.authority.as_ref().and_then(|authority| authority.renewal.as_ref()).map(describe_renewal),
         ),
         ("offers", offers(status)),
         ("overbooked", overbooked(status)),
-        ("makes", makes(status)),
+        ("can build", can_build(status)),
         ("pools", Some(status.pools.to_string())),
         ("nodes", Some(nodes(&status.nodes))),
         ("evictions", (status.evictions > 0).then(|| format!("{} nodes", status.evictions))),
@@ -82,7 +82,7 @@ pub(crate) fn overbooked(status: &StatusView) -> Option<String> {
 }
 
 /// The environments that nodes make for runs.
-fn makes(status: &StatusView) -> Option<String> {
+fn can_build(status: &StatusView) -> Option<String> {
     let made = status.preparation.as_ref()?;
     let has_uv =
         made.local.as_ref().is_some_and(|local| local.packages && local.tools.contains(&BuildTool::Uv));
@@ -92,7 +92,7 @@ fn makes(status: &StatusView) -> Option<String> {
         (made.containers, "container images"),
     ];
     let kinds: Vec<&str> = kinds.into_iter().filter(|(is_made, _)| *is_made).map(|(_, kind)| kind).collect();
-    (!kinds.is_empty()).then(|| format!("{}, if a job names them", kinds.join(", ")))
+    (!kinds.is_empty()).then(|| kinds.join(", "))
 }
 
 /// All controllers on one line, with roles other than voter and those that are silent.

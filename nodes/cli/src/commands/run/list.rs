@@ -108,6 +108,16 @@ impl RunListArgs {
         if page.items.is_empty() {
             crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             self.note_tracked_runs(client)?;
+            // People try the name of their Unix account.
+            if let Some(user) = &self.owner
+                && let Ok(own) = client.whoami()
+                && own.name != *user
+            {
+                note(format_args!(
+                    "no run of user {user} matches; you are logged in as {}, and `--mine` lists your runs",
+                    own.name
+                ));
+            }
         }
         if let Some(held) = page.items.iter().find(|run| run.held) {
             let release = format!("tidegate run release {}{}", held.name, client.workspace_option());

@@ -135,13 +135,17 @@ fn candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
     }
     let containing = RunSelection { text: Some(short.to_owned()), ..RunSelection::default() };
     let (mut found, mut cursor) = (Vec::new(), None);
+    // A job of Slurm is named by a number, and has its `--job-name` as its display name.
+    let mut displayed = None;
     loop {
         let page = client.runs(&containing, PAGE, cursor)?;
+        let newest = page.items.iter().find(|run| run.display_name.as_deref() == Some(short));
+        displayed = displayed.or(newest.map(|run| run.name.clone()));
         found.extend(page.items.into_iter().map(|run| run.name).filter(|name| name.starts_with(short)));
         cursor = page.next_cursor;
         if cursor.is_none() || found.len() > 1 {
             found.truncate(MAX_NAMED);
-            return Ok(found);
+            return Ok(if found.is_empty() { Vec::from_iter(displayed) } else { found });
         }
     }
 }

@@ -275,10 +275,9 @@ fn page(details: &RunDetails) -> String {
 
 /// Whether the limits that the run has asked for are enforced. `tidegate doctor` and the JSON have the mechanism and the reasons.
 fn limits(details: &RunDetails) -> Option<String> {
-    let need = &details.need;
-    let has_limits = !need.whole_node && (need.vcpu > 0 || need.memory_mib > 0);
+    let has_limits = ["cpus", "memory"].iter().any(|key| !details.job["resources"][key].is_null());
     let sentence = details.attempts.last()?.confinement.as_ref().filter(|_| has_limits)?;
-    sentence.split(" (").next().map(str::to_owned)
+    sentence.trim_start_matches("limits of ").split(" (").next().map(str::to_owned)
 }
 
 /// The inputs of a pipeline, each with its value or address.

@@ -81,7 +81,7 @@ impl RunBestArgs {
         if places.is_empty() && remote.is_empty() {
             note(format_args!("{} has no outputs; let the command save its model in `outputs/`", trial.name));
         }
-        places.iter().for_each(|place| note(format_args!("fetched {}", place.display())));
+        places.iter().for_each(|place| note(format_args!("downloaded to {}", place.display())));
         Ok(())
     }
 }
