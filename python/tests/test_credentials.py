@@ -28,9 +28,9 @@ def test_an_uploaded_directory_has_no_key(client: tidegate.Client, package: Path
 
 
 def test_the_home_directory_is_refused(client: tidegate.Client, home: Path) -> None:
-    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded as code"):
+    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded"):
         client.upload({"code": home})
-    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded as code"):
+    with pytest.raises(tidegate.TidegateError, match="cannot be uploaded"):
         client.submit({"command": "true", "code": str(home)})
 
 

@@ -39,7 +39,7 @@ def checked_directory(directory: str | os.PathLike[str]) -> str:
     path = os.path.abspath(directory)
     if os.path.realpath(path) in ("/", "/home", os.path.realpath(os.path.expanduser("~"))):
         raise UsageError(
-            f"{path} cannot be uploaded as code: it holds your private files, and every reader of the workspace could "
+            f"{path} cannot be uploaded: it holds your private files, and every reader of the workspace could "
             "download them; move the code into a directory of its own"
         )
     return path

@@ -9,9 +9,16 @@ use serde_json::Value;
 /// What people see in place of a password.
 const HIDDEN: &str = "****";
 
-/// The query parameters that make a URL a credential: in a SAS of Azure, and in presigned URLs of AWS and Google Cloud.
-const SIGNATURES: [&str; 5] =
-    ["sig=", "signature=", "x-amz-signature=", "x-amz-security-token=", "x-goog-signature="];
+/// The query parameters that make a URL a credential: in a SAS of Azure, in presigned URLs and in download links.
+const SIGNATURES: [&str; 7] = [
+    "sig=",
+    "signature=",
+    "token=",
+    "access_token=",
+    "x-amz-signature=",
+    "x-amz-security-token=",
+    "x-goog-signature=",
+];
 
 /// Where the URLs of a text have credentials, without the `@`, and whether the URL is one of HTTP.
 pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
@@ -61,7 +68,7 @@ fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
         let is_next =
             |name: &&str| parameter.get(..name.len()).is_some_and(|next| next.eq_ignore_ascii_case(name));
         let start = separator + 1 + SIGNATURES.into_iter().find(is_next)?.len();
-        let is_encoded = |byte: &u8| byte.is_ascii_alphanumeric() || b"%+/=-_~*".contains(byte);
+        let is_encoded = |byte: &u8| byte.is_ascii_alphanumeric() || b"%+/=-_.~*".contains(byte);
         let length = text[start..].bytes().take_while(is_encoded).count();
         (length > 0).then_some(start..start + length)
     })
@@ -96,6 +103,11 @@ pub(crate) fn replace<E>(
 pub fn hide_passwords(text: &str) -> Cow<'_, str> {
     let Ok(hidden) = replace(text, passwords(text), |_| Ok::<_, Infallible>(HIDDEN.to_owned()));
     hidden
+}
+
+/// The passwords and signatures in the URLs of a text.
+pub fn passwords_of(text: &str) -> impl Iterator<Item = &str> {
+    passwords(text).map(|range| &text[range])
 }
 
 /// Hides the passwords in all texts of a value.

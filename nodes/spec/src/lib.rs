@@ -58,7 +58,7 @@ mod tree;
 pub use azure_environments::{AzureEnvironment, azure_environment};
 pub use batch_ai::{BatchAiNeeds, BatchAiTranslation, batch_ai_mount};
 pub use batch_deployment::BatchDeploymentFile;
-pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
+pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in, passwords_of};
 pub use data_address::{DataAddress, OWN_DATASTORE};
 pub use data_path::DataPath;
 pub use datastore::DatastoreSpec;

@@ -120,9 +120,12 @@ pub fn scan_folder_by(
     options: &ScanOptions,
     code: CodeRules<'_>,
 ) -> Result<ScannedFolder, ScanError> {
+    if options.ignore != IgnoreRules::Nothing {
+        refuse_home(folder)?;
+    }
     let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the directory", folder, "", e))?;
     let ignored = match options.ignore {
-        IgnoreRules::Code => rules_of_code(folder, code)?,
+        IgnoreRules::Code => IgnoreFile::read(folder, code)?,
         IgnoreRules::Credentials | IgnoreRules::Nothing => IgnoreFile::nothing(),
     };
     let mut found = match options.unsupported {
@@ -154,16 +157,17 @@ pub fn scan_folder_by(
 /// # Errors
 /// As [`scan_folder`], except for errors in reading files.
 pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<(Vec<IgnoredPath>, Vec<u64>), ScanError> {
-    let mut found = follow::gather(folder, &rules_of_code(folder, code)?)?;
+    refuse_home(folder)?;
+    let mut found = follow::gather(folder, &IgnoreFile::read(folder, code)?)?;
     credentials::leave_out(folder, &mut found)?;
     Ok((found.ignored, found.files.iter().map(|file| file.size).collect()))
 }
 
-fn rules_of_code(folder: &Path, code: CodeRules<'_>) -> Result<IgnoreFile, ScanError> {
+fn refuse_home(folder: &Path) -> Result<(), ScanError> {
     if is_home_or_root(folder) {
         return Err(ScanError::HomeOrRoot(folder.canonicalize().unwrap_or_else(|_| folder.to_owned())));
     }
-    IgnoreFile::read(folder, code)
+    Ok(())
 }
 
 /// Removes links that leave the folder, unless they are to be refused.

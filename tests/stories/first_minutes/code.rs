@@ -83,12 +83,11 @@ fn the_home_directory_is_never_code() -> Result<()> {
         says(&at_home(line)?.succeeded()?.stderr, &["the run gets no code", "submit from there"]);
     }
     says(&printed(&cluster, "tidegate download typed >&2; find typed")?, &["result"]);
-    for line in ["tidegate submit job.yml", "tidegate submit --dry-run job.yml"] {
+    for line in
+        ["tidegate submit job.yml", "tidegate submit --dry-run job.yml", "tidegate data register all ."]
+    {
         let refused = at_home(line)?;
-        assert!(
-            refused.code != Some(0) && refused.stderr.contains("ann cannot be uploaded as code"),
-            "{refused}"
-        );
+        assert!(refused.code != Some(0) && refused.stderr.contains("ann cannot be uploaded"), "{refused}");
     }
     Ok(())
 }
@@ -102,11 +101,14 @@ fn credentials_stay_behind_unless_the_user_insists() -> Result<()> {
         ("app/.env", "export HF_TOKEN='hf_1'"),
         ("app/ca.pem", "-----BEGIN CERTIFICATE-----"),
         ("app/settings.env", "MAX_TOKENS=5\nHF_TOKEN="),
+        ("app/vm_login", "-----BEGIN OPENSSH PRIVATE KEY-----"),
+        ("app/web/.env", "DATABASE_URL=postgres://ann:word@db/x"),
+        ("app/work-4f3a.json", r#"{"private_key": "-----BEGIN PRIVATE KEY-----"}"#),
         ("app/vm.pem", "-----BEGIN RSA PRIVATE KEY-----"),
     ] {
         cluster.home().write(&format!("project/{path}"), content)?;
     }
-    let copy = "cd app; ln -s ../.ssh/work linked; cp -r $XDG_CONFIG_HOME/tidegate .";
+    let copy = "cd app; ln -s ../.ssh/work linked; cp -r $XDG_CONFIG_HOME/tidegate .; tidegate user create zoe > zoe.token";
     let taken = sh(&cluster, &format!("{copy}; {FILES}"))?.succeeded()?;
     assert_eq!(taken.stdout, "ca.pem\nsettings.env\n");
     says(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tidegate_os::env_vars;
 
@@ -64,10 +64,13 @@ const FILES: [&str; 29] = [
 
 /// How the names of secret settings end, as in `HF_TOKEN`.
 const SECRET_SETTINGS: [&str; 5] = ["_KEY", "TOKEN", "SECRET", "PASSWORD", "CONNECTION_STRING"];
-/// The name of a JSON file with the key of a service account usually has one of these words.
-const ACCOUNT_WORDS: [&str; 4] = ["account", "credential", "secret", "key."];
+/// How the tokens of Tidegate, Hugging Face and GitHub begin.
+const TOKEN_PREFIXES: [&str; 6] = ["tgu_", "tgk_", "tdg1.", "hf_", "ghp_", "github_pat_"];
+/// A shorter word with such a prefix is a name.
+const MIN_TOKEN_BYTES: usize = 32;
+const PRIVATE_KEY: &str = "PRIVATE KEY-----";
 /// How much is read of a file whose name does not settle the question.
-const INSPECTED_BYTES: u64 = 64 << 10;
+const INSPECTED_BYTES: u64 = 16 << 10;
 
 /// Whether a directory holds all of the user's files, so that no list of names could make it safe to upload.
 pub fn is_home_or_root(folder: &Path) -> bool {
@@ -82,11 +85,13 @@ pub fn is_home_or_root(folder: &Path) -> bool {
 /// The directory or its ignore file cannot be read.
 pub fn credentials_among(folder: &Path, files: &[&str]) -> Result<BTreeSet<String>, ScanError> {
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
+    let servers = server_directories(&real, files);
     let mut found = BTreeSet::new();
     for file in files {
         let path = real.join(file);
         let target = || path.canonicalize().ok().filter(|target| *target != path);
-        if has_credentials(&path) || target().is_some_and(|target| has_credentials(&target)) {
+        let is_of_server = servers.iter().any(|server| path.starts_with(server));
+        if is_of_server || has_credentials(&path) || target().is_some_and(|target| has_credentials(&target)) {
             found.insert((*file).to_owned());
         }
     }
@@ -115,25 +120,42 @@ fn has_credentials(path: &Path) -> bool {
         return true;
     }
     let name = split(&text).1.to_ascii_lowercase();
-    let has_private_key = || beginning(path).contains("PRIVATE KEY-----");
     match name.rsplit_once('.') {
-        Some((_, "pem" | "key")) => has_private_key(),
-        Some((_, "json")) => ACCOUNT_WORDS.iter().any(|word| name.contains(word)) && has_private_key(),
         Some((".env", "example" | "sample" | "template")) => false,
         Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => beginning(path).lines().any(sets_secret),
+        Some((_, "json")) => {
+            let text = beginning(path);
+            text.contains("\"private_key\"") && text.contains(PRIVATE_KEY)
+        }
+        Some((_, "pem")) => beginning(path).contains(PRIVATE_KEY),
+        None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(beginning(path).trim()),
         Some(_) => false,
-        // The owner's token, in the data directory of a server.
-        None => name == "token" && path.with_file_name("lock").exists(),
     }
+}
+
+fn is_key_or_token(text: &str) -> bool {
+    let is_key = text.starts_with("-----BEGIN") && text.contains(PRIVATE_KEY);
+    let is_one_word = text.len() >= MIN_TOKEN_BYTES && !text.contains([' ', '\n', '/']);
+    is_key || (is_one_word && TOKEN_PREFIXES.iter().any(|prefix| text.starts_with(prefix)))
+}
+
+/// The data directories of servers, which hold the keys of a cluster and the runs of all its workspaces.
+fn server_directories(folder: &Path, files: &[&str]) -> Vec<PathBuf> {
+    let locked = files.iter().map(|file| split(file)).filter(|(_, name)| *name == "lock");
+    let directories = locked.map(|(parent, _)| folder.join(parent));
+    directories
+        .filter(|directory| directory.join("format").is_file() && directory.join("log").is_dir())
+        .collect()
 }
 
 fn sets_secret(line: &str) -> bool {
     let Some((name, value)) = line.split_once('=') else { return false };
     let name = name.trim().to_ascii_uppercase();
     let value = value.trim().trim_matches(['"', '\'']);
-    SECRET_SETTINGS.iter().any(|ending| name.ends_with(ending))
-        && !value.is_empty()
-        && !value.starts_with('$')
+    let is_secret = SECRET_SETTINGS.iter().any(|ending| name.ends_with(ending));
+    let login = value.split_once("://").and_then(|(_, rest)| rest.split_once('@')?.0.split_once(':'));
+    let secret = if is_secret { Some(value) } else { login.map(|(_, password)| password) };
+    secret.is_some_and(|secret| !secret.is_empty() && !secret.starts_with('$'))
 }
 
 /// Empty for a file that cannot be read: its upload will fail and say why.

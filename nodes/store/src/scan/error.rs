@@ -63,8 +63,8 @@ pub enum ScanError {
     #[error("{} changed while it was being read; try again when no program writes to it", .0.display())]
     Changed(PathBuf),
     #[error(
-        "{} cannot be uploaded as code: it holds your private files, and every reader of the workspace could download them; \
-         move the code into a directory of its own, and name that as `code`",
+        "{} cannot be uploaded: it holds your private files, and every reader of the workspace could download them; \
+         move what the run needs into a directory of its own, and name that instead",
         .0.display()
     )]
     HomeOrRoot(PathBuf),

@@ -92,7 +92,7 @@ impl Preparer {
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
         };
         let mut start = self.with_mounts(start, chosen, &folder, account.as_deref(), &place)?;
-        secrets.mask_in_logs(&mut start);
+        secrets.mask_in_logs(&mut start, &paths);
         let mut record = record(assignment, &job.outputs, chosen);
         record.notes.extend(not_installed.filter(|_| job.code.is_some()));
         record.notes.extend(self.base.warning(assignment));

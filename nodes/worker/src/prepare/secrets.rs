@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, fmt};
 
 use tidegate_keeper::{masking::mask_values, protocol::ToKeeper, variables::CommandVariables};
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{CommandJob, Literal, MissingSecret, SpecError, fill_secrets, split_at_secrets};
+use tidegate_spec::{
+    CommandJob, Literal, MissingSecret, SpecError, fill_secrets, passwords_of, split_at_secrets,
+};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;
@@ -40,10 +42,12 @@ impl SecretValues {
         known.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Has the keeper mask the values in the logs of the command that this order starts.
-    pub(super) fn mask_in_logs(&self, order: &mut ToKeeper) {
+    /// Has the keeper mask the values in the logs of the command that this order starts, and also the signatures of the URLs
+    /// among the `paths` of its inputs.
+    pub(super) fn mask_in_logs(&self, order: &mut ToKeeper, paths: &[(String, String)]) {
         if let ToKeeper::Start(start) | ToKeeper::StartAs(_, start) = order {
-            let values: Vec<&str> = self.0.values().map(|SecretText(text)| text.as_str()).collect();
+            let mut values: Vec<&str> = self.0.values().map(|SecretText(text)| text.as_str()).collect();
+            values.extend(paths.iter().flat_map(|(_, path)| passwords_of(path)));
             mask_values(&mut start.env, &values);
         }
     }

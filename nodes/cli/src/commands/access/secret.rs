@@ -12,6 +12,9 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::DatastoreSpec;
 
+/// A shorter value occurs in most logs by chance.
+const SHORT_BYTES: usize = 4;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
     /// Store a secret, or replace its value
@@ -46,6 +49,11 @@ impl SecretSetArgs {
         let value = self.value()?;
         if value.is_empty() {
             return Err(CliError::Usage("the value is empty; nothing was stored".to_owned()));
+        }
+        if value.trim().len() < SHORT_BYTES {
+            note(
+                "warning: this value is so short that masking it will also hide ordinary text in the logs of runs that use it",
+            );
         }
         client.set_secret(&self.name, &SecretPut { value })?;
         note(format_args!("secret {} is stored; runs get it as ${{{{secrets.{}}}}}", self.name, self.name));
