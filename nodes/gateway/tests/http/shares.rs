@@ -110,5 +110,10 @@ mod soak {
         );
         assert_eq!([&first, &rest].map(|page| page["runs"].as_array().unwrap().len()), [12, 2]);
         assert_eq!(rest.get("next_page_token"), None);
+
+        let (_, page) = users::send(&server, TOKEN, "GET", "/tracked-runs?cursor=1", &Value::Null);
+        assert!(page.contains(r#""next_cursor":"13""#), "{page:.500}");
+        let repeated = [rest["runs"][0]["info"]["run_id"].as_str().unwrap(); 20].join(",");
+        assert_eq!(server.get(&format!("/tracked-runs?runs={repeated}")).problem(), "too-large");
     }
 }

@@ -9,6 +9,7 @@ use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_store::RunHistory;
@@ -82,6 +83,9 @@ type Points = Vec<(LoggedPoint, u32)>;
 
 /// As in MLflow, an unknown run has no points.
 fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
+    if tidegate_store::cancellation::is_cancelled() {
+        return Ok(Vec::new());
+    }
     let run = history.tracked(workspace, ItemKind::Run, run)?;
     Ok(run.map(|run| history.points(&run, key, false)).transpose()?.unwrap_or_default())
 }
@@ -142,24 +146,44 @@ pub(super) async fn sampled(call: MlflowCall) -> ApiResult {
         }
         _ => return Err(invalid("If either start step or end step are specified, both must be specified.")),
     };
-    let mut all = Vec::new();
+    let mut named = Vec::new();
     for run in runs {
-        all.push((run, points_of(&call, run, key).await?));
+        named.push((run.to_owned(), run_key(&call.app, &call.workspace, run).await?));
     }
-    let in_range = |(point, _): &(LoggedPoint, u32)| Some(point.step).filter(|step| range.contains(step));
-    let steps: BTreeSet<i64> = all.iter().flat_map(|(_, points)| points).filter_map(in_range).collect();
-    let steps: Vec<i64> = steps.into_iter().collect();
-    let mut kept: BTreeSet<i64> =
-        (0..most).filter_map(|part| steps.get(part * steps.len() / most)).copied().collect();
-    kept.extend(steps.last());
-    kept.extend(
-        all.iter().flat_map(|(_, points)| [points.first(), points.last()]).flatten().filter_map(in_range),
-    );
-    let found = all.iter().flat_map(|(run, points)| {
-        let points = points.iter().filter(|(point, _)| kept.contains(&point.step)).copied().collect();
-        thinned(points, 25_000).into_iter().map(|(point, _)| (Some(*run), point))
+    let key = key.to_owned();
+    // Each run is read twice, so that the points of only one are in memory at a time.
+    let json = call.query(move |history, workspace| {
+        let points_of = |run: &str| stored_points(history, workspace, run, &key);
+        let kept = common_steps(named.iter().map(|(_, run)| points_of(run)), &range, most)?;
+        let mut found = Vec::new();
+        for (name, run) in &named {
+            let mut points = points_of(run)?;
+            points.retain(|(point, _)| kept.contains(&point.step));
+            found.extend(thinned(points, 25_000).into_iter().map(|(point, _)| (Some(name.as_str()), point)));
+        }
+        PointList::json(&key, found.into_iter(), None)
     });
-    PointList::json(key, found, None).map(json_response)
+    json.await.map(json_response)
+}
+
+/// `most` evenly spaced steps of the runs within a range, and the first and the last step of each.
+fn common_steps(
+    runs: impl Iterator<Item = ApiResult<Points>>,
+    range: &RangeInclusive<i64>,
+    most: usize,
+) -> ApiResult<BTreeSet<i64>> {
+    let in_range = |(point, _): &(LoggedPoint, u32)| Some(point.step).filter(|step| range.contains(step));
+    let mut steps = BTreeSet::<i64>::new();
+    let mut kept = BTreeSet::<i64>::new();
+    for points in runs {
+        let points = points?;
+        steps.extend(points.iter().filter_map(in_range));
+        kept.extend([points.first(), points.last()].into_iter().flatten().filter_map(in_range));
+    }
+    let steps: Vec<i64> = steps.into_iter().collect();
+    kept.extend((0..most).filter_map(|part| steps.get(part * steps.len() / most)));
+    kept.extend(steps.last());
+    Ok(kept)
 }
 
 /// At most `most` points, but 4 or more: the first, the last, and the lowest and highest of each stretch between them.

@@ -21,7 +21,7 @@ use tidegate_store::tracking::{
 };
 
 /// A page of a search ends after the run with which it reaches this size. MLflow allows a page to be shorter than was asked for.
-const PAGE_BYTES: usize = 32 << 20;
+pub(crate) const PAGE_BYTES: usize = 32 << 20;
 
 const STATUSES: [&str; 5] = ["RUNNING", "SCHEDULED", "FINISHED", "FAILED", "KILLED"];
 

@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::history_view;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::mlflow::runs::PAGE_BYTES;
 use crate::routes::mlflow::{self, check, history::thinned, runs::run_key};
 use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
@@ -14,6 +15,7 @@ use tidegate_api::{
 };
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
+use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
     FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
     TrackingChange, ValueKind,
@@ -51,7 +53,7 @@ pub(crate) struct TrackedRunsQuery {
 #[get("/api/v1/tracked-runs")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery>) -> ApiResult {
     let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
-    let (runs, next_cursor) = match &query.runs {
+    let (runs, mut next_cursor) = match &query.runs {
         Some(names) => (named(&app, &workspace, names, &query).await?, None),
         None => matching(&app, workspace, &query).await?,
     };
@@ -60,10 +62,39 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
         jobs.into_iter().map(|job| Some(core.state().owner(job?).to_owned())).collect::<Vec<_>>()
     });
     let owners = owners.await?;
-    let runs = history_view::query(&app, |history| Ok(history.with_values(runs)?)).await?;
-    let items =
-        runs.into_iter().zip(owners).map(|((run, values), owner)| view(run, &values, owner)).collect();
+    let found = runs.len();
+    let items = history_view::query(&app, |history| views_of_page(history, runs, owners)).await?;
+    if items.len() < found {
+        if query.runs.is_some() {
+            let detail =
+                format!("these runs have more than {PAGE_BYTES} bytes of values; name fewer at once");
+            return Err(problem::too_large(detail).at("runs"));
+        }
+        let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+        next_cursor = Some((skipped + items.len()).to_string());
+    }
     Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
+}
+
+/// The first runs, up to the one that fills a page.
+fn views_of_page(
+    history: &RunHistory,
+    runs: Vec<TrackedItem>,
+    owners: Vec<Option<String>>,
+) -> ApiResult<Vec<TrackedRun>> {
+    let mut views = Vec::new();
+    let mut bytes = 0;
+    for (run, owner) in runs.into_iter().zip(owners) {
+        for (run, values) in history.with_values(vec![run])? {
+            let shown = view(run, &values, owner.clone());
+            bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
+            views.push(shown);
+        }
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Ok(views)
 }
 
 async fn named(
