@@ -5,7 +5,7 @@ pub(crate) mod trials;
 
 use crate::error::CliError;
 use crate::failures::{SameFailures, failures_of, part_name};
-use crate::log::failure::last_lines;
+use crate::log::failure::note_cause;
 use crate::output::note;
 use std::time::Duration;
 use tidegate_api::{RunState, RunStatus};
@@ -100,8 +100,8 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) ->
             .map(line)
             .for_each(note);
     }
-    if quotes_log && let Some(lines) = details.and_then(|run| last_lines(client, &run, None)) {
-        note(lines);
+    if let Some(run) = &details {
+        note_cause(client, run, quotes_log);
     }
     match status.state {
         RunState::Completed => Ok(()),

@@ -96,6 +96,8 @@ fn plain_runs_share_one_node_and_only_a_gang_brings_imitated_ones() -> Result<()
     let running = || Ok(cluster.run("plain")?["elements"]["running"].clone());
     wait::until_value("four runs without `resources`", running, |running| *running == 4)?;
     assert_eq!(cluster.run("plain")?["elements"]["queued"], 1);
+    let explained = cluster.tidegate(["run", "explain", "plain"])?.succeeded()?;
+    assert!(explained.stdout.contains("four run at a time"), "{explained}");
     for list in ["pool list", "node list", "node list --pool this-machine", "run list --pool this-machine"] {
         assert_eq!(count(&cluster, list)?, 1, "{list}");
     }

@@ -285,6 +285,7 @@ impl SubmitArgs {
 
     fn warn(&self, client: &Client, answer: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
+        run_warnings::note_imitated_nodes(client, &answer.name, job);
         // A command that waits prints the reasons as they change.
         if !self.wait && !self.stream {
             run_warnings::warn_about_gang(client, &answer.name, job);

@@ -3,7 +3,10 @@
 use crate::error::CliError;
 use crate::failures::{failures_of, part_name};
 use crate::follow::trials;
+use crate::output::note;
 use crate::table::cut;
+use std::path::Path;
+use tidegate_worker::HOST_PROGRAMS;
 use tidegate_api::{RunDetails, RunState, TrialState};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 use tidegate_spec::{ArrayIndices, PipelineDocument};
@@ -24,6 +27,21 @@ pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>
         let logs = format!("tidegate logs {}{}", run.summary.name, client.workspace_option());
         Some(format!("the log cannot be read now ({error}); try `{logs}`"))
     })
+}
+
+/// Prints the last lines with `quotes_log`, and how to get a Python module that a run without an environment has missed.
+pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
+    let Some(lines) = last_lines(client, run, None) else { return };
+    if quotes_log {
+        note(&lines);
+    }
+    let is_on_host = run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS));
+    if is_on_host && lines.contains("ModuleNotFoundError") {
+        match ["requirements.txt", "pyproject.toml"].into_iter().find(|file| Path::new(file).is_file()) {
+            Some(file) => note(format_args!("{file} was not installed; submit with `--environment {file}`")),
+            None => note("to install packages, list them in a file and submit with `--environment requirements.txt`"),
+        }
+    }
 }
 
 fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Option<String>, CliError> {

@@ -11,7 +11,7 @@ use tidegate_os::{closed_folders::remove_folder, env_vars};
 use tidegate_spec::OutsideAccess;
 use tokio::process::Command;
 
-use super::{
+use super::{described::NAMELESS, 
     BuildError,
     in_image::BuildImage,
     indexes::{MachineIndexes, value},
@@ -131,7 +131,8 @@ impl Maker<'_> {
     /// The first line of the run's log.
     pub(super) fn announce(&self, program: &Path) {
         let program = program.file_name().unwrap_or_default().display();
-        self.programs.log.line(&format!("{program} is building the environment `{}`", self.name));
+        let name = if self.name == NAMELESS { String::new() } else { format!(" `{}`", self.name) };
+        self.programs.log.line(&format!("{program} is building the environment{name}"));
     }
 
     /// Runs a step, whose output goes to the log.

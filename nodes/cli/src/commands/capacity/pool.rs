@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_spec::{Converted, Document, PoolSpec, read_file, unsupported_pool};
 
 #[derive(Debug, Subcommand)]
@@ -197,8 +198,16 @@ impl PoolDrainArgs {
 impl PoolDeleteArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let (deleted, result) = try_deleting(&self.names, Some(client), |name| {
+            let machine = client.pool(name).ok().filter(|pool| pool.size == THIS_MACHINE);
             client.delete_pool(name, self.force)?;
             note(format_args!("pool {name} will be deleted when its nodes are released"));
+            if let Some(pool) = machine {
+                note(format_args!(
+                    "it is the server's own machine; to get it back, save this line as pool.yml and run `tidegate pool apply pool.yml`:\n\
+                     {{type: amlcompute, name: {}, size: {THIS_MACHINE}, max_instances: 1}}",
+                    pool.name
+                ));
+            }
             Ok(name)
         });
         let answer = match (&self.names[..], &result) {

@@ -8,7 +8,7 @@ use crate::output::note;
 use std::path::Path;
 use tidegate_api::{PreparationView, StatusView};
 use tidegate_client::Client;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::state::pools::{SERVERLESS, THIS_MACHINE};
 use tidegate_server::default_pool::NAME as DEFAULT_POOL;
 use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignored};
 
@@ -16,12 +16,28 @@ use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignore
 pub(super) fn warn(client: &Client, job: &CommandJob) {
     if let Some(status) = status_for(client, job) {
         warnings(&status, &environment::defined(client, &job.environment)).into_iter().for_each(note);
+        if job.serverless().is_some() && status.preparation.as_ref().is_some_and(|made| made.local.is_some()) {
+            note("no cloud is set up for this job, so the server's machine imitates the VM with its own hardware; nothing is billed");
+        }
         let is_here = job
             .pool()
             .map_or(job.serverless().is_none(), |pool| [DEFAULT_POOL, THIS_MACHINE].contains(&pool));
         if let Some(text) = overbooked(&status).filter(|_| is_here) {
             note(format_args!("warning: the machine is overbooked: {text}"));
         }
+    }
+}
+
+/// Says so if a gang was moved from the machine's one node to imitated ones.
+pub(super) fn note_imitated_nodes(client: &Client, name: &str, job: &CommandJob) {
+    let nodes = job.instance_count();
+    if nodes > 1
+        && job.serverless().is_none()
+        && job.pool().is_none_or(|pool| pool == DEFAULT_POOL)
+        && let Ok(run) = client.clone().without_retries().run(name, None)
+        && run.summary.pool.starts_with(SERVERLESS)
+    {
+        note(format_args!("the server's machine imitates the {nodes} nodes, in pool {}", run.summary.pool));
     }
 }
 

@@ -8,9 +8,15 @@ use crate::{trees, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
-use tidegate_scheduler::Core;
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork, Suggestion, in_workspace};
+use tidegate_scheduler::{Core, State};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::state::runs::Run;
+
+const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
+    runs that name smaller amounts fit more";
 
 /// Explains why a run waits, when it should start, and what would start it sooner.
 ///
@@ -43,12 +49,28 @@ pub(crate) async fn explain(
         Ok(found) => found,
         Err(unknown) => return Err(unknown.problem(&app).await),
     };
-    let TreeExplanation { holder, notes } = trees::explain::explain(&app, fork.state(), id).await?;
+    let TreeExplanation { holder, mut notes } = trees::explain::explain(&app, fork.state(), id).await?;
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
-    let advice = blocking(move || Ok::<Advice, ApiError>(forecast::explain(fork, id))).await?;
+    let has_share = waits_for_plain_share(fork.state(), id);
+    let mut advice = blocking(move || Ok::<Advice, ApiError>(forecast::explain(fork, id))).await?;
+    if has_share {
+        notes.push(PLAIN_SHARE.to_owned());
+        advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
+    }
     let advice = view(&advice, &scope.name());
     Ok(HttpResponse::Ok().json(Explanation { name, state, summary, held_up_by, notes, advice }))
+}
+
+fn waits_for_plain_share(state: &State, run: RunId) -> bool {
+    let Some(run) = state.run(run).filter(|run| run.elements.counts().waiting > 0) else { return false };
+    state.pool(run.pool).is_some_and(|pool| pool.is_this_machine() && run.need == Need::Part(plain_share(pool.capacity())))
+}
+
+/// What four shares leave over is too little for any program, and a serverless pool may be the same machine again.
+fn only_overbooks(change: &Change) -> bool {
+    let Change::Instead(instead) = change else { return false };
+    instead.need.is_some() || instead.pool.as_ref().is_some_and(|pool| pool.starts_with(SERVERLESS))
 }
 
 /// A fork that knows how long nodes take which have not booted in their pool yet.
