@@ -6,10 +6,10 @@ use crate::follow::trials;
 use crate::output::note;
 use crate::table::cut;
 use std::path::Path;
-use tidegate_worker::HOST_PROGRAMS;
 use tidegate_api::{RunDetails, RunState, TrialState};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 use tidegate_spec::{ArrayIndices, PipelineDocument};
+use tidegate_worker::HOST_PROGRAMS;
 
 const LINES: usize = 10;
 const LINE_WIDTH: usize = 500;
@@ -35,11 +35,14 @@ pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
     if quotes_log {
         note(&lines);
     }
-    let is_on_host = run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS));
+    let is_on_host =
+        run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS));
     if is_on_host && lines.contains("ModuleNotFoundError") {
         match ["requirements.txt", "pyproject.toml"].into_iter().find(|file| Path::new(file).is_file()) {
             Some(file) => note(format_args!("{file} was not installed; submit with `--environment {file}`")),
-            None => note("to install packages, list them in a file and submit with `--environment requirements.txt`"),
+            None => note(
+                "to install packages, list them in a file and submit with `--environment requirements.txt`",
+            ),
         }
     }
 }

@@ -4,6 +4,7 @@ use super::{ClusterSettings, keys};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{ConfigDifference, ConfigItem, ConfigSource, ConfigView, Timestamp};
+use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::command::ConfigFile;
 use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
 use tidegate_scheduler::{Limits, State};
@@ -31,9 +32,29 @@ pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
     let (longest, lost_after) = (shared.longest_lease(), shared.limits(&Limits::default()).lost_after);
     ConfigView {
         items: all.into_iter().map(item).collect(),
-        differences: differences(state),
+        differences: differences(state).into_iter().chain(remaining_local_pools(settings, state)).collect(),
         longer_lease_s: (longest > lost_after).then_some(longest.0 / 1000),
     }
+}
+
+/// Pools that were created before local nodes were forbidden go on working, which the owner may not expect.
+fn remaining_local_pools(settings: &ClusterSettings, state: &State) -> Option<ConfigDifference> {
+    let pools: Vec<String> = state
+        .pools()
+        .filter(|(id, pool)| {
+            !pool.deleting && matches!(ProviderSettings::of(state, *id), Ok(ProviderSettings::Local(_)))
+        })
+        .map(|(_, pool)| format!("{} (workspace {})", pool.settings.name, pool.settings.workspace))
+        .collect();
+    (!settings.allows_local_nodes() && !pools.is_empty()).then(|| ConfigDifference {
+        key: keys::LOCAL_NODES.to_owned(),
+        controllers: Vec::new(),
+        text: format!(
+            "workers.local is off, but these pools still execute runs on a controller: {}",
+            pools.join(", ")
+        ),
+        remedy: "delete each with `tidegate pool delete NAME --workspace WORKSPACE`".to_owned(),
+    })
 }
 
 fn without_passwords(mut value: Value) -> Value {

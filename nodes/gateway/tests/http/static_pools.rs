@@ -135,6 +135,7 @@ fn a_controller_gets_local_nodes_only_if_the_owner_allows_them() {
     assert_eq!(server.put("/pools/here", &pool).status, 200);
     assert_eq!(server.post("/runs:dry-run", &json!({"job": serverless})).status, 200);
     allow(false);
+    assert!(server.get("/config").text.contains("on a controller: here (workspace default)"));
     assert_eq!(
         server.put("/pools/here", &json!({"max_instances": 1})).status,
         200,

@@ -11,8 +11,9 @@ use tidegate_os::{closed_folders::remove_folder, env_vars};
 use tidegate_spec::OutsideAccess;
 use tokio::process::Command;
 
-use super::{described::NAMELESS, 
+use super::{
     BuildError,
+    described::NAMELESS,
     in_image::BuildImage,
     indexes::{MachineIndexes, value},
     once::{keep, on_thread},

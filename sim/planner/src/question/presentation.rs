@@ -288,7 +288,8 @@ fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec
         }
     }
     choices.compact_sort_by_key(|choice| {
-        let nodes: u32 = choice.scenario.pools.iter().map(|pool| choice.scenario.limited_by_quota(pool).max_nodes).sum();
+        let nodes: u32 =
+            choice.scenario.pools.iter().map(|pool| choice.scenario.limited_by_quota(pool).max_nodes).sum();
         (Reverse(headline::wait(choice).1.p50.round() as u64), nodes)
     });
     choices.into_iter().map(|choice| point(choice, choice.nodes == best.nodes)).collect()

@@ -8,12 +8,12 @@ use crate::{trees, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
-use tidegate_scheduler::{Core, State};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::{Core, State};
 
 const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
     runs that name smaller amounts fit more";
@@ -64,7 +64,9 @@ pub(crate) async fn explain(
 
 fn waits_for_plain_share(state: &State, run: RunId) -> bool {
     let Some(run) = state.run(run).filter(|run| run.elements.counts().waiting > 0) else { return false };
-    state.pool(run.pool).is_some_and(|pool| pool.is_this_machine() && run.need == Need::Part(plain_share(pool.capacity())))
+    state
+        .pool(run.pool)
+        .is_some_and(|pool| pool.is_this_machine() && run.need == Need::Part(plain_share(pool.capacity())))
 }
 
 /// What four shares leave over is too little for any program, and a serverless pool may be the same machine again.
