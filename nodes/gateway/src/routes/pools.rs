@@ -139,6 +139,7 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
                 provider_settings(app, spec.provider()).map_err(|error| with_accounts(app, error))?;
             let size = catalogue_size(app, spec).map_err(|error| with_accounts(app, error))?;
             let settings = settings(spec, workspace, size, provider);
+            let user = caller.user().to_owned();
             let compared = move |core: &Core| -> Result<PoolSettings, ApiError> {
                 machine_pools::refuse_for_machines(core.state(), &settings)?;
                 if core.state().rentals().account(&settings.region).is_some() {
@@ -146,7 +147,9 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
                         format!("{0} is a provider; write `provider: {0}` below `tidegate`", settings.region);
                     return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("location"));
                 }
-                Ok(as_it_was_made(core.state(), settings))
+                let settings = as_it_was_made(core.state(), settings);
+                quotas::check_location(core.state(), &user, &settings)?;
+                Ok(settings)
             };
             let settings = app.read(compared).await??;
             agent_rights::check_local_nodes(app, &settings).await?;

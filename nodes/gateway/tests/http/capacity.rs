@@ -109,7 +109,7 @@ fn a_limit_of_a_workspace_names_the_tier_that_stays_unlimited() {
         assert_eq!(set.status, 200, "{set:?}");
         set.json()["warnings"][0].as_str().map(str::to_owned)
     };
-    assert!(warning("dedicated", Some(0)).unwrap().contains("`--tier low_priority`"));
+    assert!(warning("dedicated", Some(0)).unwrap().contains("`--tier spot`"));
     assert_eq!(warning("low_priority", Some(0)), None);
     assert_eq!(warning("dedicated", None), None);
     assert!(warning("low_priority", Some(4)).unwrap().contains("`--tier dedicated`"));

@@ -125,3 +125,34 @@ fn a_workspace_of_batch_ai_deletes_only_the_pools_that_it_has_made() {
     assert!(server.delete(workspace).status < 300);
     assert_eq!(["/pools/cpu", "/pools/gpu"].map(|pool| server.get(pool).status), [404, 200]);
 }
+
+#[test]
+fn a_limited_workspace_cannot_invent_a_region() {
+    let server = TestGateway::start();
+    let vic = UserClient::new(&server, "vic", "owner", "default");
+    let apply = |region: &str| {
+        let pool = json!({"type": "amlcompute", "max_instances": 0, "location": region});
+        vic.send(&format!("PUT /pools/in-{region}"), &pool).0
+    };
+    assert_eq!(apply("westus"), 200);
+    assert_eq!(server.put("/quotas", &json!({"workspace": "default", "limit": 0})).status, 200);
+    assert_eq!(["local", "westus", "eastus"].map(apply), [200, 200, 403]);
+    assert_eq!(
+        server.put("/quotas", &json!({"workspace": "default", "region": "eastus", "limit": 8})).status,
+        200
+    );
+    assert_eq!(apply("eastus"), 200);
+}
+
+#[test]
+fn the_only_owner_of_a_workspace_is_led_to_make_another_before_leaving() {
+    let server = TestGateway::start();
+    let vic = UserClient::new(&server, "vic", "owner", "vision");
+    let leave = || vic.send("PUT /users/vic/role", &json!({"role": null, "workspace": "vision"})).0;
+    assert_eq!(leave(), 409);
+    let next = json!({"name": "ann", "role": "owner"});
+    let (status, refused) = vic.send("POST /users", &next);
+    assert!(status == 403 && refused.to_string().contains("`--for-workspace vision`"), "{refused}");
+    assert_eq!(vic.send("POST /users?workspace=vision", &next).0, 201);
+    assert_eq!(leave(), 200);
+}

@@ -110,6 +110,9 @@ pub(crate) async fn create(
     if workspaces.is_empty() {
         workspaces.extend(scope.into_inner().workspace);
     }
+    if workspaces.is_empty() {
+        require_cluster_owner(&app, &caller)?;
+    }
     let role = AccessRole::from(role);
     let roles = Roles {
         cluster: workspaces.is_empty().then_some(role),
@@ -138,6 +141,13 @@ pub(crate) async fn set_role(
 ) -> ApiResult {
     let (name, RolePut { role, workspace }) = (name.into_inner(), wanted.into_inner().0);
     let workspace = workspace.or(scope.into_inner().workspace);
+    match &workspace {
+        None => require_cluster_owner(&app, &caller)?,
+        Some(workspace) if name == caller.user() && role.map(AccessRole::from) < Some(AccessRole::Owner) => {
+            check_not_last_owner(&app.controller.users(), &name, workspace)?;
+        }
+        Some(_) => {}
+    }
     change(
         &app,
         &caller,
@@ -145,6 +155,34 @@ pub(crate) async fn set_role(
     )
     .await?;
     answer(&app, caller, &name).await
+}
+
+/// An owner of a workspace who names none has most likely forgotten to, and needs no advice on a role for the cluster.
+fn require_cluster_owner(app: &App, caller: &Caller) -> ApiResult<()> {
+    let users = app.controller.users();
+    let Err(refusal) = users.check_owns(caller.user(), None) else { return Ok(()) };
+    let mut roles = users.get(caller.user()).into_iter().flat_map(|user| &user.roles.workspaces);
+    let (own, _) = roles.find(|(_, role)| **role == AccessRole::Owner).ok_or(refusal)?;
+    let detail = format!(
+        "user {} needs the role `owner` for the whole cluster to change a role there; for your own workspace, add \
+         `--for-workspace {own}`",
+        caller.user()
+    );
+    Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
+}
+
+/// Keeps the only owner of a workspace from giving up that role, which only an owner of the cluster could give back.
+fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult<()> {
+    let owners =
+        users.iter().filter(|(_, user)| user.roles.workspaces.get(workspace) == Some(&AccessRole::Owner));
+    if users.check_owns(name, None).is_ok() || owners.map(|(owner, _)| owner).ne([name]) {
+        return Ok(());
+    }
+    let detail = format!(
+        "you are the only owner of workspace {workspace}; make another one first, with `tidegate user grant NAME owner \
+         --for-workspace {workspace}`"
+    );
+    Err(ApiError::new(409, "last-owner", "The workspace needs an owner", detail))
 }
 
 /// Limits how many requests a user sends.

@@ -11,7 +11,8 @@ use tidegate_api::{
 };
 use tidegate_cloud::CloudAccount;
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::{ClientCommand, QuotaKey};
+use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
@@ -117,21 +118,47 @@ pub(crate) async fn put(
     Ok(HttpResponse::Ok().json(answer.await?))
 }
 
+fn is_limited(state: &State, key: &QuotaKey) -> bool {
+    let allowance = state.quota().allowance(key);
+    allowance.is_some_and(|allowance| allowance.most().is_some() || allowance.budget.is_some())
+}
+
+/// Keeps the operators of a limited workspace from leaving its limits behind. The `location` of a local pool is any text, so no
+/// quota could be set ahead for each.
+pub(super) fn check_location(state: &State, user: &str, wanted: &PoolSettings) -> ApiResult<()> {
+    let PoolSettings { workspace, region, .. } = wanted;
+    let is_operator = |scope| state.users().role(user, scope) >= Some(AccessRole::Operator);
+    // The core refuses a user who may not make the pool at all.
+    if is_operator(None) || !is_operator(Some(workspace.as_str())) {
+        return Ok(());
+    }
+    let own =
+        state.quota().keys().filter(|key| key.workspace.as_ref() == Some(workspace) && key.team.is_none());
+    let limited: Vec<String> = own.filter(|key| is_limited(state, key)).map(|key| key.region).collect();
+    let is_in_use = state
+        .pools()
+        .any(|(_, pool)| pool.settings.workspace == *workspace && pool.settings.region == *region);
+    if limited.is_empty() || limited.contains(region) || is_in_use || *region == read_region(None) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the quota of workspace {workspace} would not count a pool in region {region:.100}; leave `location` out, or ask an \
+         `operator` of the whole cluster to set a limit there or to apply the pool"
+    );
+    Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at("location"))
+}
+
 /// Warns if a workspace or team can escape its limit or budget by using the other tier.
 fn unlimited_tier(state: &State, key: &QuotaKey) -> Option<String> {
-    let is_limited = |key: &QuotaKey| {
-        let allowance = state.quota().allowance(key);
-        allowance.is_some_and(|allowance| allowance.most().is_some() || allowance.budget.is_some())
-    };
-    let workspace = key.workspace.as_ref().filter(|_| is_limited(key))?;
+    let workspace = key.workspace.as_ref().filter(|_| is_limited(state, key))?;
     let tier = if key.tier == Tier::Dedicated { Tier::LowPriority } else { Tier::Dedicated };
     let other = QuotaKey { tier, ..key.clone() };
-    if is_limited(&other) || is_limited(&QuotaKey { family: None, ..other }) {
+    if is_limited(state, &other) || is_limited(state, &QuotaKey { family: None, ..other }) {
         return None;
     }
     let who =
         key.team.as_ref().map_or_else(|| format!("workspace {workspace}"), |team| format!("team {team}"));
-    let runs = if tier == Tier::Dedicated { "without" } else { "with" };
+    let (tier, runs) = if tier == Tier::Dedicated { ("dedicated", "without") } else { ("spot", "with") };
     Some(format!(
         "{who} has no limit of its own in the tier {tier}, which runs {runs} `--spot` use; to limit that too, set the quota \
          again with `--tier {tier}`"
