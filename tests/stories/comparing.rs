@@ -113,7 +113,7 @@ headers = {"Authorization": "Bearer " + given["MLFLOW_TRACKING_TOKEN"], "Content
 web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(), headers))' "$@"; }
         post 'upload-artifact?run_id=train&path=d/plot' drawn &&
         post runs/create '{}' && post runs/create '{"run_name": "fold"}' &&
-        $M loss=0.123456$TIDEGATE_ATTEMPT --tag mlflow.runName=first --tag data=v2 && test $TIDEGATE_ATTEMPT = 2"#;
+        $M loss=0.123456$TIDEGATE_ATTEMPT --step 1 --tag mlflow.runName=first --tag data=v2 && test $TIDEGATE_ATTEMPT = 2"#;
     submit(&cluster, json!({"name": "train", "command": command, "tidegate": {"retries": 1}}))?;
     let id = notebook(&cluster, "mine", [json!({"metrics": [point("loss", 0, 0.1234564)]})])?;
     cluster.caller()?.send(&format!("POST /api/2.0/mlflow/upload-artifact?run_id={id}&path=a"), b"noted")?;

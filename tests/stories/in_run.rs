@@ -147,7 +147,7 @@ fn a_run_that_ends_without_a_controller_delivers_before_it_is_over() -> Result<(
 }
 
 #[test]
-fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
+fn a_token_is_for_logging_while_its_attempt_runs() -> Result<()> {
     let cluster = TestCluster::up()?;
     let small = || json!({"resources": {"cpus": 1}});
     let other = GatedRun::start(&cluster, "other", small())?;
@@ -160,8 +160,9 @@ fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
     assert_eq!(other.log(&other.id, "loss", 2.0, 1)?, 401);
 
     let run = GatedRun::start(&cluster, "own", small())?;
-    assert_eq!(run.log(&other.id, "loss", 3.0, 2)?, 403);
-    assert_eq!(values(&cluster.caller()?, "other")?, json!({"loss": [1.0]}));
+    assert_eq!(run.log(&other.id, "loss", 3.0, 2)?, 200);
+    assert_eq!(run.post("delete", json!({"run_id": other.id}))?.0, 403);
+    assert_eq!(values(&cluster.caller()?, "other")?, json!({"loss": [1.0, 3.0]}));
     let get = format!("GET {RUNS}/get?run_id={}", other.id);
     assert_eq!(run.port.send(&get, b"")?.status, 200);
     assert_eq!(run.port.send(&format!("{get}&workspace=lab"), b"")?.status, 400);

@@ -143,7 +143,7 @@ pub(super) fn add_results(client: &Client, view: &mut AssetView) -> Result<(), C
     let Some(id) = lineage["run_id"].as_str() else { return Ok(()) };
     let Some(run) = tracked(client, id)? else { return Ok(()) };
     if !run.metrics.is_empty() {
-        lineage["metrics"] =
+        lineage["last_metrics"] =
             run.metrics.into_iter().map(|(key, summary)| (key, json!(summary.last))).collect();
     }
     if !run.params.is_empty() {
