@@ -138,6 +138,7 @@ pub enum ResumeFrom {
 }
 
 impl ResumeFrom {
+    /// Whether this is the default, which is all that earlier releases know.
     pub fn is_latest(&self) -> bool {
         *self == ResumeFrom::Latest
     }

@@ -4,6 +4,7 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::table::{count, size};
 use std::collections::HashMap;
+use tidegate_api::RunDetails;
 use tidegate_client::Client;
 use tidegate_spec::{ArrayElements, CommandJob};
 
@@ -23,15 +24,39 @@ pub(crate) fn note_after_end(client: &Client, name: &str) {
     ));
 }
 
-/// The value of `tidegate.checkpoints` with which a new run begins where this one has stopped. `job` and `count` are those
-/// of the new run.
-pub(crate) fn addresses(
+/// Lets a new run begin where the run with this name has stopped, and use the same datastore unless its job names one.
+pub(crate) fn begin_from(
     client: &Client,
     name: &str,
+    job: &mut CommandJob,
+    count: Option<u32>,
+) -> Result<(), CliError> {
+    let run = client.run(name, None)?;
+    if run.summary.steps.is_some() {
+        return Err(none(&run));
+    }
+    job.tidegate.checkpoints = addresses(client, &run, job, count)?;
+    if job.tidegate.checkpoint_store.is_none() {
+        job.tidegate.checkpoint_store = store_of(&run).map(str::to_owned);
+    }
+    Ok(())
+}
+
+/// The address of the datastore that has a run's checkpoints.
+pub(crate) fn store_of(run: &RunDetails) -> Option<&str> {
+    run.job["tidegate"]["data"]["checkpoints"]["address"].as_str()
+}
+
+/// The value of `tidegate.checkpoints` with which a new run begins where this one has stopped. `job` and `count` are those
+/// of the new run.
+fn addresses(
+    client: &Client,
+    run: &RunDetails,
     job: &CommandJob,
     count: Option<u32>,
 ) -> Result<Vec<String>, CliError> {
-    let elements = client.run_status(name)?.count;
+    let name = &run.summary.name;
+    let elements = run.summary.count;
     if elements > MAX_ELEMENTS {
         return Err(CliError::Usage(format!(
             "run {name} has {elements} elements, and a new run can take the checkpoints of {MAX_ELEMENTS}; continue it with \
@@ -44,8 +69,10 @@ pub(crate) fn addresses(
         let kept = client.outputs(name, Some(element))?.checkpoint;
         addresses.push(kept.map(|kept| format!("tree:{}", kept.tree)).unwrap_or_default());
     }
-    let (before, now) =
-        (CommandJob::from_json(&client.run(name, None)?.job)?.tidegate.array, &job.tidegate.array);
+    if addresses.iter().all(String::is_empty) {
+        return Err(none(run));
+    }
+    let (before, now) = (CommandJob::from_json(&run.job)?.tidegate.array, &job.tidegate.array);
     if elements > 1 && (before.is_some() || now.is_some()) {
         let value = |array: &Option<ArrayElements>, element: u32| {
             array
@@ -60,7 +87,11 @@ pub(crate) fn addresses(
             new.map(|element| by_value.get(&value(now, element)).cloned().unwrap_or_default()).collect();
     }
     match addresses.iter().filter(|address| !address.is_empty()).count() {
-        0 => return Err(none(name)),
+        0 => {
+            return Err(CliError::Usage(format!(
+                "run {name} has no checkpoint for these elements; they are matched by index or value, so choose some of its own with `--array`"
+            )));
+        }
         some if some < addresses.len() => {
             note(format_args!("{some} of {} elements get a checkpoint of run {name}", addresses.len()))
         }
@@ -69,8 +100,11 @@ pub(crate) fn addresses(
     Ok(addresses)
 }
 
-pub(crate) fn none(name: &str) -> CliError {
-    CliError::Usage(format!(
-        "run {name} has no checkpoint for these elements: its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired"
-    ))
+pub(crate) fn none(run: &RunDetails) -> CliError {
+    let why = if run.summary.steps.is_some() {
+        "each of its steps or trials has its own, so name one of those runs"
+    } else {
+        "its command saved none in $TIDEGATE_CHECKPOINT_DIR, or it has expired"
+    };
+    CliError::Usage(format!("run {} has no checkpoint: {why}", run.summary.name))
 }

@@ -14,7 +14,7 @@ use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipCh
 use tidegate_scheduler::controllers::DesiredRole;
 use tidegate_scheduler::event::{Ending, Event, NodeChange, What};
 use tidegate_scheduler::ids::{ContentId, RequestKey};
-use tidegate_scheduler::job::RunSetting;
+use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use tidegate_scheduler::machine::Admits;
 use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::policy::{Backfill, Preemption, Scarcity, Topology};
@@ -45,7 +45,7 @@ fn stored_types() -> Registry {
     trace!(Backfill, Preemption, Topology, Scarcity, Source, Period, Band);
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange);
-    trace!(NodeChange, Outcome, Refusal, RunSetting, Admits, RentalCommand);
+    trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);

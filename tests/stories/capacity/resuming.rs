@@ -179,7 +179,7 @@ fn names_below(directory: &Path) -> Result<Vec<String>> {
 fn the_controllers_keep_the_last_two_checkpoints() -> Result<()> {
     let cluster = cluster_with(REPLACING, json!({"tidegate": {"retries": 3}}))?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Failed");
-    let blobs = || names_below(&cluster.data().join("store/blobs"));
+    let blobs = || names_below(&cluster.data().join("store/blobs/blobs"));
     wait::until_value("the older ones to be freed", blobs, |blobs| blobs.len() == 3)?;
     wait_for_stored(&cluster, "state", "4")
 }
@@ -204,9 +204,10 @@ fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
         &cluster,
         "submit train.yml --name more --from-checkpoint train --set tidegate.retries=0 --wait",
     )?;
-    assert!(names_below(&cluster.data().join("store/blobs"))?.is_empty());
+    assert_eq!(names_below(&files)?.len(), 5, "the new run has its own copy of the unchanged file");
+    assert!(names_below(&cluster.data().join("store/blobs/blobs"))?.is_empty());
     printed(&cluster, "model register tuned state --run more --output-name checkpoint")?;
-    assert_eq!(names_below(&cluster.data().join("store/blobs"))?.len(), 1);
+    assert_eq!(names_below(&cluster.data().join("store/blobs/blobs"))?.len(), 1);
 
     let (there, away) = (files.display(), folder.path().join("away"));
     let command =

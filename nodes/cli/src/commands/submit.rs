@@ -208,7 +208,7 @@ impl SubmitArgs {
         };
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
-            job.tidegate.checkpoints = crate::checkpoint::addresses(&client, run, &job, count)?;
+            crate::checkpoint::begin_from(&client, run, &mut job, count)?;
         }
         if let Some(JobSource::File(file)) = source {
             super::batch_ai::store_needs(file, &[], &client, self.dry_run)?;

@@ -8,7 +8,7 @@ use tidegate_scheduler::event::{Event, What};
 use tidegate_store::{Digest, HistoryError, RunHistory};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-/// How often files are looked at again that somebody wanted.
+/// How often files are looked at again that a client wanted.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// A round reads what all runs refer to. The pause after it is so many times as long, so a large history is read less often.
 const PAUSE_FACTOR: u32 = 10;

@@ -20,7 +20,7 @@ pub struct BackupSource {
     pub blobs: Vec<BlobInfo>,
     /// The blobs that are referred to, and that no controller has.
     pub lost: Vec<Digest>,
-    /// From [`BlobStore::keep_for_backup`].
+    /// Keeps replaced checkpoints until they are sent; see [`BlobStore::keep_for_backup`].
     pub kept: std::sync::Arc<()>,
 }
 

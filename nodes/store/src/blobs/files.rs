@@ -27,7 +27,7 @@ pub(super) struct BlobFiles {
     released: Condvar,
     /// The first bytes of digests whose subfolder is known to be durable.
     subfolders: Mutex<HashSet<u8>>,
-    /// When somebody last learned that a blob is stored already, and so did not send it.
+    /// When a client last learned that a blob is stored already, and so did not send it.
     wanted: Mutex<HashMap<Digest, Instant>>,
     /// A clone exists for each backup that is being sent.
     pub(super) backups: Arc<()>,

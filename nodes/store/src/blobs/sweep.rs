@@ -133,7 +133,7 @@ impl BlobStore {
         Ok(removed)
     }
 
-    /// Whether somebody may be about to refer to a large blob, or a backup may be about to send it.
+    /// Whether a client may be about to refer to a large blob, or a backup may be about to send it.
     pub(crate) fn is_wanted(&self, digest: &Digest) -> bool {
         self.inner.files.is_wanted(digest)
     }

@@ -10,6 +10,9 @@ use crate::{Digest, FileTimes, FolderTree, TreeEntry, TreeError, TreeKind, tree}
 /// In place of a rank: the writer of what a job brings from another run.
 pub const OTHER_RUN: u32 = u32::MAX;
 
+/// The path, the modification time and the content of an entry.
+type EntryVersion<'a> = (&'a str, i64, Option<(Digest, u64)>);
+
 /// A file, link or directory of a save.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedEntry {
@@ -81,7 +84,7 @@ impl CheckpointSave {
     }
 
     /// Tells one version of the program's state from another.
-    pub(super) fn state(&self) -> BTreeSet<(&str, i64, Option<(Digest, u64)>)> {
+    pub(super) fn state(&self) -> BTreeSet<EntryVersion<'_>> {
         let state = self.entries.iter().filter(|entry| entry.is_state());
         state.map(|entry| (entry.path.as_str(), entry.modified, entry.content())).collect()
     }

@@ -89,7 +89,7 @@ impl RunHistory {
         Ok(files)
     }
 
-    /// Removes those of the `candidates` that nothing refers to, without the delay of a sweep, and returns them. Those that somebody
+    /// Removes those of the `candidates` that nothing refers to, without the delay of a sweep, and returns them. Those that a client
     /// may be about to refer to stay in `candidates`.
     ///
     /// # Errors

@@ -81,6 +81,11 @@ impl CheckpointDatastore {
         format!("{}/{name}", self.directory)
     }
 
+    /// Whether a path below the root belongs to another run, which may delete it.
+    pub(super) fn is_foreign(&self, object: &str) -> bool {
+        object.split('/').next() != self.directory.split('/').next()
+    }
+
     /// Asks for the secrets each time, also if there are none: the leader refuses an attempt that it has given up.
     async fn access(&self, preparer: &Preparer, fence: Fence) -> Result<RemoteAccess, CheckpointError> {
         let names = self.root.store.secrets();

@@ -151,13 +151,7 @@ impl CheckpointPaths {
 
     fn move_out(&self, name: &str, folder: &AttemptFolder, account: Option<&UnixAccount>) -> io::Result<()> {
         let (holder, moved, shown) = (self.holder(name), self.home.join(name), self.shown.join(name));
-        if fs::hard_link(folder.assignment(), &holder).is_err() {
-            fs::create_dir_all(&self.home)?;
-            // Only a spare folder has this file already.
-            File::options().append(true).create(true).mode(0o600).open(folder.assignment())?;
-            ignore_absent(remove_if_abandoned(&self.home, &self.shown, name))?;
-            fs::hard_link(folder.assignment(), &holder)?;
-        }
+        self.hold(name, folder)?;
         let move_there = || {
             if let Some(account) = account {
                 give(&folder.checkpoint(), &account.as_file_user())?;
@@ -201,6 +195,19 @@ impl CheckpointPaths {
         let rename = || ignore_absent(fs::rename(self.home.join(&name), folder.checkpoint()));
         rename().or_else(|_| remove_any(&folder.checkpoint()).and_then(|()| rename()))?;
         fs::remove_file(self.holder(&name))
+    }
+
+    /// Takes a name for an attempt, unless another one has it.
+    fn hold(&self, name: &str, folder: &AttemptFolder) -> io::Result<()> {
+        let link = || fs::hard_link(folder.assignment(), self.holder(name));
+        if link().is_ok() {
+            return Ok(());
+        }
+        fs::create_dir_all(&self.home)?;
+        // Only a spare folder has this file already.
+        File::options().append(true).create(true).mode(0o600).open(folder.assignment())?;
+        ignore_absent(remove_if_abandoned(&self.home, &self.shown, name))?;
+        link()
     }
 
     /// Tries the launcher once. Containers, and settings against user namespaces, forbid mounts.

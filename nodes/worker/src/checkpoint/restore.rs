@@ -93,6 +93,7 @@ impl FetchedCheckpoint {
         self.notes.extend(found.notes.iter().map(|note| format!("in the last checkpoint, {note}")));
         if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
             found.checkpoints.remove(0);
+            self.notes.push("it resumes from the previous checkpoint, as its retry has asked".to_owned());
         }
         if !found.checkpoints.is_empty() {
             let is_uploaded = |name: &String| {
@@ -166,7 +167,15 @@ impl FetchedCheckpoint {
                 .map_err(in_folder)?;
             times.apply(&tree, &place).map_err(in_folder)?;
         }
-        let stamps = scan(folder, &outputs).map_err(in_folder)?;
+        let mut stamps = scan(folder, &outputs).map_err(in_folder)?;
+        // Without their stamps, the files of another run are stored again, as this run's own.
+        for entry in &save.entries {
+            if let (Some(datastore), Some(object)) = (&self.ledger.datastore, &entry.object)
+                && datastore.is_foreign(object)
+            {
+                stamps.remove(&entry.path);
+            }
+        }
         CheckpointLedger { stamps, ..(*self.ledger).clone() }.write(folder).map_err(in_folder)
     }
 

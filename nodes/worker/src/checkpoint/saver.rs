@@ -12,7 +12,9 @@ use std::{
 use tidegate_scheduler::message::End;
 use tidegate_store::{
     Digest, DigestWriter, TreeKind,
-    checkpoint::{CheckpointSave, INCOMPLETE_MARK, OUTPUTS, SavedEntry, SavedRole, step_directory},
+    checkpoint::{
+        CheckpointSave, INCOMPLETE_MARK, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, step_directory,
+    },
 };
 
 use super::{
@@ -172,11 +174,18 @@ impl CheckpointSaver {
             }
             snapshot.has_changed(path).then_some(FileDoubt::Changing)
         })?;
+        self.keep_rewritten_logs(&mut snapshot, &|snapshot, path| snapshot.has_changed(path));
         let slow = self.unfinished.iter().find(|(_, file)| file.since.elapsed() > TELL_AFTER);
         if let Some(path) = slow.map(|(path, _)| path.clone()) {
-            let what = step_directory(&path).unwrap_or(&path);
+            let what = match step_directory(&path) {
+                Some(step) => format!("`{step}` is not stored"),
+                None if self.ledger.stamps.contains_key(&path) => {
+                    "it is not stored, and delays the other files".to_owned()
+                }
+                None => "it is not stored".to_owned(),
+            };
             let text = format!(
-                "`{what}` in the checkpoint directory is not stored as long as `{path}` is being written"
+                "`{path}` in the checkpoint directory is still being written, so {what}; if it is a log, name it `*.log`"
             );
             self.tell(&path.replace(|letter: char| letter.is_ascii_digit(), ""), text);
         }
@@ -198,7 +207,11 @@ impl CheckpointSaver {
             let text = format!(
                 "`{path}` was still being written when the command ended, so the checkpoint has what was stored before in its place"
             );
-            self.notes.insert("cut".to_owned(), text);
+            self.tell("cut", text);
+        }
+        if !ending.returned {
+            let late = ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
+            self.keep_rewritten_logs(&mut snapshot, &|snapshot, path| snapshot.stamps[path].modified >= late);
         }
         let is_usable = self.withhold(&mut snapshot.stamps);
         let has = |role| with_role(&snapshot.stamps, role).next().is_some();
@@ -208,6 +221,17 @@ impl CheckpointSaver {
             || self.ledger.record.all().next().is_some();
         let is_news = ending.end == End::Succeeded || snapshot.stamps != self.ledger.stamps;
         if is_usable && is_used && is_news { self.make_save(snapshot, Some(&ending.end)) } else { Ok(None) }
+    }
+
+    /// A log that has shrunk is being written anew, and may be a table from which the program resumes. Its stored version stays
+    /// as long as the new one `is_unfinished`.
+    fn keep_rewritten_logs(&self, snapshot: &mut Snapshot, is_unfinished: &dyn Fn(&Snapshot, &str) -> bool) {
+        for (path, stored) in with_role(&self.ledger.stamps, SavedRole::Log) {
+            let has_shrunk = |now: &FileStamp| now.inode == stored.inode && now.size < stored.size;
+            if snapshot.stamps.get(path).is_some_and(has_shrunk) && is_unfinished(snapshot, path) {
+                snapshot.stamps.insert(path.clone(), stored.clone());
+            }
+        }
     }
 
     fn is_new(&self, path: &str, stamp: &FileStamp) -> bool {
@@ -357,6 +381,13 @@ impl CheckpointSaver {
                     (TreeKind::File { digest, size, executable: *executable }, object)
                 }
             };
+            let is_copy = |before: &&SavedEntry| {
+                before.writer == OTHER_RUN && before.kind == kind && before.modified == stamp.modified
+            };
+            if let Some(before) = before.filter(is_copy) {
+                entries.push(SavedEntry { object, ..before.clone() });
+                continue;
+            }
             let (modified, replaced) = (stamp.modified, before.map(|before| before.modified));
             entries.push(SavedEntry { path, kind, modified, replaced, writer, is_inherited: false, object });
         }

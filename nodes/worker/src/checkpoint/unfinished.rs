@@ -16,7 +16,7 @@ use crate::link::open_log;
 const JSON_BYTES: u64 = 16 << 20;
 /// The last record of a ZIP file, with the longest comment.
 const ZIP_END_BYTES: u64 = 22 + 0xffff;
-const TENSOR_EXTENSIONS: [&str; 5] = ["pt", "pth", "ckpt", "safetensors", "npz"];
+const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "safetensors", "npz"];
 
 /// The devices and inodes of the files that the processes of a command are writing from start to end. Logs and databases stay
 /// open for the whole run, but for appending or for reading too.
@@ -69,6 +69,8 @@ pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
             let header: Value = serde_json::from_slice(&read(8, length)?).ok()?;
             Some(header.as_object()?.values().all(|tensor| tensor["data_offsets"][1].as_u64() <= Some(data)))
         }
+        // The old format of `torch.save` has protocol 2, and data after its pickles.
+        "pkl" | "pickle" if matches!(start[..], [0x80, 3..=5, ..]) => Some(read(size - 1, 1)? == b"."),
         // Python writes `NaN`, so a text that is no JSON may still be whole.
         "json" if size <= JSON_BYTES => serde_json::from_slice::<Value>(&read(0, size)?).ok().map(|_| true),
         _ => None,
@@ -84,10 +86,11 @@ mod tests {
         let header = br#"{"w":{"data_offsets":[0,40]}}"#;
         let tensors = [&(header.len() as u64).to_le_bytes()[..], header, &[0; 40]].concat();
         let zip = [&b"PK\x03\x04 tensors PK\x05\x06"[..], &[0; 18]].concat();
+        let pickle = [&b"\x80\x04"[..], &[0; 40], b"."].concat();
         let file = tempfile::NamedTempFile::new().unwrap();
         let judge =
             |name: &str, bytes: &[u8]| fs::write(&file, bytes).map(|()| is_whole(file.path(), name)).unwrap();
-        for (name, bytes) in [("model.safetensors", tensors), ("last.ckpt", zip)] {
+        for (name, bytes) in [("model.safetensors", tensors), ("last.ckpt", zip), ("state.pkl", pickle)] {
             assert_eq!(judge(name, &bytes), Some(true), "{name}");
             for length in [0, 10, bytes.len() - 20] {
                 assert_eq!(judge(name, &bytes[..length]), Some(false), "{name} {length}");

@@ -92,18 +92,7 @@ pub(crate) fn variables(
         folder.temporary()
     });
     all.set(env_vars::TMPDIR, temporary.to_string_lossy());
-    let lasting = paths.iter().find(|(key, _)| key == CHECKPOINT_PATH);
-    for (name, place) in [
-        (
-            env_vars::TIDEGATE_CHECKPOINT_DIR,
-            lasting.map_or_else(|| folder.checkpoint(), |(_, path)| path.into()),
-        ),
-        (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
-        (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
-        (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
-    ] {
-        all.set(name, place.to_string_lossy());
-    }
+    contract_paths(&mut all, folder, paths);
     identity(&mut all, assignment);
     let element = job.spec.tidegate.array.as_ref().and_then(|array| array.get(assignment.slot.element));
     if let Some((index, value)) = element {
@@ -140,6 +129,21 @@ pub(crate) fn variables(
         }
     }
     all
+}
+
+fn contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths: &[(String, String)]) {
+    let lasting = paths.iter().find(|(key, _)| key == CHECKPOINT_PATH);
+    for (name, place) in [
+        (
+            env_vars::TIDEGATE_CHECKPOINT_DIR,
+            lasting.map_or_else(|| folder.checkpoint(), |(_, path)| path.into()),
+        ),
+        (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
+        (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
+        (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
+    ] {
+        all.set(name, place.to_string_lossy());
+    }
 }
 
 fn data_paths(all: &mut CommandVariables, job: &JobPlan, folder: &AttemptFolder, paths: &[(String, String)]) {

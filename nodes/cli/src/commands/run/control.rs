@@ -46,7 +46,12 @@ impl RunNamesArgs {
         // Each `delete` prints `deleted`; programs for earlier releases read `runs`.
         self.change_and_list(&["deleted", "runs"], format, client, |name| {
             let words = kind_and_parts(client, name);
-            match client.delete_run(name) {
+            let run = client.run(name, None).ok();
+            let deleted = client.delete_run(name);
+            if let Some(store) = run.as_ref().and_then(crate::checkpoint::store_of).filter(|_| deleted.is_ok()) {
+                note(format_args!("any checkpoint of run {name} stays in {store}, in a directory whose name begins with the run's"));
+            }
+            match deleted {
                 Ok(()) if words == Some(("sweep", "trials")) => note(format_args!(
                     "sweep {name} is deleted, with its trials. Sweeps that reused a trial keep its results, which may be reused \
                      again; to replace them, submit with `--set is_deterministic=false`"

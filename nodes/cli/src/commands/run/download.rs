@@ -175,7 +175,7 @@ impl RunDownloadArgs {
         }
         let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
         if self.checkpoint && !self.all && checkpoints == 0 {
-            return Err(crate::checkpoint::none(&run.summary.name));
+            return Err(crate::checkpoint::none(run));
         }
         if !self.checkpoint && checkpoints > 0 {
             found.retain(|found| !found.is_checkpoint);

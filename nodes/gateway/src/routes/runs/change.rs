@@ -107,7 +107,7 @@ async fn choose_checkpoint(
     let run = live_view::run(app, workspace.clone(), name.clone()).await?;
     if run.settings.tree.has_steps || run.count > 1 && run.gang.is_none() && element.is_none() {
         return Err(bad_request(format!(
-            "each step, trial or element of run {name} has its own checkpoints; retry one of them"
+            "each step, trial or element of run {name} has its own checkpoints; retry one by its name, or with `--element`"
         )));
     }
     let slot = live_view::element(&run, element)?;

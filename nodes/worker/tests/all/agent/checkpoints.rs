@@ -34,6 +34,37 @@ async fn the_next_attempt_gets_the_checkpoint() {
 }
 
 #[actix_rt::test]
+async fn an_earlier_attempt_on_the_same_machine_cannot_write_into_the_directory() {
+    let mut node = AgentNode::new().await;
+    let command = "until [ -e go ]; do sleep 0.01; done; touch $TIDEGATE_CHECKPOINT_DIR/$TIDEGATE_FENCE; ls $TIDEGATE_CHECKPOINT_DIR/";
+    let body = job(command, "");
+    for fence in [1, 2] {
+        let mut attempt = assignment(1, &body);
+        attempt.fence = Fence(fence);
+        node.run_assignment(attempt, Some(&body)).await;
+        node.controller.phase(fence, Phase::Running).await;
+    }
+    for fence in [1, 2] {
+        std::fs::write(node.attempt(fence).join("wd/go"), "").unwrap();
+        let ended = node.controller.ended(fence).await;
+        assert_eq!(node.controller.stdout(&ended), format!("{fence}\n"));
+    }
+}
+
+#[actix_rt::test]
+async fn a_table_that_is_rewritten_when_its_command_dies_keeps_its_stored_version() {
+    let mut node = AgentNode::new().await;
+    let table = "$TIDEGATE_CHECKPOINT_DIR/done.csv";
+    let die = format!("echo 1 > {table}; echo more > {table}.log; kill -KILL $$");
+    node.run(1, &format!("echo 1,2,3 > {table}; until [ -e go ]; do sleep 0.01; done; {die}")).await;
+    node.controller.saved(1).await;
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    let last = node.controller.saved(1).await;
+    let files = node.controller.files(&Digest::from(last));
+    assert_eq!((files.len(), files[0].1.as_str()), (2, "1,2,3\n"), "{files:?}");
+}
+
+#[actix_rt::test]
 async fn a_file_that_keeps_growing_does_not_prevent_a_checkpoint() {
     let mut node = AgentNode::new().await;
     let save = "echo whole > $TIDEGATE_CHECKPOINT_DIR/.m; mv $TIDEGATE_CHECKPOINT_DIR/.m $TIDEGATE_CHECKPOINT_DIR/model";

@@ -71,10 +71,11 @@ pub(crate) async fn fill(
         }
         let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
         let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let hint = if is_default { checkpoint_hint(app, &run, element.unwrap_or(0)).await? } else { "" };
         let yet = if run.state.is_over() { "" } else { " until it ends" };
         let logged = if is_default { ", and has logged nothing of that name with MLflow" } else { "" };
         return Err(not_found(format!(
-            "run {name} has no files at `{output}/{path}`{logged}; its outputs{yet}: {has}"
+            "run {name} has no files at `{output}/{path}`{logged}; its outputs{yet}: {has}{hint}"
         )));
     };
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
@@ -87,6 +88,11 @@ pub(crate) async fn fill(
 
 fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool)>> {
     whole.part(path).map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))
+}
+
+async fn checkpoint_hint(app: &App, run: &live_view::LiveRun, element: u32) -> ApiResult<&'static str> {
+    let has_none = RunCheckpoints::of(app, run, element).await?.saves.is_empty();
+    Ok(if has_none { "" } else { "; for its checkpoint, add `--output-name checkpoint`" })
 }
 
 async fn checkpoint_part(
