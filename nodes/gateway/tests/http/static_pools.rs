@@ -110,9 +110,13 @@ fn a_run_shows_the_labels_that_it_requires() {
 #[test]
 fn a_controller_gets_local_nodes_only_if_the_owner_allows_them() {
     let folder = tempfile::tempdir().unwrap();
-    let mut config = crate::harness::config(&folder.path().join("data"), "127.0.0.1:0".parse().unwrap());
-    config.file.defaults.clear();
-    let server = TestGateway::of(config);
+    let start = |allowed: Option<bool>| {
+        let mut config = crate::harness::config(&folder.path().join("data"), "127.0.0.1:0".parse().unwrap());
+        config.file.defaults.clear();
+        config.file.shared.extend(allowed.map(|allowed| ("workers.local".to_owned(), json!(allowed))));
+        TestGateway::of(config)
+    };
+    let server = start(None);
     let serverless = json!({"command": "true", "compute": "serverless"});
     for job in [
         serverless.clone(),
@@ -127,14 +131,12 @@ fn a_controller_gets_local_nodes_only_if_the_owner_allows_them() {
     assert_eq!(server.put("/pools/here", &pool).problem(), "no-local-nodes");
     assert_eq!(server.put("/pools/lab", &json!({"tidegate": {"provider": "static"}})).status, 200);
 
-    let allow = |value: bool| {
-        let answer = server.put("/config", &json!({"key": "workers.local", "value": value}));
-        assert_eq!(answer.status, 200, "{answer:?}");
-    };
-    allow(true);
+    drop(server);
+    let server = start(Some(true));
     assert_eq!(server.put("/pools/here", &pool).status, 200);
     assert_eq!(server.post("/runs:dry-run", &json!({"job": serverless})).status, 200);
-    allow(false);
+    drop(server);
+    let server = start(Some(false));
     assert!(server.get("/config").text.contains("on a controller: here (workspace default)"));
     assert_eq!(
         server.put("/pools/here", &json!({"max_instances": 1})).status,
