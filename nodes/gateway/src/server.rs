@@ -192,14 +192,7 @@ impl Gateway {
             let server = async {
                 tokio::select! {
                     ended = server => ended,
-                    () = routes::past::sampler::keep_sampling(&of_trees) => Ok(()),
-                    () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
-                    () = while_leading(&of_trees, crate::trees::publishable::lead) => Ok(()),
-                    () = while_leading(&of_trees, crate::trees::published::lead) => Ok(()),
-                    () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
-                    () = while_leading(&of_trees, serving::lead::lead) => Ok(()),
-                    () = of_trees.serving.follow_state(&of_trees.controller) => Ok(()),
-                    () = serving::collector::keep_storing(&of_trees) => Ok(()),
+                    () = work_in_background(&of_trees) => Ok(()),
                 }
             };
             let ended = match renewal {
@@ -210,6 +203,20 @@ impl Gateway {
             ended
         };
         Ok(Gateway { address, url, handle, server: Box::pin(server) })
+    }
+}
+
+/// Does all that the gateway does without a request, until one of these tasks ends.
+async fn work_in_background(app: &web::Data<App>) {
+    tokio::select! {
+        () = routes::past::sampler::keep_sampling(app) => {}
+        () = while_leading(app, crate::trees::lead) => {}
+        () = while_leading(app, crate::trees::publishable::lead) => {}
+        () = while_leading(app, crate::trees::published::lead) => {}
+        () = while_leading(app, crate::schedules::lead) => {}
+        () = while_leading(app, serving::lead::lead) => {}
+        () = app.serving.follow_state(&app.controller) => {}
+        () = serving::collector::keep_storing(app) => {}
     }
 }
 

@@ -69,15 +69,27 @@ fn many(count: usize, value: &Value) -> Value {
     (0..count).map(|number| (format!("v{number}"), value.clone())).collect()
 }
 
-/// Stores what the requests read, and returns them.
-fn requests(user: &TestCaller) -> Result<Vec<FloodRequest>> {
-    use ClientPace::{Fast, SlowReader, SlowSender};
+fn store_long_parameters(user: &TestCaller) -> Result<()> {
     for _ in 0..60 {
         let run: Value = user.post_to(&format!("{RUNS}/create"), &json!({"experiment_id": "0"}))?.json()?;
         let long =
             json!({"run_id": run["run"]["info"]["run_id"], "key": "text", "value": "a".repeat(100_000)});
         ensure!(user.post_to(&format!("{RUNS}/log-parameter"), &long)?.status == 200, "{run}");
     }
+    Ok(())
+}
+
+fn query_with_aliases() -> String {
+    let aliases = (0..10).map(|alias| format!("a{alias}: value ")).collect::<Vec<_>>().concat();
+    format!(
+        r#"{{ mlflowSearchRuns(input: {{experimentIds: "0"}}) {{ runs {{ data {{ params {{ {aliases} }} }} }} }} }}"#
+    )
+}
+
+/// Stores what the requests read, and returns them.
+fn requests(user: &TestCaller) -> Result<Vec<FloodRequest>> {
+    use ClientPace::{Fast, SlowReader, SlowSender};
+    store_long_parameters(user)?;
     let content = vec![7; 32 * MIB];
     let blob = format!("/api/v1/blobs/{}?workspace=flood", Digest::of(&content));
     ensure!(user.send(&format!("PUT {blob}"), &content)?.status == 201);
@@ -100,10 +112,7 @@ fn requests(user: &TestCaller) -> Result<Vec<FloodRequest>> {
     let pattern = format!("params.text ILIKE '%{}b%'", "a_".repeat(498));
     let variables =
         format!("query($v: String) {{ test(inputString: [{}]) {{ output }} }}", "$v ".repeat(5000));
-    let aliases = (0..10).map(|alias| format!("a{alias}: value ")).collect::<Vec<_>>().concat();
-    let aliases = format!(
-        r#"{{ mlflowSearchRuns(input: {{experimentIds: "0"}}) {{ runs {{ data {{ params {{ {aliases} }} }} }} }} }}"#
-    );
+    let aliases = query_with_aliases();
     let step = json!({"command": "true", "compute": "none"});
     let defaults = json!({"default_step": {"environment_variables": many(230, &json!("x".repeat(20)))}});
     let repeating = json!({"command": "true", "inputs": many(15_000, &json!("${{parent.inputs.x}}"))});

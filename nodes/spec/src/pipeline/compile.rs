@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
 use super::outputs;
 use super::ports::OutputKinds;
-use super::size::PlanSize;
+use super::size::ExpandedSize;
 use super::step::{DEFAULTS, StepOrigin};
 use super::{
     NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, not_yet,
@@ -127,7 +127,7 @@ pub(super) struct PlanCompiler<'a> {
     pub(super) steps: Vec<PlannedStep>,
     pub(super) origins: Vec<StepOrigin>,
     /// The size of all jobs so far.
-    pub(super) size: PlanSize,
+    pub(super) size: ExpandedSize,
     is_cancelled: fn() -> bool,
     warnings: Vec<SpecError>,
 }
@@ -255,7 +255,7 @@ impl PipelineDocument {
             find,
             steps: Vec::new(),
             origins: Vec::new(),
-            size: PlanSize::default(),
+            size: ExpandedSize::default(),
             is_cancelled,
             warnings: Vec::new(),
         };
@@ -431,7 +431,7 @@ impl PlanCompiler<'_> {
             return Err(too_deep(&jobs));
         }
         // Each step gets a copy of the defaults.
-        PlanSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).checked(&jobs)?;
+        ExpandedSize::of_all(pipeline.inherited.defaults.0.values()).times(steps.len()).checked(&jobs)?;
         for position in order::in_order(&steps)? {
             self.check_cancelled(&jobs)?;
             let (name, step) = &steps[position];

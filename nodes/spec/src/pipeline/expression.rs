@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 
-use super::size::{self, PlanSize};
+use super::size::{self, ExpandedSize};
 use super::{StepOutput, instead, present};
 use crate::error::SpecError;
 use crate::fields::Field;
@@ -51,7 +51,7 @@ pub(super) struct ParentValues {
     /// The inputs and the outputs of the steps that are compiled.
     pub(super) steps: IndexMap<String, [InputValues; 2]>,
     /// The size of the values that expressions have copied so far.
-    pub(super) copied: Cell<PlanSize>,
+    pub(super) copied: Cell<ExpandedSize>,
 }
 
 /// Whether a text is one expression and nothing else.

@@ -13,30 +13,30 @@ const MAX_VALUES: usize = 500_000;
 
 /// The size of jobs, or of parts of them.
 #[derive(Clone, Copy, Default)]
-pub(super) struct PlanSize {
+pub(super) struct ExpandedSize {
     bytes: usize,
     values: usize,
 }
 
-impl PlanSize {
-    pub(super) fn of(json: &Value) -> PlanSize {
-        PlanSize { bytes: json.to_string().len(), values: count_values(json) }
+impl ExpandedSize {
+    pub(super) fn of(json: &Value) -> ExpandedSize {
+        ExpandedSize { bytes: json.to_string().len(), values: count_values(json) }
     }
 
-    pub(super) fn of_all<'a>(all: impl Iterator<Item = &'a Value>) -> PlanSize {
-        all.map(PlanSize::of).fold(PlanSize::default(), PlanSize::plus)
+    pub(super) fn of_all<'a>(all: impl Iterator<Item = &'a Value>) -> ExpandedSize {
+        all.map(ExpandedSize::of).fold(ExpandedSize::default(), ExpandedSize::plus)
     }
 
-    pub(super) fn plus(self, other: PlanSize) -> PlanSize {
-        PlanSize { bytes: self.bytes + other.bytes, values: self.values + other.values }
+    pub(super) fn plus(self, other: ExpandedSize) -> ExpandedSize {
+        ExpandedSize { bytes: self.bytes + other.bytes, values: self.values + other.values }
     }
 
-    pub(super) fn times(self, count: usize) -> PlanSize {
-        PlanSize { bytes: self.bytes.saturating_mul(count), values: self.values.saturating_mul(count) }
+    pub(super) fn times(self, count: usize) -> ExpandedSize {
+        ExpandedSize { bytes: self.bytes.saturating_mul(count), values: self.values.saturating_mul(count) }
     }
 
     /// Refuses a size that no plan may have.
-    pub(super) fn checked(self, at: &Field<'_>) -> Result<PlanSize, SpecError> {
+    pub(super) fn checked(self, at: &Field<'_>) -> Result<ExpandedSize, SpecError> {
         let what = if self.bytes > MAX_BYTES {
             format!("the steps have more than {MAX_BYTES} bytes together; move long values into files")
         } else if self.values > MAX_VALUES {
@@ -51,20 +51,20 @@ impl PlanSize {
 }
 
 /// What one use of an input adds to a plan.
-pub(super) fn of_input(input: &InputValue) -> PlanSize {
+pub(super) fn of_input(input: &InputValue) -> ExpandedSize {
     let (source, mode) = match input {
-        InputValue::Absent | InputValue::Open => return PlanSize::default(),
+        InputValue::Absent | InputValue::Open => return ExpandedSize::default(),
         InputValue::Literal(literal) => return of_text(&literal.to_text()),
         InputValue::Data(GivenData { source, mode, .. }) => (source, mode.as_deref().unwrap_or_default()),
     };
     match source {
-        GivenSource::Written(keys, _) => of_text(mode).plus(PlanSize::of_all(keys.values())),
+        GivenSource::Written(keys, _) => of_text(mode).plus(ExpandedSize::of_all(keys.values())),
         GivenSource::Step(from) => of_text(mode).plus(of_text(from.output.as_deref().unwrap_or_default())),
     }
 }
 
-fn of_text(text: &str) -> PlanSize {
-    PlanSize { bytes: text.len(), values: 0 }
+fn of_text(text: &str) -> ExpandedSize {
+    ExpandedSize { bytes: text.len(), values: 0 }
 }
 
 fn count_values(json: &Value) -> usize {

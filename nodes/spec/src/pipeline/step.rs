@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
-use super::size::PlanSize;
+use super::size::ExpandedSize;
 use super::{
     PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, automl, entries_of, not_yet, order,
     outputs, present, too_many_steps,
@@ -276,7 +276,7 @@ impl PlanCompiler<'_> {
             self.warn(SpecError::at_key(&key, unused.problem().clone()));
         }
         planned.job = json!(job);
-        self.size = self.size.plus(PlanSize::of(&planned.job)).checked(step)?;
+        self.size = self.size.plus(ExpandedSize::of(&planned.job)).checked(step)?;
         self.steps.push(planned);
         self.origins.push(draft.origin);
         Ok([draft.inputs, made])
