@@ -104,6 +104,19 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     })?;
     wait::until_value("the new machine version", || machine_version(&replicas), |now| *now == newest)?;
 
+    the_next_leader_knows_new_runs(&mut replicas)?;
+
+    tally.release()?;
+    let caller = replicas.caller(replicas.leader()?.at);
+    for model in [&lasting, &model] {
+        model.wait_for_all(&caller, wait::DEADLINE)?;
+        model.verdict(&caller, ExpectedExecutions::Once)?.holds(wait::DEADLINE)?;
+    }
+    print_waits(&model);
+    replicas.finish()
+}
+
+fn the_next_leader_knows_new_runs(replicas: &mut Replicas) -> Result<()> {
     let job = json!({
         "name": "owned",
         "job": {"command": "true", "environment": "azureml:any", "compute": "azureml:busy",
@@ -122,15 +135,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     );
     replicas.start(leader.at)?;
     replicas.wait_for_all()?;
-
-    tally.release()?;
-    let caller = replicas.caller(replicas.leader()?.at);
-    for model in [&lasting, &model] {
-        model.wait_for_all(&caller, wait::DEADLINE)?;
-        model.verdict(&caller, ExpectedExecutions::Once)?.holds(wait::DEADLINE)?;
-    }
-    print_waits(&model);
-    replicas.finish()
+    Ok(())
 }
 
 fn a_new_follower_forwards_to_an_old_leader(replicas: &Replicas) -> Result<()> {

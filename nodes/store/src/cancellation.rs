@@ -8,7 +8,7 @@ thread_local! {
     static INTEREST: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
 }
 
-/// Held by whoever waits for work on another thread. Dropping it cancels that work.
+/// Held by the task that waits for work on another thread. Dropping it cancels that work.
 #[derive(Default)]
 pub struct CancelOnDrop(Arc<()>);
 

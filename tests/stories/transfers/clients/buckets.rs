@@ -62,11 +62,8 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
 
     let upload = input("s3/paths/set/deep/a b.txt", "type: uri_file")
         + &output("s3/paths/made/mounts", "mode: upload");
-    let left_out = [
-        "links were left out: `link`",
-        "empty directories were left out: `empty`",
-        "output `out` is complete",
-    ];
+    let left_out =
+        ["links were left out: `link`", "directories were left out: `empty`", "output `out` is complete"];
     lab.run(
         "upload",
         "cat <in> > <out>/model; ln -s /etc <out>/link; mkdir <out>/empty",
