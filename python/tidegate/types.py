@@ -451,10 +451,20 @@ class ControllerView(TypedDict):
     waiting: NotRequired[str | None]
 
 
+BuildTool = Literal["uv", "conda", "containers"]
+
+
+class LocalPreparationView(TypedDict):
+    packages: bool
+    serverless: bool
+    tools: list[BuildTool]
+
+
 class PreparationView(TypedDict):
     addresses: NotRequired[list[str]]
     conda: bool
     containers: bool
+    local: NotRequired[LocalPreparationView | None]
 
 
 class MachineView(TypedDict):
@@ -516,6 +526,7 @@ class AssetView(TypedDict):
     author: NotRequired[str | None]
     definition: NotRequired[dict[str, Any] | None]
     description: NotRequired[str | None]
+    is_prompt: NotRequired[bool]
     lacks_files: NotRequired[bool]
     latest: bool
     name: str
