@@ -1,4 +1,4 @@
-//! One user sends the largest and slowest requests that the limits allow, 64 at a time, to a server with 2 GiB of memory. All
+//! One user sends the largest and slowest requests that the limits allow, 64 at a time, and the server stays below 2 GiB. All
 //! submissions of another user are answered. `FLOOD_SECONDS` sets the duration (120 by default).
 
 use super::{MIB, archive, batch, peak_kib, tiny_objects};
@@ -14,7 +14,11 @@ use tidegate_store::Digest;
 use tidegate_tests::{TestCaller, TestCluster, percentile};
 
 const AT_ONCE: usize = 64;
-const MEMORY: u64 = 2 << 30;
+/// Resident memory, as a cgroup counts it.
+const MEMORY_KIB: usize = 2 << 20;
+/// Protects the machine if the server grows without a bound. It is a gibibyte higher, because `RLIMIT_DATA` also counts addresses
+/// that are only reserved.
+const ADDRESSES: u64 = 3 << 30;
 const RUNS: &str = "/mlflow/flood/api/2.0/mlflow/runs";
 const NO_NODES: &str = "{name: none, type: amlcompute, max_instances: 0}";
 /// How long a slow client keeps its connection without using it.
@@ -175,9 +179,8 @@ fn submit_until(user: &TestCaller, end: Instant) -> Result<[f64; 3]> {
 fn one_user_cannot_take_the_server_from_another() -> Result<()> {
     let seconds = env::var("FLOOD_SECONDS").map_or(Ok(120), |seconds| seconds.parse())?;
     let cluster = TestCluster::up()?;
-    // This is stricter than a cgroup: it also counts stacks, and addresses that the allocator has only reserved.
     let server = cluster.server_pid().and_then(Pid::from_raw).context("no server")?;
-    prlimit(Some(server), Resource::Data, Rlimit { current: Some(MEMORY), maximum: Some(MEMORY) })?;
+    prlimit(Some(server), Resource::Data, Rlimit { current: Some(ADDRESSES), maximum: Some(ADDRESSES) })?;
     let member = |name: &str, workspace: &str| -> Result<String> {
         cluster.tidegate(["--workspace", workspace, "apply", &cluster.job(NO_NODES)?])?.succeeded()?;
         let made = cluster.tidegate(["user", "create", name, "--role", "contributor", "--in", workspace])?;
@@ -217,6 +220,7 @@ fn one_user_cannot_take_the_server_from_another() -> Result<()> {
         flooded[0] / quiet[0],
         peak_kib(&cluster)? >> 10
     );
+    ensure!(peak_kib(&cluster)? < MEMORY_KIB, "the server has used more than 2 GiB");
     ensure!(statuses.values().all(|counts| !counts.contains_key("500")), "{}", cluster.log());
     // The work of clients that have left has ended, so their user has threads again.
     let search = json!({"experiment_ids": ["0"], "max_results": 1});
