@@ -68,6 +68,26 @@ fn a_data_folder_of_release_83587b1_can_be_used() -> Result<()> {
     check_upgrade(cluster, "default", "flowers")
 }
 
+#[test]
+fn a_data_folder_of_release_7a92da3_can_be_used() -> Result<()> {
+    let home = TestHome::new()?;
+    let cluster = open_format(7, &home)?;
+    // This run fails unless it finds the checkpoint of its first attempt.
+    cluster.tidegate(["run", "retry", "interrupted"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("interrupted")?, "Completed");
+    for (command, expected) in [
+        (&["run", "logs", "interrupted"][..], "step 7"),
+        (&["run", "show", "trained"], "0.25"),
+        (&["pool", "list"], "Standard_"),
+        (&["data", "show", "table"], "ann"),
+        (&["model", "list"], "net"),
+    ] {
+        let shown = cluster.tidegate(command.iter().copied())?.succeeded()?.stdout;
+        assert!(shown.contains(expected), "{command:?}: {shown}");
+    }
+    check_upgrade(cluster, "this-machine", "trained")
+}
+
 fn listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
     let runs = cluster.json(["run", "list"])?;
     let run = runs["items"].as_array().into_iter().flatten().find(|run| run["name"] == name);
