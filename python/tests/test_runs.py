@@ -107,7 +107,7 @@ def test_wrong_calls_say_what_is_wrong(client):
         ("true", {"max_concurrent": 0.5}, r"for `max_concurrent`: [^\n]*\Z"),
         ("true", {"each": ["a,b"], "count": 2}, r"`each` cannot be used with `count`\Z"),
         ("true", {"memory": 16}, "'16' for `memory`"),
-        ("true", {"folder": "absent"}, "absent is not a folder"),
+        ("true", {"folder": "absent"}, "absent is not a directory"),
         ("", {}, "command is empty"),
         ([], {}, "command is empty"),
         (print, {}, "tidegate.Executor"),

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 #: The program advises the author of a file.
 ADVICE = {
-    "write a file or folder as a map with `path`": "pass `Path(...)`, or `tidegate.Input(...)` for an address",
+    "write a file or directory as a map with `path`": "pass `Path(...)`, or `tidegate.Input(...)` for an address",
     "give a literal, or change the input's `type` in the component": "the result of a step is a file, so give a plain value "
     "or an input of the pipeline, or change the input's `type` in the component",
 }

@@ -81,7 +81,7 @@ with tidegate.up() as client:
     assert "rename one" in other.import_mlflow("mlruns")["problems"][0] and len(other.models()) == 1
 
     sys.modules["pandas"] = None
-    for wrong, advice in [(client.runs_frame, "pip install pandas"), (lambda: client.import_mlflow("outside"), "no store")]:
+    for wrong, advice in [(client.runs_frame, "pip install pandas"), (lambda: client.import_mlflow("outside"), "not an MLflow")]:
         try:
             raise AssertionError(wrong())
         except tidegate.UsageError as error:
