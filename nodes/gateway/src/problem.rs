@@ -13,6 +13,7 @@ use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::action::Hint;
+use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{SpecError, hide_passwords};
 use tidegate_store::{HistoryError, StoreError};
 
@@ -252,7 +253,7 @@ impl From<Refusal> for ApiError {
             UnknownUser(_) => (404, "unknown-user", "There is no such user"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
-            NotTheOwner { .. } => (403, "not-yours", "It belongs to another user"),
+            NotTheOwner { what, .. } => (403, ownership_word(what), "It belongs to another user"),
             LastOwner(_) => (409, "last-owner", "The cluster needs an owner"),
             AuthorityRenewing => (409, "authority-renewing", "The authority is being renewed"),
             AuthorityNotStored(_) => (409, "authority-not-stored", "A controller lacks the new authority"),
@@ -263,6 +264,13 @@ impl From<Refusal> for ApiError {
             .into_iter()
             .fold(ApiError::new(status, word, title, refusal.to_string()), ApiError::with_hint_fields)
     }
+}
+
+/// Clients of release 0.2.0 expect `not-allowed` for three kinds of asset. `what` is a kind and a name.
+fn ownership_word(what: &str) -> &'static str {
+    let released = [AssetKind::SCHEDULE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT];
+    let named = what.split(' ').next();
+    if released.iter().any(|kind| Some(kind.name) == named) { "not-allowed" } else { "not-yours" }
 }
 
 impl From<UnknownWord> for ApiError {

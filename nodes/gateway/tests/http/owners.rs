@@ -51,7 +51,10 @@ fn a_contributor_changes_only_its_own_things() {
         assert_eq!(ben.get(list).1["items"][0]["owner"], "ann");
     }
     for (line, body) in changes {
-        assert_eq!(ben.send(&line, &body).0, 403, "{line}");
+        let (status, problem) = ben.send(&line, &body);
+        let is_released = line.contains("/endpoints/") || line.contains("/schedules/");
+        let word = if is_released { "not-allowed" } else { "not-yours" };
+        assert!(status == 403 && problem["type"].as_str().unwrap().ends_with(word), "{line}: {problem}");
         let (status, answer) = ann.send(&line, &body);
         assert!(status < 300, "{line}: {answer}");
     }
