@@ -14,7 +14,7 @@ fn a_command_finds_what_its_preparation_has_made() -> Result<()> {
     let file = cluster.job(&job("cat part; echo \"lost=$LOST\"", &more))?;
     for rank in ["0", "1"] {
         let ran = cluster.tidegate(["submit", &file, "--stream", "--rank", rank])?.succeeded()?;
-        assert_eq!(ran.stdout, "preparing it\nmade\nlost=\n");
+        assert_eq!(ran.stdout, "preparing it\nmade\nlost=\n", "{ran}");
     }
     Ok(())
 }

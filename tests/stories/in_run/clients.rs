@@ -158,7 +158,7 @@ fn autolog_is_complete_although_the_node_is_evicted() -> Result<()> {
     let drill = ["drill", "evict", "--pool", "default", "--rate", "100%/s", "--for", "20s", "--at-most", "1"];
     cluster.tidegate(drill)?.succeeded()?;
     check_autolog(&caller, home, &python, |file| cluster.tidegate(["submit", file, "--stream"]))?;
-    assert_eq!(values(&caller, "fit")?["attempt"], json!([2.0]));
+    assert_eq!(values(&caller, "fit")?["attempt"], json!([1.0, 2.0]), "points without steps add up");
     Ok(())
 }
 
