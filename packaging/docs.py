@@ -4,6 +4,7 @@ The site has the layout of the repository, so that the same relative links work 
 the index, docs/README.md.
 """
 
+import os
 import re
 import shutil
 import subprocess
@@ -32,7 +33,7 @@ playground.runnable = false
 
 def linked_files(page: Path, text: str) -> list[Path]:
     """The files of the repository that a part of a page links to."""
-    paths = [(page.parent / target).resolve() for target in re.findall(r"\]\(([^)#:\s]+)[)#]", text)]
+    paths = [Path(os.path.normpath(page.parent / target)) for target in re.findall(r"\]\(([^)#:\s]+)[)#]", text)]
     return [path for path in paths if path.is_file()]
 
 
