@@ -29,7 +29,9 @@ pub(crate) async fn choose_this_machine(
         return Ok(None);
     }
     let members = if submit.scheduling.gang.is_some() { u64::from(submit.count) } else { 1 };
-    let (workspace, need, names_pool) = (submit.workspace.clone(), submit.need, submit.pool.is_some());
+    let workspace = submit.workspace.clone();
+    let need = submit.need;
+    let names_pool = submit.pool.is_some();
     let choose = move |core: &Core| {
         let state = core.state();
         match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
@@ -65,7 +67,8 @@ fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
     if is_held || !size.capacity.fits(&need.on(&size.capacity)) {
         return MachineChoice::AsAsked;
     }
-    let (region, provider) = (settings.region.clone(), settings.provider.clone());
+    let region = settings.region.clone();
+    let provider = settings.provider.clone();
     MachineChoice::Imitated(Serverless { tier: settings.tier, region, sizes: vec![size], provider })
 }
 

@@ -72,7 +72,8 @@ fn addresses(
     if addresses.iter().all(String::is_empty) {
         return Err(none(run));
     }
-    let (before, now) = (CommandJob::from_json(&run.job)?.tidegate.array, &job.tidegate.array);
+    let before = CommandJob::from_json(&run.job)?.tidegate.array;
+    let now = &job.tidegate.array;
     if elements > 1 && (before.is_some() || now.is_some()) {
         let value = |array: &Option<ArrayElements>, element: u32| {
             array

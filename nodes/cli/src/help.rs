@@ -38,7 +38,8 @@ impl HelpArgs {
         let program = documented();
         let line = TypedLine::read(&program, &self.words);
         if line.command.has_subcommands() && !line.rest.is_empty() {
-            let (typed, tip) = (self.words.join(" "), args::tips::for_unknown_command(&line));
+            let typed = self.words.join(" ");
+            let tip = args::tips::for_unknown_command(&line);
             return Err(CliError::Usage(format!("there is no command `{typed}`; {tip}")));
         }
         print(&text(line.command, HelpDetail::Full))

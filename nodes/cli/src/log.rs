@@ -98,7 +98,8 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
         && run.attempts.is_empty()
         && target.attempts != LogAttempts::All
     {
-        let (name, workspace) = (target.name, client.workspace_option());
+        let name = target.name;
+        let workspace = client.workspace_option();
         output::note(format_args!(
             "run {name} is still queued; `tidegate explain {name}{workspace}` says why"
         ));

@@ -205,7 +205,8 @@ mod tests {
 
     #[test]
     fn columns_are_left_out_and_names_stay_whole() {
-        let (name, experiment) = ("n".repeat(50), "e".repeat(40));
+        let name = "n".repeat(50);
+        let experiment = "e".repeat(40);
         let row =
             [name.as_str(), &experiment, "2030-01-01T00:00:00.000Z", "Running", "small"].map(str::to_owned);
         let within =

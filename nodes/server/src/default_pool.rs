@@ -85,7 +85,8 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
         None => settings(THIS_MACHINE, size, 1),
     };
     let delete = async || {
-        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), wanted.name.clone());
+        let workspace = DEFAULT_WORKSPACE.to_owned();
+        let pool = wanted.name.clone();
         ask(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
     };
     let create = async || ask(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await;

@@ -209,7 +209,8 @@ fn the_checkpoints_of_a_pool_go_to_its_datastore() -> Result<()> {
     printed(&cluster, "model register tuned state --run more --output-name checkpoint")?;
     assert_eq!(names_below(&cluster.data().join("store/blobs/blobs"))?.len(), 1);
 
-    let (there, away) = (files.display(), folder.path().join("away"));
+    let there = files.display();
+    let away = folder.path().join("away");
     let command =
         format!("mv {there} {}; echo 1 > $TIDEGATE_CHECKPOINT_DIR/state; sleep 1000", away.display());
     cluster

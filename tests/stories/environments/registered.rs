@@ -81,7 +81,8 @@ fn a_job_holds_the_content_of_the_files_that_its_environment_names() -> Result<(
 #[test]
 fn typed_packages_are_installed_without_a_setting_or_refused_with_the_remedy() -> Result<()> {
     let tools = tempfile::tempdir()?;
-    let (config, uv) = (tools.path().join("server.toml"), tools.path().join("uv"));
+    let config = tools.path().join("server.toml");
+    let uv = tools.path().join("uv");
     fs::write(
         &config,
         "workers.uv = './uv'\npreparation = {conda_program = './none', container_program = './none'}",

@@ -65,7 +65,9 @@ pub(crate) struct TypedLine<'a> {
 impl<'a> TypedLine<'a> {
     /// `words` are those after the name of the program.
     pub(crate) fn read(program: &'a Command, words: &'a [String]) -> TypedLine<'a> {
-        let (mut command, mut globals, mut path) = (program, Vec::new(), Vec::new());
+        let mut command = program;
+        let mut globals = Vec::new();
+        let mut path = Vec::new();
         let mut words = words.iter().map(String::as_str).peekable();
         while let Some(&word) = words.peek().filter(|_| command.has_subcommands()) {
             let length = program
@@ -128,7 +130,8 @@ pub(crate) fn read() -> Result<Option<Cli>, CliError> {
         Err(error) if error.kind() == ErrorKind::DisplayVersion => error.exit(),
         Err(error) => error,
     };
-    let (documented, typed) = (help::documented(), after_program(&words));
+    let documented = help::documented();
+    let typed = after_program(&words);
     let line = TypedLine::read(&documented, &typed);
     match error.kind() {
         ErrorKind::DisplayHelp => help::print(&help::text(line.command, HelpDetail::Brief)).map(|()| None),

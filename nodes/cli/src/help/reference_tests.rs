@@ -57,7 +57,8 @@ fn section(command: &Command) -> String {
 
 #[test]
 fn the_reference_has_every_command() {
-    let (program, without_short_forms) = (documented(), crate::args::program());
+    let program = documented();
+    let without_short_forms = crate::args::program();
     let mut index = "\n| Topic | Commands |\n|---|---|\n".to_owned();
     let mut sections = format!("\n## Global options\n{}", section(&program));
     for (heading, mut commands) in groups(&program) {

@@ -24,7 +24,8 @@ pub(crate) fn replaced_by(
     events: &[Arc<Event>],
     history: &RunHistory,
 ) -> Result<Vec<ReplacedCheckpoint>, HistoryError> {
-    let (mut newest, mut replaced) = (BTreeMap::new(), Vec::new());
+    let mut newest = BTreeMap::new();
+    let mut replaced = Vec::new();
     for event in events {
         let What::Checkpointed { slot, content, .. } = &event.what else { continue };
         let new = Digest::from(*content);
@@ -56,7 +57,8 @@ pub(crate) async fn free(
                 known.push(checkpoint);
             }
         }
-        let (history, began) = (history.clone(), Instant::now());
+        let history = history.clone();
+        let began = Instant::now();
         let round = move || (free_once(&known, &mut candidates, &history), candidates);
         let Ok((freed, left)) = actix_rt::task::spawn_blocking(round).await else { return };
         candidates = left;

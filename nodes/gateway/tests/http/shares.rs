@@ -1,4 +1,4 @@
-//! No request grows without a limit after it is parsed, and the requests of one user hold up nobody else.
+//! The gateway limits the size of parsed requests, and gives each user a share of its memory and threads.
 
 use crate::harness::{TOKEN, TestGateway, job};
 use crate::models::{ask, send};

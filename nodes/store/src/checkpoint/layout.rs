@@ -47,7 +47,9 @@ fn split(path: &str) -> (&str, &str) {
 
 /// A name such as `checkpoint-20` without the numbers of its step, and those numbers.
 fn step_numbers(name: &str) -> (String, Vec<u64>) {
-    let (mut pattern, mut numbers, mut rest) = (String::new(), Vec::new(), name);
+    let mut pattern = String::new();
+    let mut numbers = Vec::new();
+    let mut rest = name;
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let (before, from) = rest.split_at(start);
         let (digits, after) = from.split_at(from.bytes().take_while(u8::is_ascii_digit).count());
@@ -138,7 +140,8 @@ impl<'a> KnownSteps<'a> {
     /// Removes the newest steps as far as they are incomplete, and says why. Also removes what other instances still have of
     /// older steps that the first one has deleted: on a shared disk that would be gone.
     pub(super) fn prune(&self, entries: &mut Vec<&'a SavedEntry>) -> Vec<String> {
-        let (mut removed, mut reasons) = (BTreeSet::new(), Vec::new());
+        let mut removed = BTreeSet::new();
+        let mut reasons = Vec::new();
         for (key, mut series) in series_of(entries) {
             while let Some((numbers, newest)) = series.pop_last() {
                 let known =

@@ -77,7 +77,8 @@ impl RunHistory {
     /// # Errors
     /// When the blob store cannot be read.
     pub fn large_files_of(&self, checkpoints: &[Digest]) -> Result<HashSet<Digest>, HistoryError> {
-        let (blobs, mut files) = (&self.inner.blobs, HashSet::new());
+        let blobs = &self.inner.blobs;
+        let mut files = HashSet::new();
         for digest in checkpoints {
             // What this controller lacks, or cannot read, is left to the sweep.
             let tree =

@@ -45,7 +45,8 @@ pub(super) async fn watch(
     let watching = async {
         let mut reported = None;
         loop {
-            let (segments, folder) = (segments.clone(), folder.clone());
+            let segments = segments.clone();
+            let folder = folder.clone();
             let checking = move || {
                 // Programs that clean `/tmp` may remove the link of a long run.
                 folder.temporary_link();

@@ -56,7 +56,8 @@ impl CheckpointDatastore {
     ) -> Result<Option<Self>, End> {
         let Some(data) = &job.tidegate.data else { return Ok(None) };
         let Some(root) = data.checkpoints.clone() else { return Ok(None) };
-        let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
+        let accounts = preparer.accounts.clone();
+        let name = assignment.unix_user.clone();
         let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
         let found = found.map_err(|error| End::System { reason: error.to_string() })?;
         let account = found.map_err(|error| End::CannotStart { reason: error.to_string() })?;
@@ -102,7 +103,8 @@ impl CheckpointDatastore {
         preparer: &Preparer,
         fence: Fence,
     ) -> Result<Option<String>, CheckpointError> {
-        let (access, root) = (self.access(preparer, fence).await?, self.root.clone());
+        let access = self.access(preparer, fence).await?;
+        let root = self.root.clone();
         Ok(detached(move || Remote::open(&root, &access)?.check_writing(false)).await??)
     }
 
@@ -112,7 +114,8 @@ impl CheckpointDatastore {
         fence: Fence,
         objects: PathBuf,
     ) -> Result<(), CheckpointError> {
-        let (access, own) = (self.access(preparer, fence).await?, self.root.join(&self.directory));
+        let access = self.access(preparer, fence).await?;
+        let own = self.root.join(&self.directory);
         // Its notes are about execute bits, which the record has.
         Ok(detached(move || Remote::open(&own, &access)?.upload(&objects, &mut |_| ()).map(drop)).await??)
     }
@@ -125,7 +128,8 @@ impl CheckpointDatastore {
         record: &CheckpointRecord,
     ) -> Result<(), CheckpointError> {
         // The record of a superseded attempt is acknowledged too. An attempt that is still valid now was valid then.
-        let (access, this) = (self.access(preparer, fence).await?, self.clone());
+        let access = self.access(preparer, fence).await?;
+        let this = self.clone();
         let used: BTreeSet<String> = record.entries().filter_map(|entry| entry.object.clone()).collect();
         let delete = move || {
             let remote = Remote::open(&this.root.join(&this.directory), &access)?;

@@ -65,7 +65,8 @@ impl CheckpointPaths {
         let beside = machine.join("checkpoints");
         let home = shown.clone().filter(|shown| is_on_same_mount(node.root(), shown)).unwrap_or(beside);
         let shown = shown.unwrap_or_else(|| home.clone());
-        let (swept, links) = (home.clone(), shown.clone());
+        let swept = home.clone();
+        let links = shown.clone();
         if let Err(error) = std::thread::Builder::new().spawn(move || sweep(&swept, &links)) {
             tracing::warn!(%error, "cannot delete the checkpoint directories of lost nodes");
         }
@@ -150,7 +151,9 @@ impl CheckpointPaths {
     }
 
     fn move_out(&self, name: &str, folder: &AttemptFolder, account: Option<&UnixAccount>) -> io::Result<()> {
-        let (holder, moved, shown) = (self.holder(name), self.home.join(name), self.shown.join(name));
+        let holder = self.holder(name);
+        let moved = self.home.join(name);
+        let shown = self.shown.join(name);
         self.hold(name, folder)?;
         let move_there = || {
             if let Some(account) = account {

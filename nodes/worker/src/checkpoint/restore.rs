@@ -152,7 +152,8 @@ impl FetchedCheckpoint {
         let outputs: Vec<String> =
             job.outputs.iter().filter(|output| !output.is_remote).map(|output| output.name.clone()).collect();
         let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
-        let (objects, mut placed) = (save.objects(), BTreeMap::new());
+        let objects = save.objects();
+        let mut placed = BTreeMap::new();
         for (part, place) in parts.chain([(save.directory(), folder.checkpoint())]) {
             let damaged =
                 |error: tidegate_store::TreeError| end_of("the checkpoint is damaged", &error.into());

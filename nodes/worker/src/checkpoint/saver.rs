@@ -91,7 +91,8 @@ pub(super) struct CheckpointSaver {
 
 impl CheckpointSaver {
     pub(super) fn load(preparer: &Preparer, folder: AttemptFolder) -> io::Result<Self> {
-        let (attempt, ledger) = (folder.read_record()?, CheckpointLedger::read(&folder)?);
+        let attempt = folder.read_record()?;
+        let ledger = CheckpointLedger::read(&folder)?;
         Ok(Self {
             aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
             handled: ledger.stamps.clone(),
@@ -337,7 +338,8 @@ impl CheckpointSaver {
                 "a checkpoint has only files, directories and links within itself, with names in UTF-8";
             self.tell("unsupported", format!("`checkpoint/{path}` was not kept: {rule}"));
         }
-        let (assignment, record) = (&self.attempt.assignment, &mut new.ledger.record);
+        let assignment = &self.attempt.assignment;
+        let record = &mut new.ledger.record;
         record.attempt = assignment.attempt;
         record.instances = if assignment.gang.is_some() { assignment.count } else { 1 };
         record.is_final = is_final;
@@ -352,7 +354,8 @@ impl CheckpointSaver {
 
     /// Reads the files that have changed, and adds the contents that this instance has not stored yet.
     fn read_entries(&self, new: &mut NewSave, is_running: bool) -> io::Result<CheckpointSave> {
-        let (record, writer) = (&self.ledger.record, rank(&self.attempt.assignment));
+        let record = &self.ledger.record;
+        let writer = rank(&self.attempt.assignment);
         let newest: BTreeMap<&String, &SavedEntry> =
             record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
         let own = record.entries().filter(|entry| entry.writer == writer);
@@ -388,7 +391,8 @@ impl CheckpointSaver {
                 entries.push(SavedEntry { object, ..before.clone() });
                 continue;
             }
-            let (modified, replaced) = (stamp.modified, before.map(|before| before.modified));
+            let modified = stamp.modified;
+            let replaced = before.map(|before| before.modified);
             entries.push(SavedEntry { path, kind, modified, replaced, writer, is_inherited: false, object });
         }
         Ok(CheckpointSave { entries })

@@ -168,7 +168,8 @@ impl Snapshot {
 
     /// Returns whether no state was replaced or deleted since it was listed.
     fn link_all(&mut self, folder: &AttemptFolder, stored: &FileStamps) -> io::Result<bool> {
-        let (mut state, mut others) = (Vec::new(), Vec::new());
+        let mut state = Vec::new();
+        let mut others = Vec::new();
         for (path, stamp) in self.stamps.iter().filter(|(_, stamp)| stamp.is_file()) {
             match SavedRole::of(path) {
                 SavedRole::State => state.push((path, stamp)),

@@ -54,7 +54,8 @@ pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
         let mut bytes = vec![0; count.min(size.saturating_sub(from)) as usize];
         file.read_exact_at(&mut bytes, from).ok().map(|()| bytes)
     };
-    let (start, extension) = (read(0, 9)?, name.rsplit_once('.')?.1);
+    let start = read(0, 9)?;
+    let extension = name.rsplit_once('.')?.1;
     let has_tensors = TENSOR_EXTENSIONS.contains(&extension);
     match extension {
         _ if size == 0 => has_tensors.then_some(false),

@@ -152,7 +152,8 @@ impl SaverTurn<'_> {
         if let Some(saver) = self.saver.take() {
             return Ok(saver);
         }
-        let (preparer, fence) = (self.preparer.clone(), self.fence);
+        let preparer = self.preparer.clone();
+        let fence = self.fence;
         let saver =
             spawn_blocking(move || CheckpointSaver::load(&preparer, preparer.node.attempt(fence))).await??;
         // An earlier agent may have died before it reported this.

@@ -68,8 +68,8 @@ pub(super) fn explain(command: Command) -> Command {
             list.about("List data assets with their versions")
                 .arg(Arg::new("name").value_name("NAME").help("Only the versions of this data asset"))
         })
-        .mut_subcommand("delete", |it| {
-            it.about("Delete versions of data assets; files in datastores are kept")
+        .mut_subcommand("delete", |delete| {
+            delete.about("Delete versions of data assets; files in datastores are kept")
         })
 }
 
@@ -82,8 +82,8 @@ pub(super) fn explain_datastore(command: Command) -> Command {
         })
         .mut_subcommand("list", |it| it.about("List datastores"))
         .mut_subcommand("show", |it| it.mut_arg("asset", name))
-        .mut_subcommand("delete", |it| {
-            it.about("Delete datastores; their files are kept").mut_arg("assets", name)
+        .mut_subcommand("delete", |delete| {
+            delete.about("Delete datastores; their files are kept").mut_arg("assets", name)
         })
 }
 

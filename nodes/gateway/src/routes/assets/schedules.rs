@@ -151,7 +151,7 @@ async fn set_paused(
     paused: bool,
 ) -> ApiResult {
     // Resuming a schedule that is not paused would drop a time that is due.
-    if owned(app, caller, &asset).await?.is_some_and(|it| it.is_paused() != paused) {
+    if owned(app, caller, &asset).await?.is_some_and(|schedule| schedule.is_paused() != paused) {
         let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
         app.ask(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels })).await?;
     }

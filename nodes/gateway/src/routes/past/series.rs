@@ -49,7 +49,8 @@ pub(crate) async fn of_pools(
     let workspace =
         scope.0.workspace.or_else(|| query.pool.as_ref().map(|_| WorkspaceQuery::default().name()));
     let pool = recorded_name(&app, query.pool.clone()).await?;
-    let (store, series) = (app.series.clone(), pool_series(workspace.as_deref(), pool.as_deref()));
+    let store = app.series.clone();
+    let series = pool_series(workspace.as_deref(), pool.as_deref());
     let (samples, step) = blocking(move || store.read(&series, since, (POINTS, Thinning::Highest))).await?;
     Ok(HttpResponse::Ok().json(columns(OF_POOLS, samples, step + POOL_PAUSE)))
 }

@@ -55,7 +55,8 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
 
 /// Refuses a new pool of local nodes, unless the cluster's owner allows them. A pool that exists can still be changed.
 pub(super) async fn check_local_nodes(app: &App, wanted: &PoolSettings) -> ApiResult<()> {
-    let (workspace, pool) = (wanted.workspace.clone(), wanted.name.clone());
+    let workspace = wanted.workspace.clone();
+    let pool = wanted.name.clone();
     let exists = app.read(move |core| {
         let known = core.state().workspace(&workspace).and_then(|id| core.state().find_pool(id, &pool));
         known.is_some_and(|(id, known)| {

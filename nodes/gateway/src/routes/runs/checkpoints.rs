@@ -69,7 +69,8 @@ impl RunCheckpoints {
         if let Err(error) = store.await {
             tracing::warn!(%error, "the list of a checkpoint cannot be stored, so its download will fail");
         }
-        let (files, bytes) = (directory.files().count() as u64, directory.total_bytes());
+        let files = directory.files().count() as u64;
+        let bytes = directory.total_bytes();
         Ok(Some(OutputView { name: NAME.to_owned(), tree: tree.digest().to_string(), files, bytes }))
     }
 
