@@ -66,7 +66,7 @@ pub(crate) enum RunCommand {
     Open(RunOpenArgs),
     /// Cancel runs by name, or all that match a filter
     Cancel(RunCancelArgs),
-    /// Requeue a failed or cancelled run, or such elements of an array
+    /// Requeue runs or array elements that failed or were cancelled
     Retry(RunRetryArgs),
     /// Keep runs in the queue until they are released
     Hold(RunNamesArgs),
