@@ -32,6 +32,7 @@ fn cluster_with(script: &str, job: Value) -> Result<TestCluster> {
     submit(&cluster, script, job).map(|()| cluster)
 }
 
+/// A gang starts again if the server of another test has its port, so its script cannot rely on the number of the attempt.
 fn pair() -> Value {
     json!({"distribution": {"type": "pytorch"}, "resources": {"instance_count": 2}})
 }
@@ -60,8 +61,8 @@ fn wait_for_stored(cluster: &TestCluster, path: &str, line: &str) -> Result<()> 
 
 /// Evicts the node of the first instance, and waits until the run has completed.
 fn evict(cluster: &TestCluster, notice_seconds: &str) -> Result<()> {
-    let run = cluster.run("train")?;
-    let node = run["attempts"][0]["node"].as_str().context("the run has no node")?;
+    let attempts = cluster.caller()?.attempts("train", 0)?;
+    let node = attempts.last().and_then(|attempt| attempt["node"].as_str()).context("the run has no node")?;
     fs::write(node_folder(cluster, node)?.join("evict"), notice_seconds)?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed", "{}", cluster.run("train")?);
     Ok(())
@@ -70,7 +71,7 @@ fn evict(cluster: &TestCluster, notice_seconds: &str) -> Result<()> {
 #[test]
 fn all_ranks_of_a_trainer_get_the_last_whole_step_and_its_model_is_kept() -> Result<()> {
     let script = r#"
-if [ $TIDEGATE_ATTEMPT = 2 ]; then
+if [ -n "$(ls)" ]; then
   [ "$(cat checkpoint-2/trainer_state.json)" = "$(pwd -P)" ] || [ $RANK = 1 ]
   echo */*; [ $RANK = 1 ] || echo trained > model.safetensors; exit
 fi
@@ -115,7 +116,7 @@ echo paused; wait"#;
 #[test]
 fn shards_that_are_overwritten_in_place_come_from_one_save() -> Result<()> {
     let script = r#"
-if [ $TIDEGATE_ATTEMPT = 2 ]; then cat .metadata *.distcp | xargs; exit; fi
+if [ -n "$(ls)" ]; then cat .metadata *.distcp | xargs; exit; fi
 save() { for file in $2; do echo $1 > .new; touch -d @$1 .new; cp -p .new $file; done; }
 [ $RANK = 0 ] || { save 100 __1_0.distcp; sleep 1000; }
 save 100 "__0_0.distcp .metadata"; stored .metadata
