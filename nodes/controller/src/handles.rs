@@ -7,7 +7,7 @@ use crate::blobs::output_checks::OutputChecks;
 use crate::configuration::LiveSettings;
 use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
-use crate::leadership::Leadership;
+use crate::leadership::{self, Leadership};
 use crate::links::nodes::NodeLinks;
 use crate::links::peers::Peers;
 use crate::process::{Process, ProcessView};
@@ -18,7 +18,6 @@ use crate::trust::ca::HeldAuthority;
 use actix::Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::controllers::Roster;
 use tidegate_scheduler::event::Event;
@@ -27,9 +26,6 @@ use tidegate_scheduler::state::authority::Authority;
 use tidegate_scheduler::state::users::Users;
 use tidegate_store::RunHistory;
 use tokio::sync::{broadcast, watch};
-
-/// The longest wait for another controller to take over leadership.
-const TRANSFER: Duration = Duration::from_secs(2);
 
 /// All handles that more than one part of the controller uses. There is one value for each controller, behind an `Arc`.
 pub(crate) struct Handles {
@@ -73,13 +69,7 @@ impl Handles {
     /// Gives leadership to controller `to`, or to the one with the longest log. Returns `true` once this controller no longer
     /// leads, and `false` if it still leads after the time limit.
     pub(crate) async fn transfer(&self, to: Option<ControllerId>) -> bool {
-        let mut leadership = self.leadership.subscribe();
-        if !leadership.borrow().leading {
-            return true;
-        }
-        self.core.input(Input::Transfer { to });
-        let given = leadership.wait_for(|now| !now.leading);
-        matches!(tokio::time::timeout(TRANSFER, given).await, Ok(Ok(_)))
+        leadership::transfer(self.leadership.subscribe(), || self.core.input(Input::Transfer { to })).await
     }
 
     /// Ends a drain, unless the server is about to end.

@@ -1,8 +1,15 @@
-//! The current leader, as this controller knows it.
+//! The current leader, as this controller knows it, and the wait for a successor.
 
+use std::time::Duration;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Raft abandons a transfer after 400 ms, and accepts no change until then. Waiting changes use the rest of this interval.
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
+/// All attempts together take less than the five seconds for which a client waits for an answer.
+const TRANSFER_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
@@ -24,5 +31,48 @@ impl Leadership {
     pub(crate) fn publish(core: &Core, sender: &watch::Sender<Leadership>) {
         let now = Leadership::of(core);
         sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+    }
+}
+
+/// Calls `start` until this controller no longer leads, and returns `false` if it still does after the last attempt.
+///
+/// One attempt is not enough: a single slow write to the successor's disk keeps it from catching up in time.
+pub(crate) async fn transfer(mut leadership: watch::Receiver<Leadership>, start: impl Fn()) -> bool {
+    if !leadership.borrow().leading {
+        return true;
+    }
+    for _ in 0..TRANSFER_ATTEMPTS {
+        start();
+        if let Ok(stepped_down) = timeout(TRANSFER_INTERVAL, leadership.wait_for(|now| !now.leading)).await {
+            return stepped_down.is_ok();
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    const LEADING: Leadership =
+        Leadership { own: ControllerId(1), leader: Some(ControllerId(1)), leading: true, term: 1 };
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_transfer_is_started_again() {
+        let (sender, leadership) = watch::channel(LEADING);
+        let attempts = Cell::new(0);
+        let succeed_at_third_attempt = || {
+            attempts.set(attempts.get() + 1);
+            sender.send_modify(|now| now.leading = attempts.get() < 3);
+        };
+        assert!(transfer(leadership, succeed_at_third_attempt).await);
+        assert_eq!(attempts.get(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_fails_if_the_successor_never_catches_up() {
+        let (_sender, leadership) = watch::channel(LEADING);
+        assert!(!transfer(leadership, || {}).await);
     }
 }
