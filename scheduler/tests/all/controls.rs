@@ -335,3 +335,18 @@ fn forced_drains_of_the_cluster_use_up_no_try() {
         assert_eq!(cluster.running().len(), 1);
     }
 }
+
+#[test]
+fn a_pool_that_is_changed_through_its_alias_keeps_its_name() {
+    let mut cluster = ManualCluster::new();
+    let mut settings = pool("default", 4, 0, 1);
+    settings.size.name = "this-machine".into();
+    cluster.apply_pool(settings.clone());
+    settings.name = "this-machine".into();
+    settings.min_instances = 1;
+    cluster.apply_pool(settings);
+    let pools = cluster.core.state().pools();
+    let pools: Vec<_> =
+        pools.map(|(_, pool)| (pool.settings.name.as_str(), pool.settings.min_instances)).collect();
+    assert_eq!(pools, [("default", 1)]);
+}

@@ -333,13 +333,21 @@ impl State {
         settings.team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
         pools::check(settings)?;
         let workspace = self.workspace_or_new(&settings.workspace);
-        let id = match self.find_pool(workspace, &settings.name).map(|(id, _)| id) {
-            Some(id) => self.change_pool(id, settings, context)?,
+        let known = self.find_pool(workspace, &settings.name);
+        let mut settings = settings.clone();
+        // A pool that is addressed by its alias keeps its name.
+        if let Some((_, pool)) = known
+            && pool.has_alias(&settings.name)
+        {
+            settings.name.clone_from(&pool.settings.name);
+        }
+        let id = match known.map(|(id, _)| id) {
+            Some(id) => self.change_pool(id, &settings, context)?,
             None => self.add_pool(workspace, settings.clone()),
         };
         self.count_machine_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
-        self.record_pool(settings, context);
+        self.record_pool(&settings, context);
         Ok(Outcome::Done)
     }
 
