@@ -1,4 +1,8 @@
-//! Assets: all that a workspace keeps by name and version. What differs between their kinds is in one table here.
+//! Assets: all that a workspace keeps by name and version. What differs between their kinds is in one table.
+
+mod kinds;
+
+pub use kinds::*;
 
 use crate::access::AccessRole;
 use crate::ids::ContentId;
@@ -58,160 +62,64 @@ pub struct AssetKind {
     /// The kind follows the rules of MLflow's registry: an asset exists without versions too, its name is nearly any text, and
     /// its labels may be long.
     pub is_registry: bool,
+    pub properties: &'static KindProperties,
+}
+
+/// What only some kinds have. It is behind a reference because keys and refusals contain their kind, and must stay small.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct KindProperties {
+    /// What messages call one asset, if the name of the kind is no countable noun.
+    pub noun: Option<&'static str>,
+    /// The server deletes the earlier version when it adds one.
+    pub keeps_one_version: bool,
+    /// The name of an asset that is part of every workspace, and has no owner.
+    pub built_in: Option<&'static str>,
+    /// The leader adds versions for the outputs of runs, shortly after these complete.
+    pub is_run_output: bool,
+    /// A version cannot refer to files in a remote datastore.
+    pub needs_stored_files: bool,
+    /// The state queues the events of the workspace for each asset.
+    pub has_event_queue: bool,
+    pub owner_in_version_3: OwnerRecord,
+}
+
+/// Where the server records the owner of an asset in machine version 3, whose core knows no owners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OwnerRecord {
+    Absent,
+    /// In the labels [`AUTHOR`] and [`OWNER`].
+    Labels,
+    /// Under the key `owner` of the definition.
+    Definition,
+}
+
+/// A kind as a type, such as [`ModelKind`]. Drivers implement their own traits for these types, instead of comparing kinds.
+pub trait KindType {
+    /// The kind's row in the table.
+    fn kind(&self) -> AssetKind;
 }
 
 impl AssetKind {
-    /// The software that a run executes in.
-    pub const ENVIRONMENT: AssetKind = AssetKind {
-        name: "environment",
-        plural: "environments",
-        since: version::ENVIRONMENTS,
-        role: AccessRole::Contributor,
-        ownership: Ownership::OpenToVersions,
-        max_versions: crate::limits::agreed::ENVIRONMENTS as u32,
-        max_definition_bytes: crate::limits::agreed::ENVIRONMENT_BYTES as u32,
-        is_registry: false,
-    };
-
-    /// An address that is told what happens in a workspace.
-    pub const WEBHOOK: AssetKind = AssetKind {
-        name: "webhook",
-        plural: "webhooks",
-        since: version::WEBHOOKS,
-        role: AccessRole::Operator,
-        ownership: Ownership::FirstAuthor,
-        max_versions: 100,
-        max_definition_bytes: 4096,
-        is_registry: false,
-    };
-
-    /// A place where data lies, with the names of the secrets that open it. The server keeps one version of each.
-    pub const DATASTORE: AssetKind = AssetKind {
-        name: "datastore",
-        plural: "datastores",
-        since: version::DATA,
-        role: AccessRole::Contributor,
-        ownership: Ownership::FirstAuthor,
-        max_versions: 500,
-        max_definition_bytes: 16 << 10,
-        is_registry: false,
-    };
-
-    /// A file, a folder or a table that jobs read: stored content, or a path in a datastore.
-    pub const DATA: AssetKind = AssetKind {
-        name: "data",
-        plural: "data",
-        since: version::DATA,
-        role: AccessRole::Contributor,
-        ownership: Ownership::OpenToVersions,
-        max_versions: 20_000,
-        max_definition_bytes: 8 << 10,
-        is_registry: false,
-    };
-
-    /// The files of a trained model.
-    pub const MODEL: AssetKind = AssetKind {
-        name: "model",
-        plural: "models",
-        since: version::MODELS,
-        role: AccessRole::Contributor,
-        ownership: Ownership::OpenToVersions,
-        max_versions: 20_000,
-        max_definition_bytes: 128 << 10,
-        is_registry: true,
-    };
-
-    /// A command or a pipeline with typed inputs and outputs, which pipelines use as a step.
-    pub const COMPONENT: AssetKind = AssetKind {
-        name: "component",
-        plural: "components",
-        since: version::COMPONENTS,
-        role: AccessRole::Contributor,
-        ownership: Ownership::OpenToVersions,
-        max_versions: 10_000,
-        max_definition_bytes: 128 << 10,
-        is_registry: false,
-    };
-
-    /// A name under which data is scored by one of its deployments. The server keeps one version of each.
-    pub const BATCH_ENDPOINT: AssetKind = AssetKind {
-        name: "batch-endpoint",
-        plural: "batch-endpoints",
-        since: version::TREES,
-        role: AccessRole::Contributor,
-        ownership: Ownership::FirstAuthor,
-        max_versions: 500,
-        max_definition_bytes: 16 << 10,
-        is_registry: false,
-    };
-
-    /// A job that lacks only its data, named `ENDPOINT.NAME`. The server keeps one version of each.
-    pub const BATCH_DEPLOYMENT: AssetKind = AssetKind {
-        name: "batch-deployment",
-        plural: "batch-deployments",
-        since: version::TREES,
-        role: AccessRole::Contributor,
-        ownership: Ownership::PartOf(&AssetKind::BATCH_ENDPOINT),
-        max_versions: 1000,
-        max_definition_bytes: 256 << 10,
-        is_registry: false,
-    };
-
-    /// A job that the leader submits at given times. The server keeps one version of each.
-    pub const SCHEDULE: AssetKind = AssetKind {
-        name: "schedule",
-        plural: "schedules",
-        since: version::SCHEDULES,
-        role: AccessRole::Contributor,
-        ownership: Ownership::LatestAuthor,
-        max_versions: 500,
-        max_definition_bytes: 256 << 10,
-        is_registry: false,
-    };
-
-    /// An address that answers requests by its deployments. The server keeps one version of each.
-    pub const ENDPOINT: AssetKind = AssetKind {
-        name: "endpoint",
-        plural: "endpoints",
-        since: version::ENDPOINTS,
-        role: AccessRole::Contributor,
-        ownership: Ownership::FirstAuthor,
-        max_versions: 200,
-        max_definition_bytes: 16 << 10,
-        is_registry: false,
-    };
-
-    /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last that worked.
-    pub const DEPLOYMENT: AssetKind = AssetKind {
-        name: "deployment",
-        plural: "deployments",
-        since: version::ENDPOINTS,
-        role: AccessRole::Contributor,
-        ownership: Ownership::PartOf(&AssetKind::ENDPOINT),
-        max_versions: 1000,
-        max_definition_bytes: 160 << 10,
-        is_registry: false,
-    };
-
-    /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] = &[
-        AssetKind::ENVIRONMENT,
-        AssetKind::WEBHOOK,
-        AssetKind::DATASTORE,
-        AssetKind::DATA,
-        AssetKind::MODEL,
-        AssetKind::COMPONENT,
-        AssetKind::ENDPOINT,
-        AssetKind::DEPLOYMENT,
-        AssetKind::SCHEDULE,
-        AssetKind::BATCH_ENDPOINT,
-        AssetKind::BATCH_DEPLOYMENT,
-    ];
-
     /// Such as `an environment`.
     pub fn with_article(self) -> String {
         let article = if self.name.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
-        format!("{article} {self}{}", if self == AssetKind::DATA { " asset" } else { "" })
+        format!("{article} {}", self.noun())
+    }
+
+    /// What messages call one asset, such as `data asset`.
+    pub fn noun(self) -> &'static str {
+        self.properties.noun.unwrap_or(self.name)
+    }
+
+    /// The index of the kind in [`AssetKind::ALL`].
+    pub fn position(self) -> usize {
+        AssetKind::ALL.iter().take_while(|kind| kind.name != self.name).count()
+    }
+
+    /// Whether machine version 2 has the kind, with commands and refusals of its own, and without lists of blobs.
+    pub fn is_in_version_2(self) -> bool {
+        self.since < version::ASSETS
     }
 }
 
@@ -251,6 +159,11 @@ impl AssetKey {
     /// The key of `name` in a workspace.
     pub fn new(workspace: &str, kind: AssetKind, name: &str) -> AssetKey {
         AssetKey { workspace: workspace.to_owned(), kind, name: name.to_owned() }
+    }
+
+    /// Whether the asset is part of every workspace.
+    pub fn is_built_in(&self) -> bool {
+        self.kind.properties.built_in == Some(self.name.as_str())
     }
 }
 

@@ -8,6 +8,7 @@ use crate::ids::{ControllerId, NodeId, RunId};
 use crate::resources::Tier;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::fmt;
 use thiserror::Error;
 
 /// A refusal of a client's command. Nothing was changed, except perhaps after [`Refusal::Uncertain`].
@@ -175,12 +176,29 @@ pub enum Refusal {
     #[error(
         "{what} belongs to {owner}; ask its owner for this change, or an `operator` of workspace {workspace}"
     )]
-    NotTheOwner {
-        /// An asset, one of its versions, or a secret, such as `data labels:1`.
-        what: String,
-        owner: String,
-        workspace: String,
+    NotTheOwner { what: Box<OwnedThing>, owner: String, workspace: String },
+}
+
+/// What a user can own in a workspace, apart from runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OwnedThing {
+    Asset {
+        kind: AssetKind,
+        /// With the version, if only that is meant.
+        name: String,
     },
+    Secret {
+        name: String,
+    },
+}
+
+impl fmt::Display for OwnedThing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OwnedThing::Asset { kind, name } => write!(f, "{kind} {name}"),
+            OwnedThing::Secret { name } => write!(f, "secret {name}"),
+        }
+    }
 }
 
 /// Environments have refusals of their own, which clients and controllers of machine version 2 know.
@@ -190,7 +208,7 @@ impl Refusal {
         let workspace = key.workspace.chars().take(300).collect();
         let name = version.map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
         let name = name.chars().take(600).collect();
-        if key.kind == AssetKind::ENVIRONMENT {
+        if key.kind.is_in_version_2() {
             Refusal::UnknownEnvironment { workspace, name }
         } else {
             Refusal::UnknownAsset { kind: key.kind, workspace, name }
@@ -199,7 +217,7 @@ impl Refusal {
 
     pub(crate) fn asset_exists(key: &AssetKey, version: &str) -> Refusal {
         let (name, version) = (key.name.clone(), version.to_owned());
-        if key.kind == AssetKind::ENVIRONMENT {
+        if key.kind.is_in_version_2() {
             Refusal::EnvironmentExists { name, version }
         } else {
             Refusal::AssetExists { kind: key.kind, name, version }

@@ -131,7 +131,7 @@ fn run_workspace() -> Option<String> {
 
 fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
     // Environments of machine version 2 have no list of blobs.
-    if kind == AssetKind::ENVIRONMENT && version.blobs.is_empty() {
+    if kind.is_in_version_2() && version.blobs.is_empty() {
         let checked =
             serde_json::from_slice(&version.definition).ok().and_then(|text| Environment::check(&text).ok());
         return checked

@@ -13,7 +13,8 @@ use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::action::Hint;
-use tidegate_scheduler::asset::AssetKind;
+use tidegate_scheduler::asset::{OwnerRecord, Ownership};
+use tidegate_scheduler::refusal::OwnedThing;
 use tidegate_spec::{SpecError, hide_passwords};
 use tidegate_store::{HistoryError, StoreError};
 
@@ -266,11 +267,14 @@ impl From<Refusal> for ApiError {
     }
 }
 
-/// Clients of release 0.2.0 expect `not-allowed` for three kinds of asset. `what` is a kind and a name.
-fn ownership_word(what: &str) -> &'static str {
-    let released = [AssetKind::SCHEDULE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT];
-    let named = what.split(' ').next();
-    if released.iter().any(|kind| Some(kind.name) == named) { "not-allowed" } else { "not-yours" }
+/// Clients of release 0.2.0 expect `not-allowed` where that release found the owner in a definition.
+fn ownership_word(what: &OwnedThing) -> &'static str {
+    let OwnedThing::Asset { kind, .. } = what else { return "not-yours" };
+    let owned = if let Ownership::PartOf(whole) = kind.ownership { whole } else { kind };
+    match owned.properties.owner_in_version_3 {
+        OwnerRecord::Definition => "not-allowed",
+        OwnerRecord::Labels | OwnerRecord::Absent => "not-yours",
+    }
 }
 
 impl From<UnknownWord> for ApiError {

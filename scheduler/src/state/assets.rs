@@ -178,6 +178,11 @@ impl Assets {
         within.map(|(key, asset)| (key.name.as_str(), asset.as_ref()))
     }
 
+    /// The assets of a kind in all workspaces.
+    pub(super) fn of_kind_everywhere(&self, kind: AssetKind) -> impl Iterator<Item = (&AssetKey, &Asset)> {
+        self.iter().filter(move |(key, _)| key.kind == kind)
+    }
+
     /// Carries out a command, or refuses it and changes nothing. An asset that changes gets `revision`.
     pub(crate) fn apply(
         &mut self,

@@ -17,7 +17,7 @@ impl Environments {
 
     /// The definitions of all environments' versions in all workspaces.
     pub fn definitions(&self) -> impl Iterator<Item = &[u8]> {
-        let all = self.iter().filter(|(key, _)| key.kind == AssetKind::ENVIRONMENT);
+        let all = self.of_kind_everywhere(AssetKind::ENVIRONMENT);
         all.flat_map(|(_, environment)| environment.versions()).map(|version| version.definition.as_slice())
     }
 }

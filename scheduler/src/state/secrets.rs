@@ -1,7 +1,7 @@
 //! Secrets of workspaces. Their values are encrypted before they reach the core, which cannot read them.
 
 use crate::limits::agreed;
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::{OwnedThing, Refusal, check_limit};
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -104,7 +104,7 @@ impl Secrets {
     pub(crate) fn check_owner(&self, user: &str, workspace: &str, name: &str) -> Result<(), Refusal> {
         match self.get(workspace, name).and_then(|secret| secret.owner.clone()) {
             Some(owner) if owner != user => Err(Refusal::NotTheOwner {
-                what: format!("secret {name}"),
+                what: Box::new(OwnedThing::Secret { name: name.to_owned() }),
                 owner,
                 workspace: workspace.to_owned(),
             }),

@@ -128,7 +128,7 @@ impl ClientCommand {
             return Some(request.command.as_environment_command()?.requested_by(Some(request.by.clone())));
         }
         let ClientCommand::Asset(command) = self else { return None };
-        if command.key.kind != AssetKind::ENVIRONMENT || command.expected.is_some() {
+        if !command.key.kind.is_in_version_2() || command.expected.is_some() {
             return None;
         }
         let AssetKey { workspace, name, .. } = command.key.clone();

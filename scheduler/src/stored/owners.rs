@@ -1,10 +1,10 @@
 //! Machine version 3 has the owners of schedules and endpoints only in their definitions.
 
-use crate::asset::AssetKind;
+use crate::asset::{AssetKind, OwnerRecord};
 
 /// The value of `owner` in the outermost object. The server has written the JSON without spaces, and no name needs an escape.
 pub(crate) fn owner_in_definition(kind: AssetKind, definition: &[u8]) -> Option<&str> {
-    if kind != AssetKind::SCHEDULE && kind != AssetKind::ENDPOINT {
+    if kind.properties.owner_in_version_3 != OwnerRecord::Definition {
         return None;
     }
     let mut bytes = definition.iter();

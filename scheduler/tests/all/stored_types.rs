@@ -18,6 +18,7 @@ use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use tidegate_scheduler::machine::Admits;
 use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::policy::{Backfill, Preemption, Scarcity, Topology};
+use tidegate_scheduler::refusal::OwnedThing;
 use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::state::nodes::{Draining, NodePhase};
 use tidegate_scheduler::state::quota::Period;
@@ -44,7 +45,7 @@ fn stored_types() -> Registry {
     trace!(DependsOn, QueueOrder, OnDisconnect, ReleaseReason, Tier, Need);
     trace!(Backfill, Preemption, Topology, Scarcity, Source, Period, Band);
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
-    trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange);
+    trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange, OwnedThing);
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);

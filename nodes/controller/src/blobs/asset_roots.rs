@@ -31,5 +31,5 @@ fn roots(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRo
         KeptBlob::File(content) => BlobRoot::File(content.into()),
         KeptBlob::Folder(content) => BlobRoot::Folder(content.into()),
     });
-    listed.chain((kind == AssetKind::ENVIRONMENT).then(|| BlobRoot::Text(version.definition.clone())))
+    listed.chain(kind.is_in_version_2().then(|| BlobRoot::Text(version.definition.clone())))
 }

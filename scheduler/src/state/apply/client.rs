@@ -2,7 +2,6 @@
 
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
-use crate::asset::AssetKind;
 use crate::command::{
     AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector, Submit,
 };
@@ -123,7 +122,9 @@ impl State {
             self.assets.apply(command, revision, self.wall)?
         };
         self.workspace_or_new(&command.key.workspace);
-        if command.key.kind == AssetKind::WEBHOOK && !matches!(outcome, Outcome::Asset { known: true, .. }) {
+        if command.key.kind.properties.has_event_queue
+            && !matches!(outcome, Outcome::Asset { known: true, .. })
+        {
             self.follow_webhook(command);
         }
         Ok(outcome)

@@ -1,9 +1,9 @@
 //! The rule of ownership, for assets of all kinds.
 
 use super::{Asset, AssetVersion, Assets};
-use crate::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels, OWNER, Ownership, WORKSPACE_DATASTORE};
+use crate::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels, OWNER, Ownership};
 use crate::command::{AssetChange, AssetCommand, Outcome};
-use crate::refusal::Refusal;
+use crate::refusal::{OwnedThing, Refusal};
 use crate::stored::owners::owner_in_definition;
 use crate::time::WallMicros;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Assets {
             let (whole, _) = key.name.split_once('.')?;
             return self.owner(&AssetKey::new(&key.workspace, *kind, whole));
         }
-        if key.kind == AssetKind::DATASTORE && key.name == WORKSPACE_DATASTORE {
+        if key.is_built_in() {
             return None;
         }
         self.find(key)?.owner(key.kind)
@@ -70,7 +70,7 @@ impl Assets {
         }
         let check = |name: &str, holder: Option<&str>| match holder {
             Some(holder) if holder != user => Err(Refusal::NotTheOwner {
-                what: format!("{} {name:.600}", key.kind),
+                what: Box::new(OwnedThing::Asset { kind: key.kind, name: format!("{name:.600}") }),
                 owner: holder.to_owned(),
                 workspace: key.workspace.clone(),
             }),

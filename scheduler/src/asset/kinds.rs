@@ -1,0 +1,219 @@
+//! The table of the kinds of asset. It is their only list: the server and the command line derive theirs from it.
+
+use super::{AssetKind, KindProperties, KindType, OwnerRecord, Ownership, WORKSPACE_DATASTORE};
+use crate::access::AccessRole;
+use crate::limits::agreed;
+use crate::version;
+
+/// Declares a constant of [`AssetKind`] and a [`KindType`] for each row, and the lists of both.
+macro_rules! asset_kinds {
+    ($($(#[$doc:meta])* $constant:ident, $unit:ident = $row:expr;)*) => {
+        impl AssetKind {
+            $($(#[$doc])* pub const $constant: AssetKind = $row;)*
+
+            /// All kinds. An asset may refer only to kinds before its own.
+            pub const ALL: &[AssetKind] = &[$(AssetKind::$constant),*];
+        }
+
+        $(
+            $(#[$doc])*
+            #[derive(Clone, Copy, Debug)]
+            pub struct $unit;
+
+            impl KindType for $unit {
+                fn kind(&self) -> AssetKind {
+                    AssetKind::$constant
+                }
+            }
+        )*
+
+        /// An array with a reference to the type of each kind of asset, in the order of `AssetKind::ALL`.
+        ///
+        /// `const KINDS: &[&dyn Trait] = &every_asset_kind!();` compiles only if every kind implements the trait. Minor
+        /// versions may add kinds.
+        #[macro_export]
+        macro_rules! every_asset_kind {
+            () => {
+                [$(&$crate::asset::$unit),*]
+            };
+        }
+    };
+}
+
+const USUAL: KindProperties = KindProperties {
+    noun: None,
+    keeps_one_version: false,
+    built_in: None,
+    is_run_output: false,
+    needs_stored_files: false,
+    has_event_queue: false,
+    owner_in_version_3: OwnerRecord::Absent,
+};
+
+asset_kinds! {
+    /// The software that a run executes in.
+    ENVIRONMENT, EnvironmentKind = AssetKind {
+        name: "environment",
+        plural: "environments",
+        since: version::ENVIRONMENTS,
+        role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
+        max_versions: agreed::ENVIRONMENTS as u32,
+        max_definition_bytes: agreed::ENVIRONMENT_BYTES as u32,
+        is_registry: false,
+        properties: &USUAL,
+    };
+
+    /// An address that is told what happens in a workspace.
+    WEBHOOK, WebhookKind = AssetKind {
+        name: "webhook",
+        plural: "webhooks",
+        since: version::WEBHOOKS,
+        role: AccessRole::Operator,
+        ownership: Ownership::FirstAuthor,
+        max_versions: 100,
+        max_definition_bytes: 4096,
+        is_registry: false,
+        properties: &KindProperties { has_event_queue: true, ..USUAL },
+    };
+
+    /// A place where data lies, with the names of the secrets that open it.
+    DATASTORE, DatastoreKind = AssetKind {
+        name: "datastore",
+        plural: "datastores",
+        since: version::DATA,
+        role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
+        max_versions: 500,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+        properties: &KindProperties {
+            keeps_one_version: true,
+            built_in: Some(WORKSPACE_DATASTORE),
+            is_run_output: true,
+            ..USUAL
+        },
+    };
+
+    /// A file, a folder or a table that jobs read: stored content, or a path in a datastore.
+    DATA, DataAssetKind = AssetKind {
+        name: "data",
+        plural: "data",
+        since: version::DATA,
+        role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
+        max_versions: 20_000,
+        max_definition_bytes: 8 << 10,
+        is_registry: false,
+        properties: &KindProperties {
+            noun: Some("data asset"),
+            is_run_output: true,
+            owner_in_version_3: OwnerRecord::Labels,
+            ..USUAL
+        },
+    };
+
+    /// The files of a trained model.
+    MODEL, ModelKind = AssetKind {
+        name: "model",
+        plural: "models",
+        since: version::MODELS,
+        role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
+        max_versions: 20_000,
+        max_definition_bytes: 128 << 10,
+        is_registry: true,
+        properties: &KindProperties {
+            is_run_output: true,
+            needs_stored_files: true,
+            owner_in_version_3: OwnerRecord::Labels,
+            ..USUAL
+        },
+    };
+
+    /// A command or a pipeline with typed inputs and outputs, which pipelines use as a step.
+    COMPONENT, ComponentKind = AssetKind {
+        name: "component",
+        plural: "components",
+        since: version::COMPONENTS,
+        role: AccessRole::Contributor,
+        ownership: Ownership::OpenToVersions,
+        max_versions: 10_000,
+        max_definition_bytes: 128 << 10,
+        is_registry: false,
+        properties: &KindProperties { owner_in_version_3: OwnerRecord::Labels, ..USUAL },
+    };
+
+    /// An address that answers requests by its deployments.
+    ENDPOINT, EndpointKind = AssetKind {
+        name: "endpoint",
+        plural: "endpoints",
+        since: version::ENDPOINTS,
+        role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
+        max_versions: 200,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+        properties: &KindProperties {
+            keeps_one_version: true,
+            owner_in_version_3: OwnerRecord::Definition,
+            ..USUAL
+        },
+    };
+
+    /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last that worked.
+    DEPLOYMENT, DeploymentKind = AssetKind {
+        name: "deployment",
+        plural: "deployments",
+        since: version::ENDPOINTS,
+        role: AccessRole::Contributor,
+        ownership: Ownership::PartOf(&AssetKind::ENDPOINT),
+        max_versions: 1000,
+        max_definition_bytes: 160 << 10,
+        is_registry: false,
+        properties: &USUAL,
+    };
+
+    /// A job that the leader submits at given times.
+    SCHEDULE, ScheduleKind = AssetKind {
+        name: "schedule",
+        plural: "schedules",
+        since: version::SCHEDULES,
+        role: AccessRole::Contributor,
+        ownership: Ownership::LatestAuthor,
+        max_versions: 500,
+        max_definition_bytes: 256 << 10,
+        is_registry: false,
+        properties: &KindProperties {
+            keeps_one_version: true,
+            owner_in_version_3: OwnerRecord::Definition,
+            ..USUAL
+        },
+    };
+
+    /// A name under which data is scored by one of its deployments.
+    BATCH_ENDPOINT, BatchEndpointKind = AssetKind {
+        name: "batch-endpoint",
+        plural: "batch-endpoints",
+        since: version::TREES,
+        role: AccessRole::Contributor,
+        ownership: Ownership::FirstAuthor,
+        max_versions: 500,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+        properties: &KindProperties { keeps_one_version: true, ..USUAL },
+    };
+
+    /// A job that lacks only its data, named `ENDPOINT.NAME`.
+    BATCH_DEPLOYMENT, BatchDeploymentKind = AssetKind {
+        name: "batch-deployment",
+        plural: "batch-deployments",
+        since: version::TREES,
+        role: AccessRole::Contributor,
+        ownership: Ownership::PartOf(&AssetKind::BATCH_ENDPOINT),
+        max_versions: 1000,
+        max_definition_bytes: 256 << 10,
+        is_registry: false,
+        properties: &KindProperties { keeps_one_version: true, ..USUAL },
+    };
+}
