@@ -129,6 +129,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
         "nodes/machine",
         &["api", "client", "cloud", "scheduler", "server", "store", "transport", "worker"],
     ),
+    ("tidegate-study", "nodes/study", &["api", "client", "planner", "provider", "scheduler", "spec"]),
     (
         "tidegate",
         "nodes/cli",
@@ -141,7 +142,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "portal",
             "controller",
             "worker",
-            "provider",
+            "study",
             "store",
             "api",
             "gateway",

@@ -14,6 +14,7 @@ use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_server::ServerError;
 use tidegate_spec::SpecError;
+use tidegate_study::PlanError;
 
 /// The exit code of a controller whose data folder must not be used again.
 pub(crate) const DAMAGED: u8 = 1;
@@ -203,6 +204,19 @@ impl From<MemberError> for CliError {
             MemberError::Left(text) => CliError::LeftCluster(text),
             MemberError::Client(error) => error.into(),
             MemberError::Local(error) => error.into(),
+        }
+    }
+}
+
+impl From<PlanError> for CliError {
+    fn from(error: PlanError) -> CliError {
+        match error {
+            PlanError::Spec(error) => error.into(),
+            PlanError::Client(error) => error.into(),
+            PlanError::Json(_) | PlanError::Read { .. } | PlanError::Write(_) => {
+                CliError::Local(error.into())
+            }
+            wrong_input => CliError::Usage(wrong_input.to_string()),
         }
     }
 }

@@ -2,40 +2,30 @@
 
 mod answer_files;
 mod ask;
-mod boots;
-mod caution;
-mod evictions;
-mod file;
 pub(crate) mod for_server;
-mod history;
-mod node_time;
 mod nodes;
-mod policy;
 mod printed;
 mod progress;
 mod reports;
-mod sizes;
-mod study;
+mod simulation;
 mod trace;
-mod turnaround;
 
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
+use ask::Asked;
 pub(crate) use ask::mark_questions;
-use ask::{Asked, Choosing};
 use clap::Args;
 use nodes::NodeArgs;
 use progress::PlanProgressBar;
 use reports::ReportArgs;
-use sizes::Sizes;
+use simulation::StudyArgs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use study::{Study, StudyArgs};
 use tidegate_planner::policies::Policy;
 use tidegate_planner::question::Question;
-use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
+use tidegate_study::{ReportDepth, Sizes, Study, named_files};
 use trace::TraceArgs;
 
 #[derive(Debug, Args)]
@@ -76,32 +66,38 @@ pub(crate) struct PlanArgs {
 impl PlanArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let Asked { scenario, questions } = Asked::read(&self.asked)?;
-        let mut inputs = scenario.as_deref().map(file::named_files).transpose()?.unwrap_or_default();
+        let mut inputs = scenario.as_deref().map(named_files).transpose()?.unwrap_or_default();
         inputs.extend(
             [&scenario, &self.trace.trace, &self.prices, &self.policy].into_iter().flatten().cloned(),
         );
         self.reports.check(&inputs)?;
         self.write.iter().try_for_each(|folder| answer_files::check(folder, questions.len()))?;
-        let sizes = Sizes::new(self.prices.as_deref())?;
-        let mut study = self.study(scenario.as_deref(), (&sizes, &questions), global)?;
-        sizes.check_prices(&study.cases)?;
-        let base = study.cases.first().cloned();
-        let reference = |policy: &Policy| Some(Case { by: SimulatedBy::Reference(*policy), ..base.clone()? });
-        study.cases.extend(self.compare_with.iter().filter_map(reference));
+        let mut study = self.study(scenario.as_deref(), &questions, global)?;
+        for policy in &self.compare_with {
+            study.compare_with(*policy);
+        }
         let progress = PlanProgressBar::begin()?;
-        let choosing = Choosing { nodes: &self.nodes, sizes: &sizes, file: scenario.as_deref() };
-        let answers = ask::answers(&questions, (&mut study, &choosing), &self.simulation, &progress)?;
-        // Simulations of the whole workload take longer than an answer, so they are made only if there is something to show.
-        let simulations = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
-        let report =
-            study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
-        self.reports.write(&report, |to| study.write_jobs(to, &self.simulation, &progress))?;
+        let settings = self.simulation.settings(&progress);
+        let answers = study.answer(&questions, &settings)?;
+        let report = study.report(answers, self.depth(&questions), &settings)?;
+        self.reports.write(&report, |to| Ok(study.write_jobs(to, &settings)?))?;
         for (folder, answer) in self.write.iter().zip(&report.answers) {
             answer_files::write(folder, answer, global)?;
         }
         let headlines: String = report.answers.iter().map(|answer| answer.headline() + "\n").collect();
         format.print(&report, |report| format!("{headlines}{}", printed::summary(report)))?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
+    }
+
+    /// Simulations take long, so only those are made whose results are shown.
+    fn depth(&self, questions: &[Question]) -> ReportDepth {
+        if self.reports.are_wanted() {
+            ReportDepth::Steps
+        } else if questions.is_empty() || !self.compare_with.is_empty() {
+            ReportDepth::Plans
+        } else {
+            ReportDepth::Answers
+        }
     }
 
     /// How much of the cluster's history is simulated.
@@ -112,16 +108,16 @@ impl PlanArgs {
     fn study(
         &self,
         scenario: Option<&Path>,
-        (sizes, questions): (&Sizes, &[Question]),
+        questions: &[Question],
         global: &GlobalOptions,
     ) -> Result<Study, CliError> {
+        let sizes = Sizes::new(self.prices.as_deref())?.choosing_from(self.nodes.sizes.clone());
         if let Some(path) = scenario {
-            let others = [self.trace.trace.is_some(), self.nodes.are_given(), self.span().is_some()];
-            if others.contains(&true) {
+            if self.trace.trace.is_some() || self.nodes.are_given() || self.span().is_some() {
                 let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Study::of_file(path, sizes);
+            return Ok(Study::of_file(path, sizes)?);
         }
         if let Some(span) = self.span() {
             if self.nodes.are_given() {
@@ -129,28 +125,12 @@ impl PlanArgs {
                     "the cluster says itself which pools there are; leave out --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Study::of_cluster(&global.client()?, span, self.policy.as_deref(), sizes);
+            return Ok(Study::of_cluster(&global.client()?, span, self.policy.as_deref(), sizes)?);
         }
-        if self.trace.trace.is_none() {
+        let Some(trace) = &self.trace.trace else {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";
             return Err(CliError::Usage(what.to_owned()));
-        }
-        let (source, workload) = self.trace.read()?;
-        let (mut scenario, mut assumptions) = self.nodes.scenario(&workload, sizes, questions)?;
-        caution::warm_up(&mut scenario, &workload);
-        assumptions.extend(workload.notes.iter().cloned());
-        let name =
-            scenario.pools.first().map_or_else(String::new, |pool| format!("{} nodes", pool.max_nodes));
-        let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
-        let cases = vec![Case { name, by: SimulatedBy::Tidegate, scenario, jobs }];
-        Ok(Study {
-            title: format!("Plan for {source}"),
-            source,
-            cases,
-            seeds: None,
-            assumptions,
-            has_history: false,
-            recorded: None,
-        })
+        };
+        Ok(Study::of_trace(trace, &self.trace.options(), self.nodes.pool(), questions, sizes)?)
     }
 }

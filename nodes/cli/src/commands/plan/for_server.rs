@@ -1,26 +1,18 @@
 //! Answers one question for a server, which started this process for `GET /api/v1/plan`.
 
-use super::ask::{self, Choosing};
+use super::printed;
 use super::progress::PlanProgressBar;
-use super::sizes::Sizes;
-use super::study::Study;
-use super::{PlanArgs, printed};
+use super::simulation::StudyArgs;
 use crate::error::CliError;
 use crate::output;
-use clap::Parser;
 use std::time::Duration;
 use tidegate_api::{PlanAnswer, PlanOrder, PlanPoint, PlanReply};
 use tidegate_client::{Client, ServerTrust, Servers};
 use tidegate_planner::question::{CurvePoint, Question};
+use tidegate_study::{ReportDepth, Sizes, Study};
 
 /// Lower than that of controllers and runs.
 const NICENESS: i32 = 10;
-
-#[derive(Parser)]
-struct UsualPlan {
-    #[command(flatten)]
-    options: PlanArgs,
-}
 
 pub(crate) fn run() -> Result<(), CliError> {
     let order = serde_json::from_reader(std::io::stdin()).map_err(anyhow::Error::from)?;
@@ -37,12 +29,11 @@ fn answer(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     let question = order.question.parse::<Question>().map_err(|error| CliError::Usage(error.to_string()))?;
     let client = Client::of(Servers::new(vec![order.server])?, Some(order.token));
     let client = client.trusting(ServerTrust::Ca(order.authority))?.in_workspace(Some(order.workspace));
-    let (UsualPlan { options }, sizes) = (UsualPlan::parse_from(["plan"]), Sizes::new(None)?);
-    let mut study = Study::of_cluster(&client, Duration::from_secs(order.seconds), None, &sizes)?;
-    let (choosing, progress) =
-        (Choosing { nodes: &options.nodes, sizes: &sizes, file: None }, PlanProgressBar::begin()?);
-    let answers = ask::answers(&[question], (&mut study, &choosing), &options.simulation, &progress)?;
-    let report = study.report(&options.simulation, answers, (false, false), &progress)?;
+    let mut study = Study::of_cluster(&client, Duration::from_secs(order.seconds), None, Sizes::new(None)?)?;
+    let progress = PlanProgressBar::begin()?;
+    let settings = StudyArgs::default().settings(&progress);
+    let answers = study.answer(&[question], &settings)?;
+    let report = study.report(answers, ReportDepth::Answers, &settings)?;
     let answer = report.answers.first().filter(|_| report.is_complete).ok_or(CliError::Interrupted)?;
     let point = |point: &CurvePoint| PlanPoint {
         what: point.what.clone(),

@@ -2,7 +2,7 @@
 
 use crate::table::{table, table_without_empty};
 use tidegate_planner::back_test::ComparedNodes;
-use tidegate_planner::report::{GroupPart, PlanPart, PlanReport, words};
+use tidegate_planner::report::{GroupPart, JobsPart, PlanPart, PlanReport, words};
 use tidegate_planner::study::PoolSupply;
 use tidegate_planner::summary::{Figure, SeedBand, Unit};
 
@@ -122,10 +122,16 @@ fn teams(report: &PlanReport) -> Option<String> {
 fn assumed(report: &PlanReport) -> Option<String> {
     let assumed =
         (!report.assumptions.is_empty()).then(|| format!("\nassumed\n- {}", report.assumptions.join("\n- ")));
-    super::trace::what_was_read(&report.jobs)
+    what_was_read(&report.jobs)
         .into_iter()
         .chain(assumed)
         .reduce(|read, assumed| format!("{read}\n{assumed}"))
+}
+
+/// The columns, units and repairs, so that a misreading shows in the terminal.
+fn what_was_read(jobs: &JobsPart) -> Option<String> {
+    let lines = [jobs.what_was_read(), jobs.rules()].concat();
+    (!lines.is_empty()).then(|| format!("\nread\n- {}", lines.join("\n- ")))
 }
 
 fn jobs(report: &PlanReport) -> String {

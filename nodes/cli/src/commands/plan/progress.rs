@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
+use tidegate_study::StudyProgress;
 
 /// The bar has this many steps.
 const STEPS: u64 = 1000;
@@ -42,9 +43,10 @@ impl PlanProgressBar {
         let bar = ProgressBar::new(STEPS).with_style(style);
         Ok(PlanProgressBar { bar, begun: Instant::now(), lines: AtomicU64::new(0), interrupted })
     }
+}
 
-    /// `done` is a part from 0 to 1. The time left follows from it.
-    pub(super) fn tell(&self, done: f64) -> ControlFlow<()> {
+impl StudyProgress for PlanProgressBar {
+    fn tell(&self, done: f64) -> ControlFlow<()> {
         // Some reports need one more simulation.
         if self.bar.is_finished() {
             self.bar.reset();
@@ -61,11 +63,11 @@ impl PlanProgressBar {
         if self.is_interrupted() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
-    pub(super) fn end(&self) {
+    fn end(&self) {
         self.bar.finish_and_clear();
     }
 
-    pub(super) fn is_interrupted(&self) -> bool {
+    fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 }

@@ -1,13 +1,17 @@
 //! A cluster's own history as what is planned for: its runs, and its pools, quotas and prices as they are today.
 
-use super::boots::boots;
-use super::sizes::Sizes;
-use super::turnaround::Turnaround;
-use crate::error::CliError;
+mod boots;
+mod node_time;
+mod turnaround;
+
+use crate::error::PlanError;
+use crate::sizes::Sizes;
+use boots::boots;
+use node_time::NodeTimeSources;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tidegate_api::{PoolView, QuotaView, RunDetails, RunState};
+use tidegate_api::{AttemptView, PoolView, QuotaView, RunDetails, RunState, Timestamp};
 use tidegate_client::{Client, RunSelection};
 use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::report::words::span;
@@ -18,6 +22,7 @@ use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use turnaround::Turnaround;
 
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;
@@ -25,44 +30,25 @@ const PAGE: usize = 1000;
 const USUAL_BOOT: Millis = Millis::seconds(60);
 
 /// What the server knows.
-pub(super) struct History {
-    pub(super) workload: Workload,
-    pub(super) scenario: Scenario,
-    pub(super) assumptions: Vec<String>,
-    pub(super) recorded: Option<RecordedNodes>,
+pub(crate) struct History {
+    pub(crate) workload: Workload,
+    pub(crate) scenario: Scenario,
+    pub(crate) assumptions: Vec<String>,
+    pub(crate) recorded: Option<RecordedNodes>,
 }
 
 impl History {
     /// The runs that were submitted in this span up to now, and earlier ones that have not ended.
-    pub(super) fn read(client: &Client, span: Duration, sizes: &Sizes) -> Result<History, CliError> {
+    pub(crate) fn read(client: &Client, span: Duration, sizes: &Sizes) -> Result<History, PlanError> {
         let details = runs(client, span)?;
         if details.is_empty() {
-            let what = "the cluster has had no runs in this time; plan for a trace, or for a longer time";
-            return Err(CliError::Usage(what.to_owned()));
+            return Err(PlanError::EmptyHistory);
         }
-        let json = serde_json::to_vec(&details).map_err(anyhow::Error::from)?;
-        let now = client
-            .server_time()
-            .unwrap_or_else(SystemTime::now)
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let wall = |at: Duration| WallMicros(u64::try_from(at.as_micros()).unwrap_or(u64::MAX));
-        let watched = Some((wall(now.saturating_sub(span)), wall(now)));
-        let options = TraceOptions { format: Some(TraceFormat::Json), watched, ..TraceOptions::default() };
-        let mut workload =
-            read(json.as_slice(), &options).map_err(|error| CliError::Usage(error.to_string()))?;
-        let runs: Vec<RunDetails> = details
-            .into_iter()
-            .map(serde_json::from_value)
-            .collect::<Result<_, _>>()
-            .map_err(anyhow::Error::from)?;
+        let mut workload = workload_of(&details, span, server_now(client))?;
+        let runs: Vec<RunDetails> =
+            details.into_iter().map(serde_json::from_value).collect::<Result<_, _>>()?;
         let turnaround = Turnaround::of(&runs);
         turnaround.add_to(&mut workload.jobs);
-        workload.is_history = true;
-        // There is no file in which a reader could look up a line.
-        for rows in workload.rows.repaired.values_mut().chain(workload.rows.left_out.values_mut()) {
-            rows.first_lines.clear();
-        }
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         one_workspace(&pools.items)?;
@@ -71,7 +57,7 @@ impl History {
             let pool = pools.items.iter().find(|pool| job.pool.as_deref() == Some(&pool.name));
             job.team = pool.and_then(|pool| pool.team.as_deref()).map(Into::into);
         }
-        let mut assumptions = turnaround.note();
+        let mut assumptions = Vec::from_iter(turnaround.note());
         let scenario = Scenario {
             sizes: priced_sizes(&pools.items, sizes),
             pools: pools.items.iter().map(|pool| planned(pool, &runs, &mut assumptions)).collect(),
@@ -81,31 +67,69 @@ impl History {
             ..Scenario::default()
         };
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
-        let recorded = super::node_time::recorded(
+        let sources = NodeTimeSources {
             client,
             span,
-            turnaround.pause,
-            (&workload, &runs, &pools.items),
-            &mut assumptions,
-        )?;
+            workload: &workload,
+            runs: &runs,
+            pools: &pools.items,
+            pause: turnaround.pause,
+        };
+        let recorded = sources.recorded(&mut assumptions)?;
         Ok(History { workload, scenario, assumptions, recorded })
     }
 }
 
+/// The time since 1970, by the server's clock if it is known.
+fn server_now(client: &Client) -> Duration {
+    client.server_time().unwrap_or_else(SystemTime::now).duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// A moment of a run in microseconds since 1970, if it has come.
+fn moment(at: &Option<Timestamp>) -> Option<u64> {
+    at.as_ref()?.micros()
+}
+
+/// Reads the runs as the trace that a user could have exported.
+fn workload_of(details: &[Value], span: Duration, now: Duration) -> Result<Workload, PlanError> {
+    let from = WallMicros(micros(now.saturating_sub(span)));
+    let until = WallMicros(micros(now));
+    let options = TraceOptions {
+        format: Some(TraceFormat::Json),
+        watched: Some((from, until)),
+        ..TraceOptions::default()
+    };
+    let json = serde_json::to_vec(details)?;
+    let mut workload =
+        read(json.as_slice(), &options).map_err(|error| PlanError::History(Box::new(error)))?;
+    workload.is_history = true;
+    // There is no file in which a reader could look up a line.
+    for rows in workload.rows.repaired.values_mut().chain(workload.rows.left_out.values_mut()) {
+        rows.first_lines.clear();
+    }
+    Ok(workload)
+}
+
 /// All runs of this span and all that have not ended, with what they need, which lists do not say.
-fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, CliError> {
+fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> {
     let all = RunSelection { children: true, ..RunSelection::default() };
     let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..all.clone() };
     let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
-    let (mut details, mut known) = (Vec::new(), BTreeSet::new());
+    let mut details = Vec::new();
+    let mut known = BTreeSet::new();
     for selection in [recent, RunSelection { states, ..all }] {
         let mut cursor = None;
         loop {
             let page = client.runs(&selection, PAGE, cursor)?;
-            // A pipeline and a reused step need no node.
-            for run in page.items.iter().filter(|run| !run.pool.is_empty() && known.insert(run.name.clone()))
-            {
-                details.push(client.run_json(&run.name)?);
+            for run in &page.items {
+                // A pipeline and a reused step need no node.
+                if !run.pool.is_empty() && known.insert(run.name.clone()) {
+                    details.push(client.run_json(&run.name)?);
+                }
             }
             cursor = page.next_cursor;
             if cursor.is_none() {
@@ -125,10 +149,12 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
         }
         let listed = sizes.named(&pool.size).ok();
         // The catalogue lacks the sizes of other clouds.
-        let rented = |is_low: bool| {
-            let price =
-                pool.rental.as_ref().filter(|_| is_low == (pool.tier == "low_priority"))?.hourly_price?;
-            Some((price * 1e6).round() as u64)
+        let rented = |tier: Tier| {
+            if tier != tier_named(&pool.tier) {
+                return None;
+            }
+            let dollars = pool.rental.as_ref()?.hourly_price?;
+            Some((dollars * 1e6).round() as u64)
         };
         priced.push(PricedSize {
             name: size_name(pool),
@@ -139,11 +165,15 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
                 memory_mib: pool.memory_mib,
                 gpu_milli: (pool.gpus * 1000.0).round() as u32,
             },
-            dedicated: listed.as_ref().and_then(|size| size.dedicated).or_else(|| rented(false)),
-            low_priority: listed.and_then(|size| size.low_priority).or_else(|| rented(true)),
+            dedicated: listed.as_ref().and_then(|size| size.dedicated).or_else(|| rented(Tier::Dedicated)),
+            low_priority: listed.and_then(|size| size.low_priority).or_else(|| rented(Tier::LowPriority)),
         });
     }
     priced.into_iter().map(|size| sizes.with_given_price(size)).collect()
+}
+
+fn tier_named(name: &str) -> Tier {
+    if name == "low_priority" { Tier::LowPriority } else { Tier::Dedicated }
 }
 
 /// The nodes of machines that joined have no size with a name of its own.
@@ -162,12 +192,14 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
     }
     if pool.machine_sizes.as_ref().is_some_and(|sizes| sizes.len() > 1) {
         assumptions.push(format!(
-        "Pool {} has unequal machines. All are assumed to have {} vCPU, {} MiB and {} GPUs, the most that any has, so \
-         real waits are longer.", pool.name, pool.vcpu, pool.memory_mib, pool.gpus));
+            "Pool {} has unequal machines. All are assumed to have {} vCPU, {} MiB and {} GPUs, the most that \
+             any has, so real waits are longer.",
+            pool.name, pool.vcpu, pool.memory_mib, pool.gpus
+        ));
     }
     let nodes = pool.max_instances.max(1);
     PlannedPool {
-        tier: if pool.tier == "low_priority" { Tier::LowPriority } else { Tier::Dedicated },
+        tier: tier_named(&pool.tier),
         region: pool.location.clone(),
         team: pool.team.clone(),
         min_nodes: if has_machines { nodes } else { pool.min_instances },
@@ -201,8 +233,7 @@ fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
     let attempts = || runs.iter().filter(|run| run.summary.pool == pool.name).flat_map(|run| &run.attempts);
     let is_evicted = |result: &String| result.to_lowercase().contains("evict");
     let evicted = attempts().filter(|attempt| attempt.result.as_ref().is_some_and(is_evicted)).count() as u64;
-    let time = |attempt: &tidegate_api::AttemptView| {
-        let moment = |at: &Option<tidegate_api::Timestamp>| at.as_ref()?.micros();
+    let time = |attempt: &AttemptView| {
         Some(moment(&attempt.ended_at)?.saturating_sub(moment(&attempt.started_at)?) / 1000)
     };
     let held: u64 = attempts().filter_map(time).sum();
@@ -210,15 +241,15 @@ fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
 }
 
 /// Runs name their pools without the workspace, so that each name must be there once.
-fn one_workspace(pools: &[PoolView]) -> Result<(), CliError> {
+fn one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
     let mut known = BTreeMap::new();
     for pool in pools {
         if let Some(other) = known.insert(&pool.name, &pool.workspace) {
-            let what = format!(
-                "the workspaces {other} and {} both have a pool {}; plan for one of them with --workspace",
-                pool.workspace, pool.name
-            );
-            return Err(CliError::Usage(what));
+            return Err(PlanError::AmbiguousPool {
+                pool: pool.name.clone(),
+                first: other.clone(),
+                second: pool.workspace.clone(),
+            });
         }
     }
     Ok(())
@@ -247,7 +278,7 @@ fn planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
     Some(PlannedQuota {
         region: quota.region.clone(),
         family: quota.family.clone(),
-        tier: if quota.tier == "low_priority" { Tier::LowPriority } else { Tier::Dedicated },
+        tier: tier_named(&quota.tier),
         team: quota.team.clone(),
         vcpu: if is_team { allowance.nominal } else { limit.min(PlannedQuota::UNLIMITED) },
         borrow: if is_team { allowance.borrowing_limit.unwrap_or(PlannedQuota::UNLIMITED) } else { 0 },

@@ -17,7 +17,7 @@ const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 const MOST_JOBS: usize = 6;
 
 /// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.
-pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
+pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
     let window = CostWindow::of(workload, scenario);
     let until = window.from.after(Millis(window.length().0 / PART).min(LONGEST));
     let (early, judged) = divide(workload, until);
@@ -36,7 +36,7 @@ fn divide(workload: &Workload, at: Millis) -> (&[WorkloadJob], &[WorkloadJob]) {
 }
 
 /// How many jobs come within the warm-up, if any do.
-pub(super) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<String> {
+pub(crate) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<String> {
     let early = divide(workload, scenario.warm_up).0.len();
     (early > 0).then(|| {
         format!(
@@ -49,7 +49,7 @@ pub(super) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<Str
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.
-pub(super) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<String> {
+pub(crate) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<String> {
     let recorded: Vec<f64> =
         workload.jobs.iter().filter_map(|job| Some(job.waited?.0 as f64 / 1e6)).collect();
     let mean = recorded.iter().sum::<f64>() / recorded.len().max(1) as f64;

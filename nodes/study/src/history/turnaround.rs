@@ -1,8 +1,9 @@
 //! How long a node needs between two runs: the first one's results are stored, and the next one's folder is prepared.
 //! A simulated node that needed no time would be ahead of the real one by that much with every run.
 
+use super::moment;
 use std::collections::BTreeMap;
-use tidegate_api::{RunDetails, Timestamp};
+use tidegate_api::RunDetails;
 use tidegate_planner::Micros;
 use tidegate_planner::workload::WorkloadJob;
 
@@ -27,14 +28,11 @@ impl Turnaround {
     pub(super) fn of(runs: &[RunDetails]) -> Turnaround {
         let mut nodes: BTreeMap<&str, Vec<Stay>> = BTreeMap::new();
         for run in runs {
-            let micros = |at: &Option<Timestamp>| at.as_ref()?.micros();
             for attempt in &run.attempts {
-                let moments = (
-                    micros(&run.summary.submitted_at),
-                    micros(&attempt.started_at),
-                    micros(&attempt.ended_at),
-                );
-                if let (Some(submitted), Some(started), Some(ended)) = moments {
+                if let Some(submitted) = moment(&run.summary.submitted_at)
+                    && let Some(started) = moment(&attempt.started_at)
+                    && let Some(ended) = moment(&attempt.ended_at)
+                {
                     nodes.entry(&attempt.node).or_default().push(Stay { submitted, started, ended });
                 }
             }
@@ -57,12 +55,12 @@ impl Turnaround {
         jobs.iter_mut().for_each(|job| job.runs = job.runs.after(self.pause));
     }
 
-    pub(super) fn note(self) -> Vec<String> {
+    pub(super) fn note(self) -> Option<String> {
         let text = format!(
             "Between two runs, a node needs {:.2} s: the mean of {} pauses.",
             self.pause.0 as f64 / 1e6,
             self.pauses
         );
-        (self.pauses > 0).then_some(text).into_iter().collect()
+        (self.pauses > 0).then_some(text)
     }
 }

@@ -88,7 +88,8 @@ fn columns_are_a_map_a_list_or_a_text() {
 #[test]
 fn a_price_file_may_name_each_size_of_the_plan() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, prices) = (folder.path().join("plan.yml"), folder.path().join("prices.yml"));
+    let file = folder.path().join("plan.yml");
+    let prices = folder.path().join("prices.yml");
     let own = "sizes: [{name: box, family: own, cpus: 4, memory: 8Gi}]";
     std::fs::write(folder.path().join("jobs.csv"), "submit_time,duration,cpus\n0,60,1\n").unwrap();
     std::fs::write(&file, RIGHT.replace("Standard_D4s_v5", "box") + own).unwrap();

@@ -1,25 +1,16 @@
 //! A pool file as a change of a scenario: what `tidegate pool apply` would do.
 
-use super::file::tier;
-use super::sizes::Sizes;
-use crate::error::CliError;
+use crate::error::PlanError;
+use crate::file::tier;
+use crate::sizes::Sizes;
 use std::path::Path;
 use tidegate_planner::scenario::{PlannedPool, Scenario};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{Document, PoolSpec, read_file};
 
 /// The scenario with the pool of this file.
-pub(super) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, CliError> {
-    let spec = match read_file(file)? {
-        Document::Pool(pool) => *pool,
-        _ => {
-            let what = format!(
-                "--policy {}: this is a job; give a pool file, as for `tidegate pool apply`",
-                file.display()
-            );
-            return Err(CliError::Usage(what));
-        }
-    };
+pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, PlanError> {
+    let Document::Pool(spec) = read_file(file)? else { return Err(PlanError::PolicyIsJob(file.to_owned())) };
     let mut changed = scenario.clone();
     let known = changed.pools.iter().position(|pool| pool.name == spec.name);
     let pool = match known {
@@ -27,7 +18,7 @@ pub(super) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
         _ => {
             let size = sizes
                 .named(spec.size())
-                .map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))?;
+                .map_err(|error| PlanError::unknown_size(&file.display().to_string(), error))?;
             let name = size.name.clone();
             if changed.size(&name).is_none() {
                 changed.sizes.push(size);
@@ -43,7 +34,7 @@ pub(super) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
         Some(at) => changed.pools[at] = pool,
         None => changed.pools.push(pool),
     }
-    changed.check().map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))?;
+    changed.check().map_err(|error| PlanError::Policy { path: file.to_owned(), error })?;
     Ok(changed)
 }
 

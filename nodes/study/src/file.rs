@@ -1,15 +1,19 @@
 //! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
 
-use super::sizes::Sizes;
-use super::trace::read_file;
-use crate::error::CliError;
+mod evictions;
+#[cfg(test)]
+mod tests;
+
+use crate::error::PlanError;
+use crate::sizes::Sizes;
+use crate::trace::read_file;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_planner::Micros;
 use tidegate_planner::policies::Policy;
 use tidegate_planner::scenario::{
-    Checkpoints, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
+    Checkpoints, Evictions, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
 };
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
@@ -22,21 +26,23 @@ use tidegate_spec::{
 };
 
 /// The cases of a scenario file, with what a reader must know.
-pub(super) struct ReadFile {
-    pub(super) title: Option<String>,
-    pub(super) cases: Vec<Case>,
-    pub(super) seeds: Option<Seeds>,
+pub(crate) struct ReadFile {
+    pub(crate) title: Option<String>,
+    /// The scenario as written, without its variations.
+    pub(crate) spec: PlanSpec,
+    pub(crate) cases: Vec<Case>,
+    pub(crate) seeds: Seeds,
 }
 
 /// Reads a scenario file, and the traces that it names.
-pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliError> {
+pub(crate) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, PlanError> {
     let PlanFile { title, name, scenario, variations, compare_with, seeds } = read_plan(path)?;
     let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
     let mut reader = TraceCache { folder, sizes, traces: BTreeMap::new() };
     let base = reader.case(name.unwrap_or_else(|| "as described".to_owned()), &scenario)?;
     let policy = |name: &String| {
         name.parse::<Policy>()
-            .map_err(|error| CliError::from(scenario.error("compare_with", error.to_string())))
+            .map_err(|error| PlanError::from(scenario.error("compare_with", error.to_string())))
     };
     let policies: Vec<Policy> = compare_with.iter().map(policy).collect::<Result<_, _>>()?;
     let mut cases = vec![base.clone()];
@@ -46,11 +52,12 @@ pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliE
     cases.extend(
         policies.into_iter().map(|policy| Case { by: SimulatedBy::Reference(policy), ..base.clone() }),
     );
-    Ok(ReadFile { title, cases, seeds: seeds.map(|(count, first)| Seeds { first, count }) })
+    let seeds = seeds.map(|(count, first)| Seeds { first, count }).unwrap_or_default();
+    Ok(ReadFile { title, spec: scenario, cases, seeds })
 }
 
 /// The traces of jobs and of evictions that a scenario file or one of its variations names.
-pub(super) fn named_files(path: &Path) -> Result<Vec<PathBuf>, CliError> {
+pub fn named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
     let PlanFile { scenario, variations, .. } = read_plan(path)?;
     let folder = path.parent().unwrap_or(path);
     let mut files = Vec::new();
@@ -75,7 +82,7 @@ struct TraceCache<'a> {
 }
 
 impl TraceCache<'_> {
-    fn case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, CliError> {
+    fn case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, PlanError> {
         let scenario = self.scenario(spec)?;
         scenario.check().map_err(|error| {
             let (key, reason) = in_words_of_file(&error.field, &error.reason);
@@ -89,7 +96,7 @@ impl TraceCache<'_> {
         Ok(Case { name, by: SimulatedBy::Tidegate, scenario, jobs })
     }
 
-    fn scenario(&self, spec: &PlanSpec) -> Result<Scenario, CliError> {
+    fn scenario(&self, spec: &PlanSpec) -> Result<Scenario, PlanError> {
         self.sizes.check_names(spec)?;
         let mut scenario = Scenario {
             quotas: spec.quotas.iter().map(|quota| self.quota(quota)).collect(),
@@ -120,10 +127,10 @@ impl TraceCache<'_> {
             if scenario.size(&name).is_none() {
                 scenario.sizes.push(size);
             }
-            scenario.pools.push(self.pool(pool, name).map_err(|error| match error {
-                CliError::Usage(what) => spec.error(&key("evictions"), what).into(),
-                other => other,
-            })?);
+            let evictions: Result<Vec<Evictions>, PlanError> =
+                pool.evictions.iter().map(|reason| evictions::read(reason, &self.folder)).collect();
+            let evictions = evictions.map_err(|error| spec.error(&key("evictions"), error.to_string()))?;
+            scenario.pools.push(planned_pool(pool, name, evictions));
         }
         Ok(scenario)
     }
@@ -140,73 +147,73 @@ impl TraceCache<'_> {
         }
     }
 
-    fn pool(&self, pool: &PlanPool, size: String) -> Result<PlannedPool, CliError> {
-        let evictions = pool.evictions.iter().map(|reason| super::evictions::read(reason, &self.folder));
-        let plain = PlannedPool::new(pool.name.clone(), size, pool.max_instances);
-        Ok(PlannedPool {
-            tier: tier(pool.tier),
-            region: pool.location.clone(),
-            team: pool.team.clone(),
-            min_nodes: pool.min_instances,
-            idle: Millis(pool.idle),
-            is_paid: pool.paid,
-            order: pool.order,
-            policy: pool.policy.clone(),
-            boot: Spread(pool.boot.iter().copied().map(Millis).collect()),
-            release: pool.release.map_or(plain.release, Millis),
-            stock_outs: pool
-                .stock_outs
-                .map(|outs| StockOuts { every: Millis(outs.every), lasts: Millis(outs.lasts) }),
-            evictions: evictions.collect::<Result<_, _>>()?,
-            notice: Millis(pool.notice),
-            breaks_after: pool.breaks_after.map(Millis),
-            ..plain
-        })
-    }
-
-    fn jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, CliError> {
-        let (path, format, dates, node_gpus, columns, load) = match &spec.workload {
+    fn jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, PlanError> {
+        match &spec.workload {
             PlanWorkload::Drawn { generator: drawn, load } => {
-                return Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load });
+                Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load })
             }
             PlanWorkload::Trace { path, format, dates, node_gpus, columns, load } => {
-                (path, format, dates, node_gpus, columns, *load)
+                let format = format.as_deref().map(str::parse::<TraceFormat>).transpose();
+                let dates = dates.as_deref().map(str::parse::<DateOrder>).transpose();
+                let columns = ColumnNames::of(columns.iter().map(String::as_str));
+                let defaults = TraceOptions::default();
+                let options = TraceOptions {
+                    format: format.map_err(|error| spec.error("workload.format", error.to_string()))?,
+                    dates: dates.map_err(|error| spec.error("workload.dates", error.to_string()))?,
+                    columns: columns.map_err(|error| spec.error("workload.columns", error.to_string()))?,
+                    node_gpus: node_gpus.unwrap_or(defaults.node_gpus),
+                    ..defaults
+                };
+                Ok(Jobs { source: StudyWorkload::Trace(self.trace(path, &options, spec)?), load: *load })
             }
-        };
-        let wrong = |key: &str, what: String| spec.error(&format!("workload.{key}"), what);
-        let options = TraceOptions {
-            format: format
-                .as_ref()
-                .map(|format| format.parse::<TraceFormat>())
-                .transpose()
-                .map_err(|what| wrong("format", what.to_string()))?,
-            dates: dates
-                .as_ref()
-                .map(|dates| dates.parse::<DateOrder>())
-                .transpose()
-                .map_err(|what| wrong("dates", what.to_string()))?,
-            node_gpus: node_gpus.unwrap_or(TraceOptions::default().node_gpus),
-            columns: ColumnNames::of(columns.iter().map(String::as_str))
-                .map_err(|what| wrong("columns", what.to_string()))?,
-            ..TraceOptions::default()
-        };
-        let known = format!("{path} {options:?}");
-        if !self.traces.contains_key(&known) {
-            let file = self.folder.join(path);
-            if !file.is_file() {
-                return Err(wrong(
-                    "trace",
-                    format!("there is no file {}; the path begins at the scenario file", file.display()),
-                )
-                .into());
-            }
-            self.traces.insert(known.clone(), Arc::new(read_file(&file, &options)?));
         }
-        Ok(Jobs { source: StudyWorkload::Trace(Arc::clone(&self.traces[&known])), load })
+    }
+
+    fn trace(
+        &mut self,
+        path: &str,
+        options: &TraceOptions,
+        spec: &PlanSpec,
+    ) -> Result<Arc<Workload>, PlanError> {
+        let key = format!("{path} {options:?}");
+        if let Some(known) = self.traces.get(&key) {
+            return Ok(Arc::clone(known));
+        }
+        let file = self.folder.join(path);
+        if !file.is_file() {
+            let what = format!("there is no file {}; the path begins at the scenario file", file.display());
+            return Err(spec.error("workload.trace", what).into());
+        }
+        let workload = Arc::new(read_file(&file, options)?);
+        self.traces.insert(key, Arc::clone(&workload));
+        Ok(workload)
     }
 }
 
-pub(super) fn tier(tier: tidegate_spec::Tier) -> Tier {
+fn planned_pool(pool: &PlanPool, size: String, evictions: Vec<Evictions>) -> PlannedPool {
+    let plain = PlannedPool::new(pool.name.clone(), size, pool.max_instances);
+    PlannedPool {
+        tier: tier(pool.tier),
+        region: pool.location.clone(),
+        team: pool.team.clone(),
+        min_nodes: pool.min_instances,
+        idle: Millis(pool.idle),
+        is_paid: pool.paid,
+        order: pool.order,
+        policy: pool.policy.clone(),
+        boot: Spread(pool.boot.iter().copied().map(Millis).collect()),
+        release: pool.release.map_or(plain.release, Millis),
+        stock_outs: pool
+            .stock_outs
+            .map(|outs| StockOuts { every: Millis(outs.every), lasts: Millis(outs.lasts) }),
+        evictions,
+        notice: Millis(pool.notice),
+        breaks_after: pool.breaks_after.map(Millis),
+        ..plain
+    }
+}
+
+pub(crate) fn tier(tier: tidegate_spec::Tier) -> Tier {
     match tier {
         tidegate_spec::Tier::Dedicated => Tier::Dedicated,
         tidegate_spec::Tier::LowPriority => Tier::LowPriority,
@@ -248,7 +255,3 @@ fn in_words_of_file(field: &str, reason: &str) -> (String, String) {
         |text: &str| names.iter().fold(text.to_owned(), |text, (ours, file)| text.replace(ours, file));
     (replace(field), replace(reason))
 }
-
-#[cfg(test)]
-#[path = "file_tests.rs"]
-mod tests;

@@ -1,6 +1,6 @@
 //! VM sizes with their prices: those of the catalogue, unless a file says otherwise.
 
-use crate::error::CliError;
+use crate::error::PlanError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_planner::question::OfferedSize;
@@ -13,36 +13,43 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
 /// All known sizes, and the prices that replace those of the catalogue.
-pub(super) struct Sizes {
+pub struct Sizes {
     catalogue: Catalogue,
     prices: Vec<(String, PlanPrice)>,
+    /// The sizes that an answer may choose from. If there are none, it may choose any that suits all programs.
+    pub(crate) choices: Vec<String>,
 }
 
 impl Sizes {
     /// `prices` is a file with a map from sizes to prices.
-    pub(super) fn new(prices: Option<&Path>) -> Result<Sizes, CliError> {
+    pub fn new(prices: Option<&Path>) -> Result<Sizes, PlanError> {
         let prices = prices.map(read_prices).transpose()?.unwrap_or_default();
-        Ok(Sizes { catalogue: Catalogue::builtin(), prices })
+        Ok(Sizes { catalogue: Catalogue::builtin(), prices, choices: Vec::new() })
+    }
+
+    /// Lets answers choose only from these sizes, unless the list is empty.
+    pub fn choosing_from(self, choices: Vec<String>) -> Sizes {
+        Sizes { choices, ..self }
     }
 
     /// Refuses a price of the file whose size is neither in the catalogue nor in these cases.
-    pub(super) fn check_prices(&self, cases: &[Case]) -> Result<(), CliError> {
+    pub(crate) fn check_prices(&self, cases: &[Case]) -> Result<(), PlanError> {
         for (name, _) in &self.prices {
             let mut in_use = cases.iter().flat_map(|case| &case.scenario.sizes);
             if !in_use.any(|size| size.name.eq_ignore_ascii_case(name)) {
-                self.catalogue.find(name).map_err(|error| CliError::Usage(format!("--prices: {error}")))?;
+                self.catalogue.find(name).map_err(|error| PlanError::unknown_size("--prices", error))?;
             }
         }
         Ok(())
     }
 
     /// The size with the prices that the price file gives it.
-    pub(super) fn with_given_price(&self, size: PricedSize) -> PricedSize {
+    pub(crate) fn with_given_price(&self, size: PricedSize) -> PricedSize {
         with_price(size, &self.prices)
     }
 
     /// A size of the scenario or of the catalogue. The scenario's prices come first, then those of the price file.
-    pub(super) fn find(&self, name: &str, spec: &PlanSpec) -> Result<PricedSize, UnknownVmSize> {
+    pub(crate) fn find(&self, name: &str, spec: &PlanSpec) -> Result<PricedSize, UnknownVmSize> {
         let own = spec.sizes.iter().find(|size| size.name.eq_ignore_ascii_case(name));
         let size = match own {
             Some(size) => PricedSize {
@@ -62,12 +69,12 @@ impl Sizes {
     }
 
     /// A size of the catalogue.
-    pub(super) fn named(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
+    pub(crate) fn named(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
         self.catalogue.find(name).map(|size| self.priced(&size))
     }
 
     /// Refuses prices and quotas of a scenario that concern no VM size, since they would change nothing.
-    pub(super) fn check_names(&self, spec: &PlanSpec) -> Result<(), SpecError> {
+    pub(crate) fn check_names(&self, spec: &PlanSpec) -> Result<(), SpecError> {
         let is_own = |name: &str| spec.sizes.iter().any(|size| size.name.eq_ignore_ascii_case(name));
         for (name, _) in spec.prices.iter().filter(|(name, _)| !is_own(name)) {
             self.catalogue.find(name).map_err(|error| spec.error("prices", error.to_string()))?;
@@ -85,7 +92,7 @@ impl Sizes {
     }
 
     /// The family in the spelling of the catalogue, if it knows the family.
-    pub(super) fn family(&self, name: &str) -> String {
+    pub(crate) fn family(&self, name: &str) -> String {
         self.catalogue.family(name).unwrap_or(name).to_owned()
     }
 
@@ -101,7 +108,7 @@ impl Sizes {
     }
 
     /// The cheapest of these sizes that can hold each instance of each job; `None` if there is none.
-    pub(super) fn cheapest_for(
+    pub(crate) fn cheapest_for(
         offers: &[OfferedSize],
         jobs: &[WorkloadJob],
         tier: Tier,
@@ -118,25 +125,24 @@ impl Sizes {
     }
 
     /// The models of GPU of the VM sizes that the jobs of a trace ran on.
-    pub(super) fn gpu_models(&self, workload: &Workload) -> BTreeSet<&str> {
+    pub(crate) fn gpu_models(&self, workload: &Workload) -> BTreeSet<&str> {
         workload.reading.vm_sizes.iter().filter_map(|size| self.catalogue.gpu_model(size)).collect()
     }
 
     /// What can be bought for a trace. Unless sizes are named, GPUs are of a model that its jobs ran on, if it tells one.
-    pub(super) fn offers_for(
+    pub(crate) fn offers_for(
         &self,
         workload: &Workload,
-        named: &[String],
         in_use: &[PricedSize],
-    ) -> Result<Vec<OfferedSize>, CliError> {
+    ) -> Result<Vec<OfferedSize>, PlanError> {
         let models = self.gpu_models(workload);
-        if models.is_empty() || !named.is_empty() {
-            return self.offers(named, None, in_use);
+        if models.is_empty() || !self.choices.is_empty() {
+            return self.offers(&self.choices, None, in_use);
         }
         let ran_on = workload.reading.vm_sizes.iter().filter_map(|size| self.named(size).ok());
         let known: Vec<PricedSize> =
             in_use.iter().cloned().chain(ran_on.filter(|size| size.capacity.gpu_milli > 0)).collect();
-        let mut offers = self.offers(named, None, &known)?;
+        let mut offers = self.offers(&self.choices, None, &known)?;
         for offer in &mut offers {
             offer.can_be_chosen &= offer.gpu_model.as_deref().is_none_or(|model| models.contains(model));
         }
@@ -145,14 +151,14 @@ impl Sizes {
 
     /// What can be bought: the sizes that are named, or else those that suit any program and those that `spec` or the
     /// scenario has. The others are there with their prices.
-    pub(super) fn offers(
+    pub(crate) fn offers(
         &self,
         named: &[String],
         spec: Option<&PlanSpec>,
         in_use: &[PricedSize],
-    ) -> Result<Vec<OfferedSize>, CliError> {
+    ) -> Result<Vec<OfferedSize>, PlanError> {
         let find = |name: &str| spec.map_or_else(|| self.named(name), |spec| self.find(name, spec));
-        let find = |name: &str| find(name).map_err(|error| CliError::Usage(format!("--sizes: {error}")));
+        let find = |name: &str| find(name).map_err(|error| PlanError::unknown_size("--sizes", error));
         // Sizes with an FPGA have a model and no GPU.
         let is_plain =
             |size: &&VmSize| size.capacity.gpu_milli > 0 || self.catalogue.gpu_model(&size.name).is_none();

@@ -1,6 +1,6 @@
 //! Why the provider of a scenario takes VMs away, with the records that its file names.
 
-use crate::error::CliError;
+use crate::error::PlanError;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -10,7 +10,7 @@ use tidegate_planner::workload::spot::Series;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::PlanEvictions;
 
-pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, CliError> {
+pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, PlanError> {
     Ok(match reason {
         PlanEvictions::Rate { mean } => Evictions::Exponential { mean: Millis(*mean) },
         PlanEvictions::ByAge { phases } => Evictions::Piecewise {
@@ -35,11 +35,10 @@ pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, C
 }
 
 /// The series with this name, or the only one of the file.
-fn read_series(path: &Path, name: Option<&str>) -> Result<Series, CliError> {
-    let shown = path.display();
-    let file = File::open(path).map_err(|error| CliError::Usage(format!("cannot read {shown}: {error}")))?;
-    let traces =
-        read_spot(BufReader::new(file)).map_err(|error| CliError::Usage(format!("{shown}: {error}")))?;
+fn read_series(path: &Path, name: Option<&str>) -> Result<Series, PlanError> {
+    let file = File::open(path).map_err(|error| PlanError::Read { path: path.to_owned(), error })?;
+    let traces = read_spot(BufReader::new(file))
+        .map_err(|error| PlanError::Trace { path: path.to_owned(), error: Box::new(error) })?;
     let mut series = traces.available;
     let found = match name {
         Some(name) => series.remove(name),
@@ -49,11 +48,11 @@ fn read_series(path: &Path, name: Option<&str>) -> Result<Series, CliError> {
     found.ok_or_else(|| {
         let known: Vec<&str> = series.keys().take(5).map(|name| &**name).collect();
         let more = if series.len() > known.len() { ", …" } else { "" };
-        CliError::Usage(format!(
-            "{shown} has {} series; name one with `series`: {}{more}",
-            series.len(),
-            known.join(", ")
-        ))
+        PlanError::UnknownSeries {
+            path: path.to_owned(),
+            count: series.len(),
+            examples: known.join(", ") + more,
+        }
     })
 }
 

@@ -1,7 +1,8 @@
 //! How long nodes took until their first run started, from the history of runs.
 
+use super::moment;
 use std::collections::BTreeMap;
-use tidegate_api::{PoolView, RunDetails, Timestamp};
+use tidegate_api::{PoolView, RunDetails};
 use tidegate_planner::scenario::Spread;
 use tidegate_scheduler::time::Millis;
 
@@ -36,12 +37,11 @@ pub(super) fn boots(pool: &PoolView, runs: &[RunDetails]) -> Option<Spread> {
 
 fn lives(pool: &PoolView, runs: &[RunDetails]) -> Vec<Life> {
     let mut nodes: BTreeMap<&str, Life> = BTreeMap::new();
-    let micros = |at: &Option<Timestamp>| at.as_ref()?.micros();
     for run in runs.iter().filter(|run| run.summary.pool == pool.name) {
-        let Some(submitted) = micros(&run.summary.submitted_at) else { continue };
+        let Some(submitted) = moment(&run.summary.submitted_at) else { continue };
         for attempt in &run.attempts {
-            let Some(started) = micros(&attempt.started_at) else { continue };
-            let ended = micros(&attempt.ended_at).unwrap_or(u64::MAX / 2);
+            let Some(started) = moment(&attempt.started_at) else { continue };
+            let ended = moment(&attempt.ended_at).unwrap_or(u64::MAX / 2);
             let life = nodes.entry(&attempt.node).or_insert(Life {
                 wanted: submitted,
                 first_start: started,
@@ -49,7 +49,8 @@ fn lives(pool: &PoolView, runs: &[RunDetails]) -> Vec<Life> {
             });
             life.last_end = life.last_end.max(ended);
             if started < life.first_start {
-                (life.wanted, life.first_start) = (submitted, started);
+                life.wanted = submitted;
+                life.first_start = started;
             }
         }
     }

@@ -1,0 +1,180 @@
+//! Answers questions about a study, such as what to buy.
+
+use crate::error::PlanError;
+use crate::settings::StudySettings;
+use crate::sizes::Sizes;
+use crate::study::{Study, StudyOrigin};
+use std::collections::BTreeSet;
+use tidegate_planner::question::{
+    Answer, Ask, Choice, Inquiry, OfferedSize, Question, SearchProgress, answer,
+};
+use tidegate_planner::scenario::{Scenario, Spread};
+use tidegate_planner::study::{Case, StudyWorkload};
+use tidegate_planner::workload::Workload;
+
+impl Study {
+    /// Answers each question about the first case. Each answer becomes a plan of the study.
+    pub fn answer(
+        &mut self,
+        questions: &[Question],
+        settings: &StudySettings<'_>,
+    ) -> Result<Vec<Answer>, PlanError> {
+        let is_size_open = self.trace_without_size().is_some();
+        let chooses_sizes = is_size_open || questions.iter().any(|question| question.ask == Ask::Buy);
+        if !self.sizes.choices.is_empty() && !chooses_sizes {
+            return Err(PlanError::UnusedSizes);
+        }
+        if questions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let scenario = Scenario { seeds: settings.seeds(self.seeds), ..self.cases[0].scenario.clone() };
+        let offers = self.offers()?;
+        let has_today = match &self.origin {
+            StudyOrigin::Options(pool) => pool.nodes.is_some(),
+            StudyOrigin::File(_) | StudyOrigin::Cluster { .. } => true,
+        };
+        let watch = |search: SearchProgress| {
+            settings.progress.tell(search.done / (search.done + search.left).max(1.0))
+        };
+        let inquiry = Inquiry {
+            scenario: &scenario,
+            jobs: &self.cases[0].jobs,
+            offers: &offers,
+            is_new: !matches!(self.origin, StudyOrigin::Cluster { .. }),
+            is_size_open,
+            has_today,
+            threads: settings.threads(),
+            watch: &watch,
+        };
+        let mut answers = Vec::new();
+        for question in questions {
+            answers.push(self.answer_one(question, &inquiry)?);
+        }
+        if has_today {
+            self.add_beside_today(&answers, &scenario);
+        } else {
+            self.replace_placeholder(&answers);
+        }
+        Ok(answers)
+    }
+
+    fn answer_one(&self, question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, PlanError> {
+        let mut answer = answer(question, inquiry).map_err(|error| PlanError::Question {
+            question: question.to_string(),
+            error: Box::new(error),
+        })?;
+        if let Some(best) = &answer.best {
+            answer.notes.extend(before_applying(best, inquiry, &self.sizes));
+            if let Some(trace) = self.trace_without_size() {
+                answer.caveats.extend(guessed_sizes(best, trace, &self.sizes, inquiry));
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The jobs, if they come from a trace and nobody has chosen the size of their nodes.
+    fn trace_without_size(&self) -> Option<&Workload> {
+        match (&self.origin, &self.cases[0].jobs.source) {
+            (StudyOrigin::Options(pool), StudyWorkload::Trace(trace)) if pool.is_size_open() => {
+                Some(trace.as_ref())
+            }
+            _ => None,
+        }
+    }
+
+    /// The sizes that answers can buy.
+    fn offers(&self) -> Result<Vec<OfferedSize>, PlanError> {
+        let Scenario { sizes: in_use, pools, .. } = &self.cases[0].scenario;
+        if let Some(trace) = self.trace_without_size() {
+            return self.sizes.offers_for(trace, in_use);
+        }
+        match &self.origin {
+            StudyOrigin::Options(_) => self.sizes.offers(std::slice::from_ref(&pools[0].size), None, in_use),
+            StudyOrigin::File(spec) => self.sizes.offers(&self.sizes.choices, Some(spec.as_ref()), in_use),
+            StudyOrigin::Cluster { .. } => self.sizes.offers(&self.sizes.choices, None, in_use),
+        }
+    }
+
+    fn add_beside_today(&mut self, answers: &[Answer], today: &Scenario) {
+        for best in answers.iter().filter_map(|answer| answer.best.as_ref()) {
+            if best.scenario != *today {
+                self.cases.push(self.case_of(best));
+            }
+        }
+    }
+
+    /// Nobody has said how many nodes there are, so the first choice takes the place of the pool that stood in for them.
+    fn replace_placeholder(&mut self, answers: &[Answer]) {
+        let mut choices: Vec<&Choice> = answers.iter().filter_map(|answer| answer.best.as_ref()).collect();
+        if choices.is_empty() {
+            choices.extend(answers.iter().find_map(|answer| answer.others.first()));
+        }
+        let Some((first, others)) = choices.split_first() else { return };
+        let replacement = self.case_of(first);
+        for case in &mut self.cases {
+            *case = Case { by: case.by, ..replacement.clone() };
+        }
+        for choice in others {
+            self.cases.push(self.case_of(choice));
+        }
+    }
+
+    fn case_of(&self, choice: &Choice) -> Case {
+        Case { name: choice.what.clone(), scenario: choice.scenario.clone(), ..self.cases[0].clone() }
+    }
+}
+
+/// What the sizes of a choice rest on, where the trace does not tell them.
+fn guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes, inquiry: &Inquiry<'_>) -> Vec<String> {
+    let mut caveats = Vec::new();
+    let unknown = trace.jobs.iter().filter(|job| job.whole_node).count();
+    if unknown > 0 {
+        caveats.push(format!(
+            "{unknown} of {} runs had nodes of an unknown size and get the cheapest, so the true cost may be far higher. \
+             `--size` names theirs.",
+            trace.jobs.len()
+        ));
+    }
+    let is_chosen = |size: &str| choice.scenario.pools.iter().any(|pool| pool.size == size);
+    let chosen = inquiry.offers.iter().filter(|offer| is_chosen(&offer.size.name));
+    let models: BTreeSet<&str> = chosen.filter_map(|offer| offer.gpu_model.as_deref()).collect();
+    let ran_on = sizes.gpu_models(trace).len();
+    let is_told = if sizes.choices.is_empty() { ran_on == 1 } else { models.len() == 1 };
+    if !models.is_empty() && !is_told {
+        let why = match ran_on {
+            2.. => "The runs had several models of GPU, which the planner does not tell apart",
+            _ if trace.reading.names_gpu_models => "The trace names models of GPU, which the planner ignores",
+            _ => "Any GPU counts as one",
+        };
+        let models = models.into_iter().collect::<Vec<_>>().join(" and ");
+        caveats.push(format!(
+            "{why}: it chose {models} by price. `--sizes A,B` names the sizes to choose from."
+        ));
+    }
+    caveats
+}
+
+/// What the commands of a choice cannot know.
+fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec<String> {
+    let is_new = |name: &str| inquiry.is_new || inquiry.scenario.pools.iter().all(|pool| pool.name != name);
+    let rented: Vec<_> =
+        choice.scenario.pools.iter().filter(|pool| !pool.is_paid && is_new(&pool.name)).collect();
+    let mut notes = Vec::new();
+    if inquiry.is_new && !rented.is_empty() {
+        notes.push("The commands set whole pools and quotas, for a cluster that has no others. A pool rents VMs once its file has `tidegate: {provider: ACCOUNT}`.".to_owned());
+    } else if !rented.is_empty() {
+        notes.push(
+            "The commands give new pools no provider; the files of `--out DIR` have that of today's pools."
+                .to_owned(),
+        );
+    }
+    if inquiry.is_new && rented.iter().any(|pool| pool.boot == Spread::default()) {
+        notes.push(
+            "Nodes boot in exactly 1 minute, where a pool of the scenario has no other `boot`.".to_owned(),
+        );
+    }
+    if let Some(pool) = rented.iter().find(|pool| inquiry.is_new && sizes.named(&pool.size).is_err()) {
+        notes.push(format!("The server's configuration must have the size {} first.", pool.size));
+    }
+    notes
+}

@@ -1,0 +1,139 @@
+//! Simulates the cases of a study, and makes its report.
+
+use crate::caution;
+use crate::error::PlanError;
+use crate::settings::{StudyProgress, StudySettings};
+use crate::study::{Study, StudyOrigin};
+use std::io::Write;
+use std::ops::ControlFlow;
+use tidegate_planner::back_test::{BackTest, back_test};
+use tidegate_planner::cluster::{CostWindow, SimulationProgress, simulate};
+use tidegate_planner::question::Answer;
+use tidegate_planner::report::{JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, job_rows};
+use tidegate_planner::scenario::{Scenario, Seeds};
+use tidegate_planner::study::{Case, MissingTimeLimits, Simulated, SimulatedBy, simulate_cases, steps};
+use tidegate_planner::workload::Workload;
+use tidegate_scheduler::time::Millis;
+
+/// How much a report has. Each level takes several times as long as the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportDepth {
+    /// Only the answers to the questions.
+    Answers,
+    /// Also the figures of each plan, from simulations of the whole workload.
+    Plans,
+    /// Also what one node more or less would change in the first plan.
+    Steps,
+}
+
+impl Study {
+    pub fn report(
+        &self,
+        answers: Vec<Answer>,
+        depth: ReportDepth,
+        settings: &StudySettings<'_>,
+    ) -> Result<PlanReport, PlanError> {
+        let first = &self.cases[0];
+        let seeds = settings.seeds(self.seeds);
+        let cases: &[Case] = if depth == ReportDepth::Answers { &[] } else { &self.cases };
+        let steps = if depth == ReportDepth::Steps { steps(first) } else { Vec::new() };
+        let results = simulate_all(&[cases, &steps].concat(), seeds, settings.threads(), settings.progress)?;
+        let base = results.first();
+        // The jobs of the first seed stand for all of them.
+        let workload = first.jobs.of_seed(seeds.first)?;
+
+        let mut plans = Vec::new();
+        for (at, (case, result)) in cases.iter().zip(&results).enumerate() {
+            let compared_with = if at == 0 { None } else { base };
+            plans.push(PlanPart::of(case, result, compared_with, workload.begins));
+        }
+        let mut step_parts = Vec::new();
+        for (step, result) in steps.iter().zip(results.iter().skip(cases.len())) {
+            step_parts.push(StepPart::of(step.name.clone(), result, &results[0]));
+        }
+
+        let mut assumptions = self.assumptions.clone();
+        assumptions.extend(caution::not_judged(&first.scenario, &workload));
+        assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
+        if let Some(base) = base
+            && let Some(verdict) = plans.first_mut().and_then(|plan| plan.verdict.as_mut())
+        {
+            verdict.binds.extend(self.saving_by_time_limits(&workload, base, settings.progress)?);
+        } else {
+            let window = CostWindow::of(&workload, &first.scenario);
+            assumptions.push(WindowPart::of(window, workload.begins).in_words());
+            if let Some(missing) = MissingTimeLimits::of(first, &workload) {
+                assumptions.push(missing.fact() + " `--report` says what limits would save.");
+            }
+        }
+        Ok(PlanReport {
+            title: self.title.clone(),
+            is_complete: !settings.progress.is_interrupted(),
+            seeds: base.map(|base| base.seeds.clone()).unwrap_or_default(),
+            jobs: JobsPart::of(self.source.clone(), &workload)
+                .simulated_in(cases.first().map(|case| &case.scenario), &workload),
+            back_test: self.back_test(&workload)?,
+            answers,
+            plans,
+            steps: step_parts,
+            assumptions,
+        })
+    }
+
+    /// Writes what became of each job in each plan, with the first seed. The jobs of all plans would not fit into memory
+    /// together, so each plan is simulated again.
+    pub fn write_jobs(&self, mut to: &mut dyn Write, settings: &StudySettings<'_>) -> Result<(), PlanError> {
+        let seed = settings.seeds(self.seeds).first;
+        let cases: Vec<&Case> = self.cases.iter().filter(|case| case.by == SimulatedBy::Tidegate).collect();
+        writeln!(to, "{JOB_COLUMNS}").map_err(PlanError::Write)?;
+        for (at, case) in cases.iter().enumerate() {
+            let workload = case.jobs.of_seed(seed)?;
+            let watch = |now: SimulationProgress| {
+                let part_of_case = now.done as f64 / now.jobs.max(1) as f64;
+                settings.progress.tell((at as f64 + part_of_case) / cases.len() as f64)
+            };
+            let outcome = simulate(&workload, &case.scenario, seed, &watch);
+            settings.progress.end();
+            job_rows(&mut to, case, &workload, &outcome?).map_err(PlanError::Write)?;
+        }
+        Ok(())
+    }
+
+    /// What the planner predicts for the recorded runs. Nothing is left to chance, and each run comes when it came.
+    fn back_test(&self, workload: &Workload) -> Result<Option<BackTest>, PlanError> {
+        let StudyOrigin::Cluster { recorded } = &self.origin else { return Ok(None) };
+        let scenario = Scenario { shake: Millis(0), ..self.cases[0].scenario.clone() };
+        let outcome = simulate(workload, &scenario, 1, &|_| ControlFlow::Continue(()))?;
+        let nodes = recorded.as_ref().map(|recorded| recorded.compare(&scenario, &outcome));
+        Ok(back_test(workload, &outcome).map(|test| BackTest { nodes, ..test }))
+    }
+
+    /// What time limits would save, if many jobs of the first plan have none and wait for it.
+    fn saving_by_time_limits(
+        &self,
+        workload: &Workload,
+        base: &Simulated,
+        progress: &dyn StudyProgress,
+    ) -> Result<Option<String>, PlanError> {
+        let Some(missing) = MissingTimeLimits::of(&self.cases[0], workload) else { return Ok(None) };
+        let Some(with_limits) = missing.case(base) else { return Ok(None) };
+        let Some(&first) = base.seeds.first() else { return Ok(None) };
+        let results = simulate_all(&[with_limits], Seeds { first, count: 1 }, 1, progress)?;
+        Ok(results.first().and_then(|result| missing.saving(base, result)))
+    }
+}
+
+fn simulate_all(
+    cases: &[Case],
+    seeds: Seeds,
+    threads: usize,
+    progress: &dyn StudyProgress,
+) -> Result<Vec<Simulated>, PlanError> {
+    let results = if cases.is_empty() {
+        Ok(Vec::new())
+    } else {
+        simulate_cases(cases, seeds, threads, &|done| progress.tell(done))
+    };
+    progress.end();
+    Ok(results?)
+}

@@ -1,0 +1,120 @@
+//! What is simulated: jobs on one or more sets of pools.
+
+use crate::error::PlanError;
+use crate::file::{ReadFile, read_scenario};
+use crate::history::History;
+use crate::one_pool::OnePool;
+use crate::policy::with_pool_file;
+use crate::sizes::Sizes;
+use crate::{caution, trace};
+use std::path::Path;
+use std::time::Duration;
+use tidegate_client::Client;
+use tidegate_planner::Micros;
+use tidegate_planner::back_test::RecordedNodes;
+use tidegate_planner::policies::Policy;
+use tidegate_planner::question::{Question, exact_span};
+use tidegate_planner::scenario::{Scenario, Seeds};
+use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
+use tidegate_planner::workload::{TraceOptions, Workload};
+use tidegate_spec::PlanSpec;
+
+/// What is simulated, and what its reader must know.
+pub struct Study {
+    pub(crate) title: String,
+    /// Where the jobs come from, in words.
+    pub(crate) source: String,
+    pub(crate) origin: StudyOrigin,
+    /// At least one. The first is what the others are compared with.
+    pub(crate) cases: Vec<Case>,
+    pub(crate) sizes: Sizes,
+    pub(crate) seeds: Seeds,
+    pub(crate) assumptions: Vec<String>,
+}
+
+/// Where the pools of a study come from.
+pub(crate) enum StudyOrigin {
+    File(Box<PlanSpec>),
+    Options(OnePool),
+    /// The jobs ran on these pools, so predictions can be compared with what happened.
+    Cluster {
+        recorded: Option<RecordedNodes>,
+    },
+}
+
+impl Study {
+    /// The scenario of a file, with its variations.
+    pub fn of_file(path: &Path, sizes: Sizes) -> Result<Study, PlanError> {
+        let ReadFile { title, spec, cases, seeds } = read_scenario(path, &sizes)?;
+        sizes.check_prices(&cases)?;
+        let assumptions = match &cases[0].jobs.source {
+            StudyWorkload::Trace(workload) => workload.notes.clone(),
+            StudyWorkload::Drawn(_) => {
+                vec!["The jobs were drawn at random; each seed has others.".to_owned()]
+            }
+        };
+        let source = file_name(path);
+        let title = title.unwrap_or_else(|| format!("Plan for {source}"));
+        let origin = StudyOrigin::File(Box::new(spec));
+        Ok(Study { title, source, origin, cases, sizes, seeds, assumptions })
+    }
+
+    /// The jobs of a trace on one pool. What the pool leaves open, the `questions` must be able to choose.
+    pub fn of_trace(
+        path: &Path,
+        options: &TraceOptions,
+        pool: OnePool,
+        questions: &[Question],
+        sizes: Sizes,
+    ) -> Result<Study, PlanError> {
+        let workload = trace::read_file(path, options)?;
+        let (scenario, mut assumptions) = pool.scenario(&workload, &sizes, questions)?;
+        assumptions.extend(workload.notes.iter().cloned());
+        let name = format!("{} nodes", scenario.pools[0].max_nodes);
+        let cases = vec![replay(name, scenario, workload)];
+        sizes.check_prices(&cases)?;
+        let source = file_name(path);
+        let title = format!("Plan for {source}");
+        let origin = StudyOrigin::Options(pool);
+        Ok(Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions })
+    }
+
+    /// The runs of a cluster on its pools, and on those that the pool file `policy` would leave.
+    pub fn of_cluster(
+        client: &Client,
+        span: Duration,
+        policy: Option<&Path>,
+        sizes: Sizes,
+    ) -> Result<Study, PlanError> {
+        let History { workload, scenario, mut assumptions, recorded } = History::read(client, span, &sizes)?;
+        assumptions.extend(workload.notes.iter().cloned());
+        let mut cases = vec![replay("today".to_owned(), scenario, workload)];
+        let mut title = "Plan for this cluster".to_owned();
+        if let Some(file) = policy {
+            let scenario = with_pool_file(&cases[0].scenario, file, &sizes)?;
+            cases.push(Case { name: file.display().to_string(), scenario, ..cases[0].clone() });
+            title = format!("{} against today's pools", file.display());
+        }
+        sizes.check_prices(&cases)?;
+        let source =
+            format!("the last {} of {}", exact_span(Micros::seconds(span.as_secs())), client.server());
+        let origin = StudyOrigin::Cluster { recorded };
+        Ok(Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions })
+    }
+
+    /// Lets a reference policy simulate the first case too.
+    pub fn compare_with(&mut self, policy: Policy) {
+        self.cases.push(Case { by: SimulatedBy::Reference(policy), ..self.cases[0].clone() });
+    }
+}
+
+/// Recorded jobs at their recorded load, on a cluster that is empty at first.
+fn replay(name: String, mut scenario: Scenario, workload: Workload) -> Case {
+    caution::warm_up(&mut scenario, &workload);
+    let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
+    Case { name, by: SimulatedBy::Tidegate, scenario, jobs }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or(path.as_os_str()).display().to_string()
+}
