@@ -62,10 +62,10 @@ pub struct AssetKind {
     /// The kind follows the rules of MLflow's registry: an asset exists without versions too, its name is nearly any text, and
     /// its labels may be long.
     pub is_registry: bool,
-    pub properties: &'static KindProperties,
+    position: u8,
 }
 
-/// What only some kinds have. It is behind a reference because keys and refusals contain their kind, and must stay small.
+/// What only some kinds have. It is no part of [`AssetKind`] because keys and refusals contain that, and must stay small.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct KindProperties {
@@ -109,12 +109,17 @@ impl AssetKind {
 
     /// What messages call one asset, such as `data asset`.
     pub fn noun(self) -> &'static str {
-        self.properties.noun.unwrap_or(self.name)
+        self.properties().noun.unwrap_or(self.name)
     }
 
     /// The index of the kind in [`AssetKind::ALL`].
     pub fn position(self) -> usize {
-        AssetKind::ALL.iter().take_while(|kind| kind.name != self.name).count()
+        self.position.into()
+    }
+
+    /// The rest of the kind's row.
+    pub fn properties(self) -> &'static KindProperties {
+        &PROPERTIES[self.position()]
     }
 
     /// Whether machine version 2 has the kind, with commands and refusals of its own, and without lists of blobs.
@@ -163,7 +168,7 @@ impl AssetKey {
 
     /// Whether the asset is part of every workspace.
     pub fn is_built_in(&self) -> bool {
-        self.kind.properties.built_in == Some(self.name.as_str())
+        self.kind.properties().built_in == Some(self.name.as_str())
     }
 }
 

@@ -321,7 +321,7 @@ fn check_names(
         let change = AssetChange::Put { version: None, definition: b"{}".to_vec(), blobs: Vec::new() };
         let at = format!("job.{}", compiled.key_of_model(position, index));
         let is_remote = model.output.as_ref().is_some_and(|output| step.remote_output(output).is_some());
-        if is_remote && key.kind.properties.needs_stored_files {
+        if is_remote && key.kind.properties().needs_stored_files {
             return Err(AdmissionError::new(AdmissionFault::Definition(REMOTE_MODEL.to_owned()), at));
         }
         try_out(state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))

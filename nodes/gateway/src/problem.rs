@@ -271,7 +271,7 @@ impl From<Refusal> for ApiError {
 fn ownership_word(what: &OwnedThing) -> &'static str {
     let OwnedThing::Asset { kind, .. } = what else { return "not-yours" };
     let owned = if let Ownership::PartOf(whole) = kind.ownership { whole } else { kind };
-    match owned.properties.owner_in_version_3 {
+    match owned.properties().owner_in_version_3 {
         OwnerRecord::Definition => "not-allowed",
         OwnerRecord::Labels | OwnerRecord::Absent => "not-yours",
     }

@@ -7,9 +7,23 @@ use crate::version;
 
 /// Declares a constant of [`AssetKind`] and a [`KindType`] for each row, and the lists of both.
 macro_rules! asset_kinds {
-    ($($(#[$doc:meta])* $constant:ident, $unit:ident = $row:expr;)*) => {
+    ($(
+        $(#[$doc:meta])*
+        $constant:ident, $unit:ident = AssetKind { $($field:ident: $value:expr,)* }, $properties:expr;
+    )*) => {
+        #[allow(clippy::enum_variant_names, reason = "the variants have the names of the kinds' types")]
+        enum KindPosition {
+            $($unit),*
+        }
+
+        pub(super) const PROPERTIES: &[KindProperties] = &[$($properties),*];
+
         impl AssetKind {
-            $($(#[$doc])* pub const $constant: AssetKind = $row;)*
+            $(
+                $(#[$doc])*
+                pub const $constant: AssetKind =
+                    AssetKind { $($field: $value,)* position: KindPosition::$unit as u8 };
+            )*
 
             /// All kinds. An asset may refer only to kinds before its own.
             pub const ALL: &[AssetKind] = &[$(AssetKind::$constant),*];
@@ -61,8 +75,7 @@ asset_kinds! {
         max_versions: agreed::ENVIRONMENTS as u32,
         max_definition_bytes: agreed::ENVIRONMENT_BYTES as u32,
         is_registry: false,
-        properties: &USUAL,
-    };
+    }, USUAL;
 
     /// An address that is told what happens in a workspace.
     WEBHOOK, WebhookKind = AssetKind {
@@ -74,8 +87,7 @@ asset_kinds! {
         max_versions: 100,
         max_definition_bytes: 4096,
         is_registry: false,
-        properties: &KindProperties { has_event_queue: true, ..USUAL },
-    };
+    }, KindProperties { has_event_queue: true, ..USUAL };
 
     /// A place where data lies, with the names of the secrets that open it.
     DATASTORE, DatastoreKind = AssetKind {
@@ -87,12 +99,11 @@ asset_kinds! {
         max_versions: 500,
         max_definition_bytes: 16 << 10,
         is_registry: false,
-        properties: &KindProperties {
-            keeps_one_version: true,
-            built_in: Some(WORKSPACE_DATASTORE),
-            is_run_output: true,
-            ..USUAL
-        },
+    }, KindProperties {
+        keeps_one_version: true,
+        built_in: Some(WORKSPACE_DATASTORE),
+        is_run_output: true,
+        ..USUAL
     };
 
     /// A file, a folder or a table that jobs read: stored content, or a path in a datastore.
@@ -105,12 +116,11 @@ asset_kinds! {
         max_versions: 20_000,
         max_definition_bytes: 8 << 10,
         is_registry: false,
-        properties: &KindProperties {
-            noun: Some("data asset"),
-            is_run_output: true,
-            owner_in_version_3: OwnerRecord::Labels,
-            ..USUAL
-        },
+    }, KindProperties {
+        noun: Some("data asset"),
+        is_run_output: true,
+        owner_in_version_3: OwnerRecord::Labels,
+        ..USUAL
     };
 
     /// The files of a trained model.
@@ -123,12 +133,11 @@ asset_kinds! {
         max_versions: 20_000,
         max_definition_bytes: 128 << 10,
         is_registry: true,
-        properties: &KindProperties {
-            is_run_output: true,
-            needs_stored_files: true,
-            owner_in_version_3: OwnerRecord::Labels,
-            ..USUAL
-        },
+    }, KindProperties {
+        is_run_output: true,
+        needs_stored_files: true,
+        owner_in_version_3: OwnerRecord::Labels,
+        ..USUAL
     };
 
     /// A command or a pipeline with typed inputs and outputs, which pipelines use as a step.
@@ -141,8 +150,7 @@ asset_kinds! {
         max_versions: 10_000,
         max_definition_bytes: 128 << 10,
         is_registry: false,
-        properties: &KindProperties { owner_in_version_3: OwnerRecord::Labels, ..USUAL },
-    };
+    }, KindProperties { owner_in_version_3: OwnerRecord::Labels, ..USUAL };
 
     /// An address that answers requests by its deployments.
     ENDPOINT, EndpointKind = AssetKind {
@@ -154,11 +162,10 @@ asset_kinds! {
         max_versions: 200,
         max_definition_bytes: 16 << 10,
         is_registry: false,
-        properties: &KindProperties {
-            keeps_one_version: true,
-            owner_in_version_3: OwnerRecord::Definition,
-            ..USUAL
-        },
+    }, KindProperties {
+        keeps_one_version: true,
+        owner_in_version_3: OwnerRecord::Definition,
+        ..USUAL
     };
 
     /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last that worked.
@@ -171,8 +178,7 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 160 << 10,
         is_registry: false,
-        properties: &USUAL,
-    };
+    }, USUAL;
 
     /// A job that the leader submits at given times.
     SCHEDULE, ScheduleKind = AssetKind {
@@ -184,11 +190,10 @@ asset_kinds! {
         max_versions: 500,
         max_definition_bytes: 256 << 10,
         is_registry: false,
-        properties: &KindProperties {
-            keeps_one_version: true,
-            owner_in_version_3: OwnerRecord::Definition,
-            ..USUAL
-        },
+    }, KindProperties {
+        keeps_one_version: true,
+        owner_in_version_3: OwnerRecord::Definition,
+        ..USUAL
     };
 
     /// A name under which data is scored by one of its deployments.
@@ -201,8 +206,7 @@ asset_kinds! {
         max_versions: 500,
         max_definition_bytes: 16 << 10,
         is_registry: false,
-        properties: &KindProperties { keeps_one_version: true, ..USUAL },
-    };
+    }, KindProperties { keeps_one_version: true, ..USUAL };
 
     /// A job that lacks only its data, named `ENDPOINT.NAME`.
     BATCH_DEPLOYMENT, BatchDeploymentKind = AssetKind {
@@ -214,6 +218,5 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 256 << 10,
         is_registry: false,
-        properties: &KindProperties { keeps_one_version: true, ..USUAL },
-    };
+    }, KindProperties { keeps_one_version: true, ..USUAL };
 }

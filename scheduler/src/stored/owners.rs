@@ -4,7 +4,7 @@ use crate::asset::{AssetKind, OwnerRecord};
 
 /// The value of `owner` in the outermost object. The server has written the JSON without spaces, and no name needs an escape.
 pub(crate) fn owner_in_definition(kind: AssetKind, definition: &[u8]) -> Option<&str> {
-    if kind.properties.owner_in_version_3 != OwnerRecord::Definition {
+    if kind.properties().owner_in_version_3 != OwnerRecord::Definition {
         return None;
     }
     let mut bytes = definition.iter();

@@ -122,7 +122,7 @@ impl State {
             self.assets.apply(command, revision, self.wall)?
         };
         self.workspace_or_new(&command.key.workspace);
-        if command.key.kind.properties.has_event_queue
+        if command.key.kind.properties().has_event_queue
             && !matches!(outcome, Outcome::Asset { known: true, .. })
         {
             self.follow_webhook(command);
