@@ -5,6 +5,7 @@ pub(crate) mod pages;
 mod reference_tests;
 
 use crate::args::{self, TypedLine};
+use crate::commands::assets::kind_named;
 use crate::error::CliError;
 use crate::output;
 use clap::builder::StyledStr;
@@ -14,11 +15,12 @@ use tidegate_os::env_vars;
 
 /// What a researcher needs first. `tidegate --help` describes these commands, and only names the others.
 const FIRST: &str = "up submit list show logs download cancel sweep deploy ui";
+const ASSETS: &str = "Assets";
 const GROUPS: [(&str, &str); 8] = [
     ("Start", "up down status ui login whoami context"),
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
     ("Runs", "run list show logs download cancel explain top tensorboard ssh-config metric progress"),
-    ("Assets", "environment data datastore component model secret"),
+    (ASSETS, "environment data datastore component model secret"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
     ("Capacity", "pool node size quota provider cost usage plan"),
     ("Access", "user workspace audit"),
@@ -95,14 +97,21 @@ fn named<'a>(program: &'a Command, names: &str) -> Vec<&'a Command> {
     names.split(' ').filter_map(|name| program.find_subcommand(name)).collect()
 }
 
-/// The visible commands by heading. One that no group names comes last.
+/// The visible commands by heading. One that no group names comes last, or with the assets if it is a kind of them.
 fn groups(program: &Command) -> Vec<(&'static str, Vec<&Command>)> {
-    let others = listed_commands(program).filter(|command| !is_grouped(command)).collect();
-    GROUPS
-        .iter()
-        .map(|(heading, names)| (*heading, named(program, names)))
-        .chain([("Other", others)])
-        .collect()
+    let ungrouped = listed_commands(program).filter(|command| !is_grouped(command));
+    let (mut kinds, others): (Vec<&Command>, Vec<&Command>) =
+        ungrouped.partition(|command| kind_named(command.get_name()).is_some());
+    let mut groups = Vec::new();
+    for (heading, names) in GROUPS {
+        let mut commands = named(program, names);
+        if heading == ASSETS {
+            commands.append(&mut kinds);
+        }
+        groups.push((heading, commands));
+    }
+    groups.push(("Other", others));
+    groups
 }
 
 fn about(command: &Command) -> String {

@@ -3,6 +3,7 @@
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::Field;
 use crate::tree::Value;
+use tidegate_scheduler::asset::AssetKind;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
@@ -67,9 +68,8 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 47] = [
+const TYPES: [(&str, &str); 46] = [
     ("command", COMMAND_JOB),
-    ("webhook", "webhook"),
     ("quota", "quota"),
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
@@ -154,7 +154,7 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
     let has = |key: &str| entries.iter().any(|(name, _)| *name == key);
     let written = find("type");
     let by_type =
-        written.clone().and_then(|(word, field)| Some((lookup(&TYPES, &word.to_lowercase())?, field)));
+        written.clone().and_then(|(word, field)| Some((kind_of_type(&word.to_lowercase())?, field)));
     let by_schema =
         find("$schema").and_then(|(url, field)| Some((lookup(&SCHEMAS, &schema_name(url))?, field)));
     let (kind, field) = match (by_schema, by_type) {
@@ -189,6 +189,26 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
     Ok((kind.to_owned(), field))
 }
 
+fn kind_of_type(word: &str) -> Option<&'static str> {
+    lookup(&TYPES, word).or_else(|| own_asset_kinds().find(|name| *name == word))
+}
+
+/// The kinds of asset for which Azure ML has no schema. Their files have the kind's name as `type`.
+fn own_asset_kinds() -> impl Iterator<Item = &'static str> {
+    let names = AssetKind::ALL.iter().map(|kind| kind.name);
+    names.filter(|name| SCHEMAS.iter().all(|(_, kind)| without_subtype(kind) != *name))
+}
+
+/// Such as `data` for `data.uri_file`. Batch endpoints and their deployments are kinds of their own in Tidegate.
+pub(crate) fn without_subtype(kind: &str) -> &str {
+    match kind.split_once('.') {
+        Some(("endpoint", "batch")) => AssetKind::BATCH_ENDPOINT.name,
+        Some(("deployment", subtype)) if subtype.starts_with("batch") => AssetKind::BATCH_DEPLOYMENT.name,
+        Some((main, _)) => main,
+        None => kind,
+    }
+}
+
 /// Files of components need not say that they are ones, and then look like jobs.
 pub(crate) fn can_be_component(kind: &str) -> bool {
     [
@@ -217,7 +237,7 @@ fn is_more_specific(schema: &str, kind: &str) -> bool {
 }
 
 fn unknown_type(word: &str, field: &Field<'_>) -> SpecError {
-    let near = crate::nearest::nearest(word, TYPES.iter().map(|(name, _)| *name));
+    let near = crate::nearest::nearest(word, TYPES.iter().map(|(name, _)| *name).chain(own_asset_kinds()));
     let near = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
     let what = format!("`{}` is not a known document type{near}", crate::tree::shorten(word));
     field.error(SpecProblem::UnknownKind { what })

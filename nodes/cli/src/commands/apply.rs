@@ -60,13 +60,10 @@ impl ApplyArgs {
         }
         let items = order::by_dependencies(items)?;
         let client = global.client()?;
-        let identities = items.iter().map(ApplyItem::identity);
-        let stores: Vec<&str> = identities
-            .filter_map(|(kind, name, _)| name.filter(|_| kind == AssetKind::DATASTORE.name))
-            .collect();
-        items
-            .iter()
-            .try_for_each(|item| super::batch_ai::store_needs(&item.path, &stores, &client, self.dry_run))?;
+        let coming: Vec<(AssetKind, &str)> = items.iter().filter_map(ApplyItem::asset).collect();
+        for item in &items {
+            super::batch_ai::store_needs(&item.path, &coming, &client, self.dry_run)?;
+        }
         let previews = check(&items, self.dry_run, &client, global)?;
         let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped };
         let done = items.iter().zip(previews).try_for_each(|(item, preview)| {

@@ -9,10 +9,10 @@ use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{BatchAiNeeds, DatastoreSpec};
 
 /// The server cannot check the file before this. Nothing that exists is replaced, but the secrets of this file.
-/// Other files bring the datastores that are `coming`.
+/// Other files bring the assets that are `coming`.
 pub(super) fn store_needs(
     file: &Path,
-    coming: &[&str],
+    coming: &[(AssetKind, &str)],
     client: &Client,
     is_dry_run: bool,
 ) -> Result<(), CliError> {
@@ -25,8 +25,10 @@ pub(super) fn store_needs(
         note(format_args!("the secret {name} {done}"));
         Ok(())
     };
-    for (name, mut definition) in datastores.into_iter().filter(|(name, _)| !coming.contains(&name.as_str()))
-    {
+    for (name, mut definition) in datastores {
+        if coming.contains(&(AssetKind::DATASTORE, name.as_str())) {
+            continue;
+        }
         if let Some(known) = client.assets(AssetKind::DATASTORE)?.items.into_iter().find(|it| it.name == name)
         {
             BatchAiNeeds::check_existing(&name, &definition, &known.definition.unwrap_or_default())?;

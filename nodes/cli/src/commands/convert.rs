@@ -1,15 +1,12 @@
 //! `tidegate convert` prints a file of another system as our own YAML.
 
+use super::assets::kind_of_file;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use crate::printable;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{
-    BatchDeploymentFile, Converted, DeploymentSpec, EndpointSpec, FileKind, ScheduleFile, SpecError,
-    file_kind, read_file, read_keys,
-};
+use tidegate_spec::{Converted, SpecError, file_kind, read_file, read_keys};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvertArgs {
@@ -20,28 +17,10 @@ pub(crate) struct ConvertArgs {
 impl ConvertArgs {
     /// What would be refused or have no effect, as far as that needs no server.
     fn findings(&self, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
-        let file = self.file.as_path();
-        if let Some(FileKind::Other(kind)) = file_kind(file)?
-            && kind != AssetKind::COMPONENT.name
-            && AssetKind::ALL.iter().any(|asset| asset.name == kind)
-        {
-            let warnings = match (kind.as_str(), converted.map(|it| &it.keys)) {
-                ("endpoint", None) => EndpointSpec::from_file(file).map(|it| it.warnings),
-                ("endpoint", Some(keys)) => EndpointSpec::from_json(keys).map(|it| it.warnings),
-                ("deployment", None) => DeploymentSpec::from_file(file).map(|it| it.warnings),
-                ("deployment", Some(keys)) => DeploymentSpec::from_json(keys, None).map(|it| it.warnings),
-                ("batch-deployment", None) => BatchDeploymentFile::read(file, None).map(|_| Vec::new()),
-                ("schedule", None) => ScheduleFile::read(file).map(|it| it.warnings),
-                _ => Ok(Vec::new()),
-            };
-            return Ok(warnings.unwrap_or_else(|error| vec![error]));
+        match file_kind(&self.file)?.as_ref().and_then(kind_of_file) {
+            Some(kind) => kind.findings(&self.file, converted),
+            None => document_findings(&self.file, converted),
         }
-        let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let document = match converted {
-            Some(converted) => converted.document(&file.display().to_string(), folder)?,
-            None => read_file(file)?,
-        };
-        Ok([document.findings(), document.warnings()].concat())
     }
 
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
@@ -67,6 +46,19 @@ impl ConvertArgs {
         }
         OutputFormat::Yaml.print(&keys, |_| String::new())
     }
+}
+
+/// The findings in the file of a job, a component or a pool.
+pub(super) fn document_findings(
+    file: &Path,
+    converted: Option<&Converted>,
+) -> Result<Vec<SpecError>, SpecError> {
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let document = match converted {
+        Some(converted) => converted.document(&file.display().to_string(), folder)?,
+        None => read_file(file)?,
+    };
+    Ok([document.findings(), document.warnings()].concat())
 }
 
 /// Prints the warnings about a file of another system, and refuses it with all that is not supported.

@@ -1,10 +1,11 @@
 //! `tidegate spec` converts job and pool files.
 
+use super::assets::kind_of_file;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Converted, Document, FileKind, PipelineDocument, ScheduleFile, read_file, rest_body};
+use tidegate_spec::{Converted, Document, PipelineDocument, file_kind, read_file, rest_body};
 
 #[derive(Debug, Args)]
 pub(crate) struct SpecArgs {
@@ -15,10 +16,12 @@ pub(crate) struct SpecArgs {
 impl SpecArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
         let format = if format == OutputFormat::Yaml { format } else { OutputFormat::Json };
-        if tidegate_spec::file_kind(&self.file)
-            .is_ok_and(|kind| kind == Some(FileKind::Other("schedule".to_owned())))
+        // The readers below report what is wrong with a file of no known kind.
+        if let Ok(Some(detected)) = file_kind(&self.file)
+            && let Some(kind) = kind_of_file(&detected)
+            && let Some(body) = kind.rest_body(&self.file)?
         {
-            return format.print(&ScheduleFile::read(&self.file)?.rest_body(), |_| String::new());
+            return format.print(&body, |_| String::new());
         }
         super::convert::report_notes(Converted::from_file(&self.file)?)?;
         let document = read_file(&self.file)?;

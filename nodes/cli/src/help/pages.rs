@@ -24,11 +24,13 @@ fn page(name: &str) -> Option<(Option<&'static str>, &'static str)> {
     })
 }
 
-/// Gives a command, and those below it, their pages. Notes that the command computes itself come last.
+/// Gives a command, and those below it, their pages. Notes that the command computes itself come last, and
+/// examples that it computes are shown only if it has no page.
 pub(super) fn attach(mut command: Command, name: &str) -> Command {
     if let Some((_, text)) = page(name) {
-        let computed = command.get_after_help().map(|notes| format!("\n\n{notes}")).unwrap_or_default();
-        command = command.after_help(format!("{text}{computed}"));
+        let (_, notes) = examples_and_notes(&command);
+        let gap = if notes.is_empty() { "" } else { "\n\n" };
+        command = command.after_help(format!("{text}{gap}{notes}"));
     }
     command.mut_subcommands(|below| {
         let name = format!("{name} {}", below.get_name());

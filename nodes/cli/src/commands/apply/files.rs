@@ -2,7 +2,7 @@
 
 use super::item::{ApplyItem, Content};
 use super::quota;
-use crate::commands::assets::AssetFile;
+use crate::commands::assets::kind_of_file;
 use crate::commands::capacity::pool;
 use crate::commands::submit::JobFile;
 use crate::error::CliError;
@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{FileKind, file_kind, read_keys};
 
@@ -116,8 +115,7 @@ pub(super) fn read(
         return skip("a schedule submits it", "");
     }
     let kind = file_kind(path)?;
-    let is_it = |asset: &&AssetKind| kind == Some(FileKind::Other(asset.name.to_owned()));
-    let content = match (AssetKind::ALL.iter().find(is_it), &kind) {
+    let content = match (kind.as_ref().and_then(kind_of_file), &kind) {
         (_, None) => {
             return skip(
                 "no `$schema`, `type` or key tells its kind",
@@ -128,12 +126,10 @@ pub(super) fn read(
         (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
         (_, Some(FileKind::Other(kind))) if kind == quota::QUOTA => quota::read(path)?,
         (Some(kind), _) => {
-            let mut asset = AssetFile::read(*kind, path)?;
+            let mut asset = kind.read(path)?;
             // A job can name such a file as its environment.
             let Some(name) = asset.name.clone() else { return skip("it has no `name`", "add one") };
-            if *kind == AssetKind::DATASTORE {
-                asset.protect_credentials(&name);
-            }
+            asset.protect_credentials(&name);
             Content::Asset(name, asset)
         }
         // The reader refuses other kinds, and says what to use instead.

@@ -1,7 +1,7 @@
 //! One file to apply: what it would do, and what it has done.
 
 use super::quota;
-use crate::commands::assets::AssetFile;
+use crate::commands::assets::{AssetFile, commands_of, kind_named};
 use crate::commands::submit::JobFile;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
@@ -55,17 +55,11 @@ pub(super) enum ItemResult {
 impl fmt::Display for ItemReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name.clone().unwrap_or_else(|| format!("of {}", self.file));
-        let version = self
-            .version
-            .as_ref()
-            .filter(|_| !self.kind.starts_with("batch-"))
-            .filter(|_| {
-                ![AssetKind::SCHEDULE, AssetKind::DATASTORE, AssetKind::ENDPOINT, AssetKind::DEPLOYMENT]
-                    .iter()
-                    .any(|it| it.name == self.kind)
-            })
-            .map(|version| format!(":{version}"))
-            .unwrap_or_default();
+        let shows_version = kind_named(self.kind).is_none_or(|kind| kind.shows_versions());
+        let version = match &self.version {
+            Some(version) if shows_version => format!(":{version}"),
+            _ => String::new(),
+        };
         let result = match self.result {
             ItemResult::Created => "created",
             ItemResult::Changed => "changed",
@@ -77,6 +71,14 @@ impl fmt::Display for ItemReport {
 }
 
 impl ApplyItem {
+    /// The kind and the name, if the file is that of an asset.
+    pub(super) fn asset(&self) -> Option<(AssetKind, &str)> {
+        match &self.content {
+            Content::Asset(name, asset) => Some((asset.kind, name)),
+            _ => None,
+        }
+    }
+
     /// The kind, the name and the version that the file gives.
     pub(super) fn identity(&self) -> (&'static str, Option<&str>, Option<&str>) {
         match &self.content {
@@ -198,8 +200,8 @@ impl ApplyItem {
             }
             Content::Asset(name, asset) => {
                 let version = Some(asset.send(name, client)?.version);
-                if asset.kind == AssetKind::DEPLOYMENT {
-                    note(format_args!("`tidegate deployment wait {name}` waits until it serves"));
+                if let Some(next_step) = commands_of(asset.kind).next_step(name) {
+                    note(next_step);
                 }
                 Ok(ItemReport { version, ..preview })
             }

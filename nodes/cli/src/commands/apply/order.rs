@@ -1,30 +1,53 @@
 //! Puts each item after those that it may need.
 
 use super::item::{ApplyItem, Content};
+use crate::commands::assets::commands_of;
 use crate::error::CliError;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_scheduler::sorting::CompactSort;
 
-/// Quotas, datastores, pools, then other assets in the order of their kinds, then jobs in the order of their `after`.
+/// Items are applied in the order of these variants, and then in that of their fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ApplyStage {
+    /// A region has at least what its workspaces and teams own, so it comes before them.
+    Quota {
+        depth: u8,
+    },
+    AssetOfPools,
+    Pool,
+    /// The version that is added last is the latest. A file without one is compared with the latest: if it came first, the
+    /// next `apply` would add it again.
+    Asset {
+        kind_position: usize,
+        lacks_version: bool,
+        version: Option<Vec<u64>>,
+    },
+    Job,
+}
+
+impl ApplyStage {
+    fn of(content: &Content) -> ApplyStage {
+        match content {
+            Content::Quota(_, quota) => ApplyStage::Quota {
+                depth: u8::from(quota.workspace.is_some()) + u8::from(quota.team.is_some()),
+            },
+            Content::Asset(_, asset) if commands_of(asset.kind).is_used_by_pools() => {
+                ApplyStage::AssetOfPools
+            }
+            Content::Pool(..) => ApplyStage::Pool,
+            Content::Asset(_, asset) => ApplyStage::Asset {
+                kind_position: asset.kind.position(),
+                lacks_version: asset.put.version.is_none(),
+                version: asset.put.version.as_deref().map(numbers),
+            },
+            Content::Job(_) => ApplyStage::Job,
+        }
+    }
+}
+
+/// Sorts by stage, and puts jobs in the order of their `after`.
 pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
-    items.compact_sort_by_key(|item| match &item.content {
-        // A region has at least what its workspaces and teams own, so it comes before them.
-        Content::Quota(_, quota) => {
-            (-3 + i32::from(quota.workspace.is_some()) + i32::from(quota.team.is_some()), None, false, None)
-        }
-        // A pool may mount a datastore.
-        Content::Asset(_, asset) if asset.kind == AssetKind::DATASTORE => (0, None, false, None),
-        Content::Pool(..) => (0, Some(0), false, None),
-        // The version that is added last is the latest. A file without one is compared with the latest: if it came first,
-        // the next `apply` would add it again.
-        Content::Asset(_, asset) => {
-            let (kind, version) =
-                (AssetKind::ALL.iter().position(|kind| *kind == asset.kind), &asset.put.version);
-            (1, kind, version.is_none(), version.as_deref().map(numbers))
-        }
-        Content::Job(_) => (2, None, false, None),
-    });
+    items.compact_sort_by_key(|item| ApplyStage::of(&item.content));
     let mut ordered = Vec::new();
     while !items.is_empty() {
         let Some(ready) = items.iter().position(|item| !items.iter().any(|other| waits_for(item, other)))

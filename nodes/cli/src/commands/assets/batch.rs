@@ -1,5 +1,8 @@
 //! `tidegate batch-endpoint` and `tidegate batch-deployment`. Each has one version, so its commands name none.
 
+use super::file::{AssetFile, folder_of, take_text};
+use super::kind::KindCommands;
+use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::submit::BatchInvokeOptions;
 use crate::error::CliError;
 use crate::file_argument::FileArgument;
@@ -7,20 +10,20 @@ use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use crate::upload::{gather_pipeline, send_files};
-use clap::{Command, Subcommand};
+use clap::{ArgMatches, Command, Subcommand};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, MODEL_PROPERTY};
 use tidegate_client::{Client, ClientError, Upload};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKind, BatchDeploymentKind, BatchEndpointKind, KindType, LATEST};
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SpecError, SpecProblem, read_keys};
+use tidegate_spec::{BatchDeploymentFile, Converted, PipelineDocument, SpecError, SpecProblem, read_keys};
 
 const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
 const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BatchEndpointSubcommand {
+enum BatchEndpointSubcommand {
     /// Create or update a batch endpoint
     Apply {
         /// YAML file with the endpoint
@@ -66,7 +69,7 @@ pub(crate) enum BatchEndpointSubcommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BatchDeploymentSubcommand {
+enum BatchDeploymentSubcommand {
     /// Create or update a batch deployment from a file
     Apply {
         #[command(flatten)]
@@ -100,21 +103,55 @@ pub(crate) enum BatchDeploymentSubcommand {
     },
 }
 
-pub(super) fn command(kind: AssetKind) -> Command {
-    let command = if kind == ENDPOINT {
-        BatchEndpointSubcommand::augment_subcommands(Command::new(kind.name))
+impl KindCommands for BatchEndpointKind {
+    fn command(&self) -> Command {
+        BatchEndpointSubcommand::augment_subcommands(Command::new(self.kind().name))
             .about("Manage batch endpoints, which score files and tables")
-    } else {
-        BatchDeploymentSubcommand::augment_subcommands(Command::new(kind.name))
-            .about("Manage the deployments behind batch endpoints")
-    };
-    command.subcommand_required(true).arg_required_else_help(true)
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<BatchEndpointSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        let (name, definition) = read_endpoint(path)?;
+        Ok(AssetFile::new(self.kind(), name, definition))
+    }
 }
 
-impl BatchEndpointSubcommand {
-    pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+impl KindCommands for BatchDeploymentKind {
+    fn command(&self) -> Command {
+        BatchDeploymentSubcommand::augment_subcommands(Command::new(self.kind().name))
+            .about("Manage the deployments behind batch endpoints")
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<BatchDeploymentSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        let (file, definition, upload) = read_deployment(path, None)?;
+        let Some(endpoint) = file.endpoint else {
+            return Err(CliError::Usage("it has no `endpoint_name`; add one".to_owned()));
+        };
+        let name = file.name.map(|name| format!("{endpoint}.{name}"));
+        Ok(AssetFile::new(self.kind(), name, definition).with_upload(upload))
+    }
+
+    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        if converted.is_none()
+            && let Err(error) = BatchDeploymentFile::read(path, None)
+        {
+            return Ok(vec![error]);
+        }
+        Ok(Vec::new())
+    }
+}
+
+impl AssetAction for BatchEndpointSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let client = &global.client()?;
-        match self {
+        match *self {
             Self::Apply { file, file_option, name } => {
                 let (written, definition) =
                     file.or(file_option).as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
@@ -141,9 +178,10 @@ impl BatchEndpointSubcommand {
     }
 }
 
-impl BatchDeploymentSubcommand {
-    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        match self {
+impl AssetAction for BatchDeploymentSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        match *self {
             Self::Apply { file, name, endpoint, model, set_default: is_default } => {
                 let (file, definition, upload) = read_deployment(&file.path(), model.as_deref())?;
                 let name = name.or(file.name.clone()).ok_or_else(|| nameless("name", "--name"))?;
@@ -183,25 +221,10 @@ fn nameless(key: &str, option: &str) -> CliError {
     CliError::Usage(format!("the file has no `{key}`; give one with `{option} NAME`"))
 }
 
-/// The asset's name, its definition and its content, if the kind is one of these two.
-pub(super) fn read(
-    kind: AssetKind,
-    path: &Path,
-) -> Result<Option<(Option<String>, Value, Upload)>, CliError> {
-    if kind == DEPLOYMENT {
-        let (file, definition, upload) = read_deployment(path, None)?;
-        let endpoint =
-            file.endpoint.ok_or_else(|| CliError::Usage("it has no `endpoint_name`; add one".to_owned()))?;
-        return Ok(Some((file.name.map(|name| format!("{endpoint}.{name}")), definition, upload)));
-    }
-    let endpoint = (kind == ENDPOINT).then(|| read_endpoint(path)).transpose()?;
-    Ok(endpoint.map(|(name, definition)| (name, definition, Upload::default())))
-}
-
 /// The name in the file, and the definition.
 fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
     let mut keys = read_keys(file)?;
-    if keys.shift_remove("identity").is_some_and(|it| it["type"].as_str() != Some("none")) {
+    if keys.shift_remove("identity").is_some_and(|identity| identity["type"].as_str() != Some("none")) {
         note("warning: `identity` has no effect: data is read with the credentials of its datastore");
     }
     if keys.contains_key("auth_mode") || keys.contains_key("location") {
@@ -209,8 +232,7 @@ fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
             "`auth_mode` and `location` have no effect: contributors of the workspace invoke with their own tokens",
         );
     }
-    let name =
-        keys.shift_remove("name").map(|name| name.as_str().map_or_else(|| name.to_string(), str::to_owned));
+    let name = take_text(&mut keys, "name");
     keys.retain(|key, _| !["$schema", "type", "auth_mode", "location"].contains(&key.as_str()));
     Ok((name, keys.into()))
 }
@@ -221,7 +243,7 @@ fn read_deployment(
     model: Option<&str>,
 ) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
     let mut file = BatchDeploymentFile::read(path, model)?;
-    let upload = gather_pipeline(&mut file.job, path.parent().unwrap_or(Path::new("")));
+    let upload = gather_pipeline(&mut file.job, folder_of(path));
     let upload = upload.map_err(|error| located(&file, error))?;
     let mut definition = Value::Object(file.labels.clone());
     definition["job"] = file.job.json.clone();
@@ -261,12 +283,13 @@ fn put(
         found => Some(found?.version),
     };
     let applied = client.put_asset(kind, name, &AssetPut { version: None, definition })?;
-    let effect = before.map_or("created", |it| if it == applied.version { "unchanged" } else { "changed" });
+    let effect =
+        before.map_or("created", |before| if before == applied.version { "unchanged" } else { "changed" });
     format.print(&applied, |_| format!("{kind} {name} {effect}"))
 }
 
 fn default_of(endpoint: &AssetView) -> String {
-    let name = endpoint.definition.as_ref().and_then(|it| it["defaults"]["deployment_name"].as_str());
+    let name = endpoint.definition.as_ref().and_then(|keys| keys["defaults"]["deployment_name"].as_str());
     name.unwrap_or_default().to_owned()
 }
 
@@ -279,7 +302,9 @@ fn set_default(endpoint: &str, deployment: &str, client: &Client) -> Result<(), 
 }
 
 fn deployments_of(endpoint: &str, all: &[AssetView]) -> Vec<String> {
-    all.iter().filter_map(|it| Some(it.name.strip_prefix(endpoint)?.strip_prefix('.')?.to_owned())).collect()
+    all.iter()
+        .filter_map(|deployment| Some(deployment.name.strip_prefix(endpoint)?.strip_prefix('.')?.to_owned()))
+        .collect()
 }
 
 fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Page<AssetView>, CliError> {
@@ -292,8 +317,9 @@ fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Pa
 
 fn list_endpoints(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let deployments = client.assets(DEPLOYMENT)?.items;
-    let row =
-        |it: &AssetView| [it.name.clone(), default_of(it), deployments_of(&it.name, &deployments).join(", ")];
+    let row = |endpoint: &AssetView| {
+        [endpoint.name.clone(), default_of(endpoint), deployments_of(&endpoint.name, &deployments).join(", ")]
+    };
     format.print(&with_definitions(ENDPOINT, client)?, |page| {
         table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row))
     })
@@ -306,7 +332,11 @@ fn deployment_row(deployment: &AssetView) -> [String; 3] {
         None if PipelineDocument::is_parallel(job) => "an uploaded model".to_owned(),
         None => "a pipeline".to_owned(),
     };
-    [deployment.name.clone(), what, deployment.added_at.as_ref().map(|it| it.0.clone()).unwrap_or_default()]
+    [
+        deployment.name.clone(),
+        what,
+        deployment.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default(),
+    ]
 }
 
 fn show(kind: AssetKind, name: &str, format: OutputFormat, client: &Client) -> Result<(), CliError> {

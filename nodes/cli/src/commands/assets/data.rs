@@ -1,27 +1,30 @@
-//! What the commands `data` and `datastore` have beyond those of other kinds.
+//! `tidegate data`: versions of data assets, and the files in datastores.
 
 mod copy;
 
-use super::AssetFile;
-use crate::commands::run::names::in_one_workspace;
+use super::file::{AssetFile, folder_of};
+use super::kind::KindCommands;
+use super::standard;
+use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::error::CliError;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
 use crate::table::{size, table, table_without_empty};
-use clap::{Arg, Command, Subcommand};
+use clap::{Arg, ArgMatches, Command, Subcommand};
 use serde_json::{Value, json};
 use std::path::Path;
-use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails, RunState};
-use tidegate_client::{Client, RunSelection};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
-use tidegate_spec::{DataAddress, DatastoreSpec, RemotePath};
+use tidegate_api::{AssetView, DataDefinition, DataEntry, RunDetails};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::{AssetKind, DataAssetKind, KindType, LATEST};
+use tidegate_spec::{DataAddress, read_keys};
 use tidegate_store::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 
 /// `show` names so many runs.
 const NAMED_RUNS: usize = 10;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DataSubcommand {
+enum DataSubcommand {
     /// Add a version from a local path, a datastore, a web address or the output of a run
     Register {
         /// Name of the data asset
@@ -61,30 +64,49 @@ pub(crate) enum DataSubcommand {
     },
 }
 
-pub(super) fn explain(command: Command) -> Command {
-    DataSubcommand::augment_subcommands(command)
-        .about("Manage versioned data assets, and browse datastores")
-        .mut_subcommand("list", |list| {
-            list.about("List data assets with their versions")
-                .arg(Arg::new("name").value_name("NAME").help("Only the versions of this data asset"))
-        })
-        .mut_subcommand("delete", |delete| {
-            delete.about("Delete versions of data assets; files in datastores are kept")
-        })
-}
+impl KindCommands for DataAssetKind {
+    fn command(&self) -> Command {
+        DataSubcommand::augment_subcommands(standard::command(self.kind()))
+            .about("Manage versioned data assets, and browse datastores")
+            .mut_subcommand("list", |list| {
+                list.about("List data assets with their versions")
+                    .arg(Arg::new("name").value_name("NAME").help("Only the versions of this data asset"))
+            })
+            .mut_subcommand("delete", |delete| {
+                delete.about("Delete versions of data assets; files in datastores are kept")
+            })
+    }
 
-pub(super) fn explain_datastore(command: Command) -> Command {
-    let name = |arg: Arg| arg.value_name("NAME").help("Name of the datastore");
-    command
-        .about("Connect buckets, file servers and directories")
-        .mut_subcommand("apply", |it| {
-            it.about("Add or change a datastore from a file").mut_arg("version", |arg| arg.hide(true))
-        })
-        .mut_subcommand("list", |it| it.about("List datastores"))
-        .mut_subcommand("show", |it| it.mut_arg("asset", name))
-        .mut_subcommand("delete", |delete| {
-            delete.about("Delete datastores; their files are kept").mut_arg("assets", name)
-        })
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<DataSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        with_local_files(AssetFile::of_keys(self.kind(), read_keys(path)?), folder_of(path))
+    }
+
+    fn apply(
+        &self,
+        name: &str,
+        file: &AssetFile,
+        format: OutputFormat,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        note_use(&standard::send_and_print(name, file, format, client)?);
+        Ok(())
+    }
+
+    fn table(&self, versions: &[AssetView]) -> String {
+        table(
+            ["NAME", "VERSION", "LATEST", "TYPE", "FILES", "SIZE", "ADDED", "FROM"],
+            versions.iter().map(row),
+        )
+    }
+
+    fn show(&self, asset: AssetView, client: &Client) -> Result<(), CliError> {
+        standard::print_as_file(self.kind(), &asset)?;
+        note_runs(&asset.name, &asset.version, client)
+    }
 }
 
 /// Where no local path can be meant, `DATASTORE/PATH` is enough.
@@ -97,35 +119,37 @@ fn in_datastore(path: &str) -> String {
     }
 }
 
-impl DataSubcommand {
-    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        match self {
+impl AssetAction for DataSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        match *self {
             DataSubcommand::Register { name, path, kind, description } => {
                 let definition =
                     json!(DataDefinition { kind, path, description, ..DataDefinition::default() });
                 let before = client.asset(AssetKind::DATA, &name, LATEST);
-                let view =
-                    AssetFile::with_path(AssetKind::DATA, definition, Path::new(""))?.send(&name, client)?;
+                let file = AssetFile::new(AssetKind::DATA, None, definition);
+                let view = with_local_files(file, Path::new(""))?.send(&name, client)?;
                 if before.is_ok_and(|before| before.version == view.version) {
                     note("the latest version has these files already, so none was added");
                 }
-                note_use(AssetKind::DATA, &view);
+                note_use(&view);
                 format.print(&view, |view| format!("{}:{}", view.name, view.version))
             }
             DataSubcommand::Files { path, recursive, limit } => {
                 let listing = client.data_files(&in_datastore(&path), recursive, limit)?;
-                let row = |it: &DataEntry| {
-                    let (slash, size) = if it.is_folder { ("/", String::new()) } else { ("", size(it.size)) };
+                let row = |entry: &DataEntry| {
+                    let (slash, size) =
+                        if entry.is_folder { ("/", String::new()) } else { ("", size(entry.size)) };
                     [
-                        format!("{}{slash}", one_line(&it.path)),
+                        format!("{}{slash}", one_line(&entry.path)),
                         size,
-                        it.modified.clone().unwrap_or("-".to_owned()),
+                        entry.modified.clone().unwrap_or("-".to_owned()),
                     ]
                 };
-                format.print(&listing, |it| {
+                format.print(&listing, |listing| {
                     table_without_empty(
                         ["NAME", "SIZE", "CHANGED"],
-                        it.items.iter().map(row).collect(),
+                        listing.items.iter().map(row).collect(),
                         &["CHANGED"],
                     )
                 })?;
@@ -153,8 +177,10 @@ impl DataSubcommand {
     }
 }
 
-/// Once a file is uploaded, it looks like a folder with one file.
-pub(super) fn set_local_type(definition: &mut Value, path: &Path) -> Result<(), CliError> {
+/// Gathers a local `path`, and sets its type: once a file is uploaded, it looks like a directory with one file.
+fn with_local_files(mut file: AssetFile, folder: &Path) -> Result<AssetFile, CliError> {
+    let Some(path) = file.gather_path(folder)? else { return Ok(file) };
+    let definition = &mut file.put.definition;
     let found = if path.is_file() { "uri_file" } else { "uri_folder" };
     match definition["type"].as_str() {
         None => definition["type"] = found.into(),
@@ -166,27 +192,19 @@ pub(super) fn set_local_type(definition: &mut Value, path: &Path) -> Result<(), 
         }
         Some(_) => {}
     }
-    Ok(())
+    Ok(file)
 }
 
 /// Says how jobs name what was registered.
-pub(super) fn note_use(kind: AssetKind, AssetView { name, version, definition, .. }: &AssetView) {
-    if kind == AssetKind::DATASTORE {
-        note(format_args!(
-            "jobs name its files as `azureml://datastores/{name}/paths/PATH`; `tidegate data files {name}` tries it"
-        ));
-    } else if kind == AssetKind::DATA {
-        if let Some(why) = definition.as_ref().and_then(|it| it["origin"]["not_listed"].as_str()) {
-            note(format_args!(
-                "warning: the files were not listed, so no run will notice if they change: {why}"
-            ));
-        }
-        note(format_args!("jobs name it as the input `{{path: \"azureml:{name}:{version}\"}}`"));
+fn note_use(AssetView { name, version, definition, .. }: &AssetView) {
+    if let Some(why) = definition.as_ref().and_then(|keys| keys["origin"]["not_listed"].as_str()) {
+        note(format_args!("warning: the files were not listed, so no run will notice if they change: {why}"));
     }
+    note(format_args!("jobs name it as the input `{{path: \"azureml:{name}:{version}\"}}`"));
 }
 
 /// Ends the YAML of a version with comments, so that it stays a file for `apply`.
-pub(super) fn note_runs(name: &str, version: &str, client: &Client) -> Result<(), CliError> {
+fn note_runs(name: &str, version: &str, client: &Client) -> Result<(), CliError> {
     let lineage = client.data_lineage(name, version)?;
     let names: Vec<&str> = lineage.used_by.iter().take(NAMED_RUNS).map(|run| run.name.as_str()).collect();
     let more = (lineage.used_by.len() > NAMED_RUNS)
@@ -195,76 +213,20 @@ pub(super) fn note_runs(name: &str, version: &str, client: &Client) -> Result<()
     crate::output::line(&format!("# used by {names}{}", more.unwrap_or_default()))
 }
 
-pub(super) fn delete_datastore(name: &str, client: &Client) -> Result<(), CliError> {
-    let version = client.asset(AssetKind::DATASTORE, name, LATEST)?.version;
-    client.delete_asset(AssetKind::DATASTORE, name, &version)?;
-    note(format_args!("datastore {name} is deleted; its files and secrets stay"));
-    if let Err(error) = warn_of_uses(name, &in_one_workspace(client)) {
-        note(format_args!("warning: the uses of datastore {name} could not be listed: {error}"));
-    }
-    Ok(())
-}
-
-/// Steps, trials and scheduled runs look a datastore up only when they are submitted.
-fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
-    const PAGE: usize = 1000;
-    let address = format!("/datastores/{datastore}/");
-    let warn = |kind: &str, name: &str, is_named: bool| {
-        if is_named {
-            note(format_args!(
-                "warning: {kind} {name} names datastore {datastore}, and may fail until `tidegate datastore apply FILE` adds it again"
-            ));
-        }
-    };
-    for schedule in client.assets(AssetKind::SCHEDULE)?.items {
-        let keys = client.asset(AssetKind::SCHEDULE, &schedule.name, LATEST)?.definition;
-        warn("schedule", &schedule.name, keys.unwrap_or_default().to_string().contains(&address));
-    }
-    let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
-    let (open, mut cursor) = (RunSelection { states, ..RunSelection::default() }, None);
-    loop {
-        let page = client.runs(&open, PAGE, cursor)?;
-        // Pipelines and sweeps have no pool.
-        for run in page.items.iter().filter(|run| run.pool.is_empty()) {
-            warn("run", &run.name, client.run(&run.name, None)?.datastores.iter().any(|it| it == datastore));
-        }
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            return Ok(());
-        }
-    }
-}
-
-pub(super) fn list(kind: AssetKind, versions: &[AssetView]) -> String {
+fn row(asset: &AssetView) -> [String; 8] {
     let text = |value: &Value| one_line(value.as_str().unwrap_or_default()).into_owned();
-    let rows = versions.iter().map(|it| (it, it.definition.clone().unwrap_or_default()));
-    if kind == AssetKind::DATASTORE {
-        let row = |(view, keys): (&AssetView, Value)| {
-            let place = DatastoreSpec::from_json(&keys).map_or("the cluster's store".to_owned(), |spec| {
-                RemotePath { address: String::new(), store: spec.store, path: spec.prefix, listing: None }
-                    .url()
-            });
-            [view.name.clone(), text(&keys["type"]), place]
-        };
-        return table(["NAME", "TYPE", "PLACE"], rows.map(row));
-    }
-    let row = |(view, keys): (&AssetView, Value)| {
-        let (origin, is_stored) = (&keys["origin"], text(&keys["path"]).starts_with("tree:"));
-        let from = origin["source"]
-            .as_str()
-            .map_or_else(|| if is_stored { "upload".to_owned() } else { text(&keys["path"]) }, str::to_owned);
-        [
-            view.name.clone(),
-            view.version.clone(),
-            super::latest_cell(view),
-            text(&keys["type"]),
-            origin["files"].as_u64().map(|files| files.to_string()).unwrap_or_default(),
-            origin["bytes"].as_u64().map(size).unwrap_or_default(),
-            view.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default(),
-            from,
-        ]
+    let keys = asset.definition.as_ref().unwrap_or(&Value::Null);
+    let origin = &keys["origin"];
+    let path = text(&keys["path"]);
+    let from = match origin["source"].as_str() {
+        Some(source) => source.to_owned(),
+        None if path.starts_with("tree:") => "upload".to_owned(),
+        None => path,
     };
-    table(["NAME", "VERSION", "LATEST", "TYPE", "FILES", "SIZE", "ADDED", "FROM"], rows.map(row))
+    let files = origin["files"].as_u64().map(|files| files.to_string()).unwrap_or_default();
+    let bytes = origin["bytes"].as_u64().map(size).unwrap_or_default();
+    let [name, version, latest, added] = standard::row(asset);
+    [name, version, latest, text(&keys["type"]), files, bytes, added, from]
 }
 
 /// What a run reads from data assets and datastores, and what it writes there.
@@ -276,8 +238,8 @@ pub(crate) fn data_of(run: &RunDetails) -> String {
     };
     let remote = |side: &str| {
         let paths = run.job["tidegate"]["data"][side].as_object().into_iter().flatten();
-        paths.filter_map(|(name, it)| {
-            Some((name.as_str(), it.get("source").unwrap_or(it)["address"].as_str()?))
+        paths.filter_map(|(name, path)| {
+            Some((name.as_str(), path.get("source").unwrap_or(path)["address"].as_str()?))
         })
     };
     let is_unnamed = |(name, _): &(&str, &str)| pinned(DATA_PROPERTY).all(|(other, _)| other != *name);

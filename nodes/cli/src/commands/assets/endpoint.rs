@@ -1,10 +1,12 @@
 //! `tidegate endpoint`: online endpoints, their traffic and keys, and requests to them.
 
 pub(crate) mod deploy;
-pub(super) mod deployment;
+mod deployment;
 mod view;
 
-use super::AssetFile;
+use super::file::{AssetFile, print_warnings};
+use super::kind::KindCommands;
+use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::submit::BatchInvokeOptions;
 use crate::error::CliError;
 use crate::file_argument::FileArgument;
@@ -13,15 +15,16 @@ use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use crate::prompt;
 use anyhow::Context as _;
-use clap::{Args, Command, Subcommand};
+use clap::{ArgMatches, Args, Command, Subcommand};
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tidegate_api::{EndpointStatus, Problem, TrafficChange};
 use tidegate_client::{Client, ClientError, LogAttempts};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKind, EndpointKind, KindType, LATEST};
+use tidegate_spec::{Converted, EndpointSpec, SpecError, read_keys};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum EndpointSubcommand {
+enum EndpointSubcommand {
     /// Create or update an endpoint from a file
     Apply {
         #[command(flatten)]
@@ -78,7 +81,7 @@ pub(crate) enum EndpointSubcommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct InvokeArgs {
+struct InvokeArgs {
     /// Name of the endpoint
     name: String,
     /// The body of the request, or @FILE
@@ -98,7 +101,7 @@ pub(crate) struct InvokeArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EndpointLogsArgs {
+struct EndpointLogsArgs {
     /// Name of the endpoint
     name: String,
     /// Only the instances of this deployment
@@ -118,34 +121,45 @@ fn share(text: &str) -> Result<(String, u32), &'static str> {
     share.ok_or("give a deployment and a whole number, such as blue=90")
 }
 
-pub(super) fn command() -> Command {
-    let command = EndpointSubcommand::augment_subcommands(Command::new(AssetKind::ENDPOINT.name));
-    command
-        .about("Manage online endpoints, which serve models")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
+impl KindCommands for EndpointKind {
+    fn command(&self) -> Command {
+        EndpointSubcommand::augment_subcommands(Command::new(self.kind().name))
+            .about("Manage online endpoints, which serve models")
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<EndpointSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        print_warnings(&EndpointSpec::from_file(path)?.warnings);
+        Ok(AssetFile::of_keys(self.kind(), read_keys(path)?))
+    }
+
+    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        let spec = match converted {
+            Some(converted) => EndpointSpec::from_json(&converted.keys),
+            None => EndpointSpec::from_file(path),
+        };
+        Ok(spec.map_or_else(|error| vec![error], |spec| spec.warnings))
+    }
 }
 
-impl EndpointSubcommand {
-    pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+impl AssetAction for EndpointSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let client = &global.client()?;
-        match self {
+        match *self {
             EndpointSubcommand::Apply { file, name } => {
-                let path = file.path();
-                let file = AssetFile::read(AssetKind::ENDPOINT, &path)?;
-                let nameless = || {
-                    CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
-                };
-                let name = name.or(file.name.clone()).ok_or_else(nameless)?;
+                let (name, file) = AssetFile::read_named(AssetKind::ENDPOINT, &file.path(), name)?;
                 file.send(&name, client)?;
                 view::show(&client.endpoint(&name)?, format, client)
             }
             EndpointSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
             EndpointSubcommand::Show { name } => view::show(&online(client, &name)?, format, client),
-            EndpointSubcommand::Invoke(it) if it.data.is_none() && it.request_file.is_none() => {
-                it.batch.run((&it.name, it.deployment), format, global)
+            EndpointSubcommand::Invoke(invoke) if invoke.data.is_none() && invoke.request_file.is_none() => {
+                invoke.batch.run((&invoke.name, invoke.deployment), format, global)
             }
-            EndpointSubcommand::Invoke(it) if *it.batch != BatchInvokeOptions::default() => Err(CliError::Usage(
+            EndpointSubcommand::Invoke(invoke) if *invoke.batch != BatchInvokeOptions::default() => Err(CliError::Usage(
                 "--body and --request-file are for an online endpoint, and the other options for a batch endpoint".to_owned(),
             )),
             EndpointSubcommand::Invoke(invoke) => invoke.run(client),
@@ -153,7 +167,7 @@ impl EndpointSubcommand {
             EndpointSubcommand::Traffic { name, shares, mirror } => {
                 let given = |all: Vec<_>| (!all.is_empty()).then(|| all.into_iter().collect());
                 let change = TrafficChange { traffic: given(shares), mirror_traffic: given(mirror) };
-                format.print(&client.set_traffic(&name, &change)?, |it| view::list(std::slice::from_ref(it)))
+                format.print(&client.set_traffic(&name, &change)?, |status| view::list(std::slice::from_ref(status)))
             }
             EndpointSubcommand::Key { name } => {
                 let key = client.create_endpoint_key(&name)?;
@@ -161,7 +175,7 @@ impl EndpointSubcommand {
                     "this key is shown only now; `tidegate endpoint revoke {name} {}` ends it",
                     key.id
                 ));
-                format.print(&key, |it| it.key.clone())
+                format.print(&key, |created| created.key.clone())
             }
             EndpointSubcommand::Revoke { name, id } => {
                 client.revoke_endpoint_key(&name, &id)?;

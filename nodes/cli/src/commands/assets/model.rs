@@ -1,25 +1,30 @@
-//! What the command `model` has beyond those of other kinds.
+//! `tidegate model`: the model registry, with aliases, stages and downloads.
 
-use super::{AssetFile, NamedVersion};
+use super::file::{AssetFile, folder_of};
+use super::kind::KindCommands;
+use super::standard::{self, NamedVersion};
+use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::run::download::{list_blob, mark_new_folder};
 use crate::commands::run::names::{NameUse, resolve_tracked_name};
 use crate::commands::run::show::tracked;
 use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, size, table};
 use crate::upload::progress;
-use clap::{Arg, ArgGroup, Args, Command, Subcommand};
+use clap::{Arg, ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
 use tidegate_client::{Client, ServerBlobs};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ModelKind};
+use tidegate_spec::read_keys;
 use tidegate_store::tracking::job_of_run_id;
 use tidegate_store::{DOWNLOAD_MARK, FolderTree, MissingEntries};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ModelSubcommand {
+enum ModelSubcommand {
     /// Add a version from a directory, a file or the outputs of a run
     Register(ModelRegisterArgs),
     /// Change the aliases, stage, tags or description of a version
@@ -51,7 +56,7 @@ pub(crate) enum ModelSubcommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ModelRegisterArgs {
+struct ModelRegisterArgs {
     /// Name of the model
     name: String,
     /// Local directory or file; with `--run`, its path in that run
@@ -68,7 +73,7 @@ pub(crate) struct ModelRegisterArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ModelLabelArgs {
+struct ModelLabelArgs {
     /// Point this alias at the version
     #[arg(long)]
     alias: Vec<String>,
@@ -92,22 +97,79 @@ impl ModelLabelArgs {
     }
 }
 
-pub(super) fn explain(command: Command) -> Command {
-    let show = |show: Command| {
-        show.mut_arg("asset", |arg| {
-            arg.help("Name of the model, and its version or an alias if not the latest")
+impl KindCommands for ModelKind {
+    fn command(&self) -> Command {
+        let show = |show: Command| {
+            show.mut_arg("asset", |arg| {
+                arg.help("Name of the model, and its version or an alias if not the latest")
+            })
+        };
+        ModelSubcommand::augment_subcommands(standard::command(self.kind()))
+            .about("Manage the model registry")
+            .mut_subcommand("show", show)
+            .mut_subcommand("list", |list| {
+                list.arg(Arg::new("name").value_name("NAME").help("Only the versions of this model"))
+            })
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<ModelSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        with_local_files(AssetFile::of_keys(self.kind(), read_keys(path)?), folder_of(path))
+    }
+
+    fn table(&self, versions: &[AssetView]) -> String {
+        table(
+            ["NAME", "VERSION", "LATEST", "ALIASES", "STAGE", "ADDED", "AUTHOR", "NOTE"],
+            versions.iter().map(row),
+        )
+    }
+
+    fn show(&self, mut model: AssetView, client: &Client) -> Result<(), CliError> {
+        if let Some(why) = lacks_files(&model) {
+            note(why);
+        }
+        add_results(client, &mut model)?;
+        standard::print_as_file(self.kind(), &model)
+    }
+
+    fn shows_time_added(&self) -> bool {
+        true
+    }
+
+    fn delete(&self, assets: &[NamedVersion], format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let versions = standard::require_versions(self.kind(), assets)?;
+        format.delete_each_resolved(&versions, Some(client), |(name, version)| {
+            let number = to_delete(client, name, version)?;
+            let deleted = standard::delete_version(self.kind(), name, &number, client)?;
+            warn_of_deployments(&deleted, client);
+            Ok(deleted)
         })
-    };
-    ModelSubcommand::augment_subcommands(command)
-        .about("Manage the model registry")
-        .mut_subcommand("show", show)
-        .mut_subcommand("list", |list| {
-            list.arg(Arg::new("name").value_name("NAME").help("Only the versions of this model"))
-        })
+    }
+}
+
+/// Gathers a local `path`, and notes whether it is a file: once uploaded, that looks like a directory with one file.
+fn with_local_files(mut file: AssetFile, folder: &Path) -> Result<AssetFile, CliError> {
+    if let Some(path) = file.gather_path(folder)? {
+        file.put.definition["is_file"] = path.is_file().into();
+    }
+    Ok(file)
+}
+
+fn warn_of_deployments(deleted: &str, client: &Client) {
+    // The version is gone, even if no warning can be given.
+    let Ok(endpoints) = client.endpoints() else { return };
+    for endpoint in endpoints.items {
+        if endpoint.deployments.iter().any(|deployment| deployment.model.as_deref() == Some(deleted)) {
+            note(format_args!("warning: endpoint {} still has a deployment of it", endpoint.name));
+        }
+    }
 }
 
 /// The number of a version that is to be deleted. Jobs may rely on its alias, so one that has an alias must be named by it.
-pub(super) fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliError> {
+fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliError> {
     let AssetView { version: number, aliases, .. } = client.asset(AssetKind::MODEL, name, version)?;
     match aliases.first() {
         _ if version == LATEST => {
@@ -121,14 +183,14 @@ pub(super) fn to_delete(client: &Client, name: &str, version: &str) -> Result<St
 }
 
 /// Says why a version has no files, if MLflow's API has registered it so.
-pub(super) fn lacks_files(view: &AssetView) -> Option<String> {
+fn lacks_files(view: &AssetView) -> Option<String> {
     if view.is_prompt {
         return Some(format!(
             "{}:{} is a prompt, and has no files; `mlflow.genai.load_prompt` reads it",
             view.name, view.version
         ));
     }
-    let source = &view.definition.as_ref().filter(|it| it["path"].is_null())?["lineage"]["source"];
+    let source = &view.definition.as_ref().filter(|keys| keys["path"].is_null())?["lineage"]["source"];
     Some(format!(
         "model {}:{} has no files here: the server had none at {source} when it was registered",
         view.name, view.version
@@ -136,7 +198,7 @@ pub(super) fn lacks_files(view: &AssetView) -> Option<String> {
 }
 
 /// Adds the parameters and the last metrics of its run to the lineage of a version.
-pub(super) fn add_results(client: &Client, view: &mut AssetView) -> Result<(), CliError> {
+fn add_results(client: &Client, view: &mut AssetView) -> Result<(), CliError> {
     let Some(lineage) = view.definition.as_mut().and_then(|definition| definition.get_mut("lineage")) else {
         return Ok(());
     };
@@ -152,9 +214,10 @@ pub(super) fn add_results(client: &Client, view: &mut AssetView) -> Result<(), C
     Ok(())
 }
 
-impl ModelSubcommand {
-    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let view = match self {
+impl AssetAction for ModelSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        let view = match *self {
             ModelSubcommand::Register(register) => register.run(client)?,
             ModelSubcommand::Set {
                 model: NamedVersion { name, version },
@@ -183,8 +246,8 @@ impl ModelRegisterArgs {
             resolve_tracked_name(client, &mut run, NameUse::Read)?;
             let is_job = job_of_run_id(&run).is_some()
                 || !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
-            let (output, path) =
-                (self.output_name.as_deref().unwrap_or("artifacts"), path.trim_start_matches("./"));
+            let output = self.output_name.as_deref().unwrap_or("artifacts");
+            let path = path.trim_start_matches("./");
             definition["path"] = json!(if is_job || self.output_name.is_some() {
                 format!("azureml://jobs/{run}/outputs/{output}/paths/{path}")
             } else {
@@ -194,8 +257,8 @@ impl ModelRegisterArgs {
             definition["type"] = "mlflow_model".into();
         }
         let before = client.asset(AssetKind::MODEL, &self.name, LATEST);
-        let view =
-            AssetFile::with_path(AssetKind::MODEL, definition, Path::new(""))?.send(&self.name, client)?;
+        let file = AssetFile::new(AssetKind::MODEL, None, definition);
+        let view = with_local_files(file, Path::new(""))?.send(&self.name, client)?;
         if before.is_ok_and(|before| before.version == view.version) {
             note("the latest version has these files already, so none was added");
         }
@@ -225,8 +288,8 @@ fn download(
 ) -> Result<(), CliError> {
     let view = client.asset(AssetKind::MODEL, &model.name, model.version.as_deref().unwrap_or(LATEST))?;
     let lacking = lacks_files(&view);
-    let (what, definition) =
-        (format!("model {}:{}", view.name, view.version), view.definition.unwrap_or_default());
+    let what = format!("model {}:{}", view.name, view.version);
+    let definition = view.definition.unwrap_or_default();
     let Some(digest) = definition["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok())
     else {
         return Err(CliError::Usage(lacking.unwrap_or_else(|| format!("{what} has no files"))));
@@ -246,32 +309,18 @@ fn download(
     format.print(&done, |_| folder.display().to_string())
 }
 
-pub(super) fn list(versions: &[AssetView]) -> String {
-    let row = |it: &AssetView| {
-        let added = it.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
-        let (stage, author) = (it.stage.clone().unwrap_or_default(), it.author.clone().unwrap_or_default());
-        let remark = if it.is_prompt {
-            "prompt"
-        } else if it.lacks_files {
-            "no files"
-        } else {
-            ""
-        };
-        [
-            it.name.clone(),
-            it.version.clone(),
-            super::latest_cell(it),
-            it.aliases.join(", "),
-            stage,
-            added,
-            author,
-            remark.to_owned(),
-        ]
+fn row(model: &AssetView) -> [String; 8] {
+    let [name, version, latest, added] = standard::row(model);
+    let stage = model.stage.clone().unwrap_or_default();
+    let author = model.author.clone().unwrap_or_default();
+    let remark = if model.is_prompt {
+        "prompt"
+    } else if model.lacks_files {
+        "no files"
+    } else {
+        ""
     };
-    table(
-        ["NAME", "VERSION", "LATEST", "ALIASES", "STAGE", "ADDED", "AUTHOR", "NOTE"],
-        versions.iter().map(row),
-    )
+    [name, version, latest, model.aliases.join(", "), stage, added, author, remark.to_owned()]
 }
 
 /// The registered models among the inputs of a run, for people.

@@ -1,18 +1,24 @@
 //! `tidegate schedule`. A schedule has one version, so its commands differ from those of other kinds.
 
-use super::AssetFile;
+use super::file::{AssetFile, print_warnings};
+use super::kind::KindCommands;
+use super::subcommands::{AssetAction, ParsedAction, parse_as};
+use crate::commands::submit::JobFile;
 use crate::error::CliError;
 use crate::file_argument::FileArgument;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, table};
-use clap::{Command, Subcommand};
-use serde_json::json;
+use clap::{ArgMatches, Command, Subcommand};
+use serde_json::{Value, json};
+use std::path::Path;
 use tidegate_api::{AssetPut, AssetView, ScheduleStatus, ScheduledTime};
 use tidegate_client::Client;
-use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKind, KindType, LATEST, ScheduleKind};
+use tidegate_spec::{Converted, ScheduleFile, SpecError};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ScheduleSubcommand {
+enum ScheduleSubcommand {
     /// Create or update a schedule from a file
     Apply {
         #[command(flatten)]
@@ -54,27 +60,74 @@ pub(crate) enum ScheduleSubcommand {
     },
 }
 
-pub(super) fn command() -> Command {
-    let command = ScheduleSubcommand::augment_subcommands(Command::new(AssetKind::SCHEDULE.name));
-    command.about("Submit a job on a schedule").subcommand_required(true).arg_required_else_help(true)
+impl KindCommands for ScheduleKind {
+    fn command(&self) -> Command {
+        ScheduleSubcommand::augment_subcommands(Command::new(self.kind().name))
+            .about("Submit a job on a schedule")
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<ScheduleSubcommand>(matches)
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        let ScheduleFile { name, definition, job, warnings } = ScheduleFile::read(path)?;
+        print_warnings(&warnings);
+        let mut file = AssetFile::new(self.kind(), name, definition);
+        if let Some((job, folder)) = job {
+            let job = JobFile::of(job, &folder).map_err(|error| in_override(error, path))?;
+            file.put.definition["create_job"] = job.json();
+            file.job = Some(Box::new(job));
+        }
+        Ok(file)
+    }
+
+    /// Says so if the schedule gets another owner.
+    fn put(&self, name: &str, wanted: &AssetPut, client: &Client) -> Result<AssetView, CliError> {
+        let before = client.schedule_status(name).ok().map(|status| status.owner);
+        let applied = client.put_asset(AssetKind::SCHEDULE, name, wanted)?;
+        let owner = applied.definition.as_ref().and_then(|keys| keys["owner"].as_str()).unwrap_or_default();
+        if let Some(before) = before.filter(|before| before != owner) {
+            note(format_args!(
+                "warning: schedule {name} belonged to {before}; it and its later runs now belong to {owner}"
+            ));
+        }
+        Ok(applied)
+    }
+
+    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        if converted.is_some() {
+            return Ok(Vec::new());
+        }
+        Ok(ScheduleFile::read(path).map_or_else(|error| vec![error], |schedule| schedule.warnings))
+    }
+
+    fn rest_body(&self, path: &Path) -> Result<Option<Value>, SpecError> {
+        Ok(Some(ScheduleFile::read(path)?.rest_body()))
+    }
 }
 
-impl ScheduleSubcommand {
-    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let brief =
-            |status: ScheduleStatus| format.print(&status, |it| format!("{}: {}", it.name, outlook(it)));
-        match self {
+/// The keys with which a schedule overrides its job have line 0, since they are not in the job's file.
+fn in_override(error: CliError, schedule: &Path) -> CliError {
+    let CliError::Spec(errors) = &error else { return error };
+    let Some(wrong) = errors.iter().find(|error| error.place().line == Some(0)) else { return error };
+    let key = wrong.place().key.as_deref().unwrap_or_default();
+    CliError::Usage(format!("{}: create_job.{key}: {}", schedule.display(), wrong.problem()))
+}
+
+impl AssetAction for ScheduleSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        let brief = |status: ScheduleStatus| {
+            format.print(&status, |status| format!("{}: {}", status.name, outlook(status)))
+        };
+        match *self {
             ScheduleSubcommand::Apply { file, name } => {
-                let path = file.path();
-                let file = AssetFile::read(AssetKind::SCHEDULE, &path)?;
-                let nameless = || {
-                    CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
-                };
-                let name = name.or(file.name.clone()).ok_or_else(nameless)?;
-                let before = client.asset(AssetKind::SCHEDULE, &name, LATEST).ok().map(|it| it.version);
+                let (name, file) = AssetFile::read_named(AssetKind::SCHEDULE, &file.path(), name)?;
+                let before = client.asset(AssetKind::SCHEDULE, &name, LATEST).ok().map(|asset| asset.version);
                 let version = file.send(&name, client)?.version;
-                let effect =
-                    before.map_or("created", |it| if it == version { "unchanged" } else { "changed" });
+                let effect = before
+                    .map_or("created", |before| if before == version { "unchanged" } else { "changed" });
                 note(format_args!("schedule {name} {effect}"));
                 brief(client.schedule_status(&name)?)
             }
@@ -111,19 +164,6 @@ impl ScheduleSubcommand {
     }
 }
 
-/// Says so if the schedule gets another owner.
-pub(super) fn put(name: &str, wanted: &AssetPut, client: &Client) -> Result<AssetView, CliError> {
-    let before = client.schedule_status(name).ok().map(|it| it.owner);
-    let applied = client.put_asset(AssetKind::SCHEDULE, name, wanted)?;
-    let owner = applied.definition.as_ref().and_then(|it| it["owner"].as_str()).unwrap_or_default();
-    if let Some(before) = before.filter(|before| before != owner) {
-        note(format_args!(
-            "warning: schedule {name} belonged to {before}; it and its later runs now belong to {owner}"
-        ));
-    }
-    Ok(applied)
-}
-
 fn outlook(status: &ScheduleStatus) -> String {
     match (&status.unusable, status.next_times.first()) {
         (Some(why), _) => format!("submits nothing: {why}"),
@@ -149,26 +189,36 @@ fn outcome(time: &ScheduledTime) -> String {
 /// Reasons stand below the table, which would cut them.
 fn list(all: &[ScheduleStatus]) -> String {
     let mut reasons = String::new();
-    let mut row = |it: &ScheduleStatus| {
-        let last = it.last_times.first();
-        let odd = last.filter(|last| it.unusable.is_none() && (last.reason.is_some() || last.missed > 0));
-        reasons.extend(odd.map(|last| format!("\n{} at {}: {}", it.name, last.due, outcome(last))));
-        reasons.extend(it.unusable.as_ref().map(|_| format!("\n{} {}", it.name, outlook(it))));
+    let mut row = |status: &ScheduleStatus| {
+        let last = status.last_times.first();
+        let odd = last.filter(|last| status.unusable.is_none() && (last.reason.is_some() || last.missed > 0));
+        reasons.extend(odd.map(|last| format!("\n{} at {}: {}", status.name, last.due, outcome(last))));
+        reasons.extend(status.unusable.as_ref().map(|_| format!("\n{} {}", status.name, outlook(status))));
         let state = match last.and_then(|last| last.reason.as_deref()) {
-            _ if it.paused => "paused",
-            _ if it.next_times.is_empty() => "ended",
-            reason if it.unusable.is_some() || reason.is_some_and(|it| it.starts_with("refused")) => {
+            _ if status.paused => "paused",
+            _ if status.next_times.is_empty() => "ended",
+            reason
+                if status.unusable.is_some()
+                    || reason.is_some_and(|reason| reason.starts_with("refused")) =>
+            {
                 "failing"
             }
             _ => "active",
         };
-        let run = it
+        let run = status
             .last_times
             .iter()
             .find(|time| time.run.is_some())
             .map(|time| outcome(&ScheduledTime { missed: 0, ..time.clone() }));
-        let next = |at: usize| it.next_times.get(at).cloned().unwrap_or_default();
-        [it.name.clone(), state.to_owned(), it.owner.clone(), next(0), next(1), run.unwrap_or_default()]
+        let next = |at: usize| status.next_times.get(at).cloned().unwrap_or_default();
+        [
+            status.name.clone(),
+            state.to_owned(),
+            status.owner.clone(),
+            next(0),
+            next(1),
+            run.unwrap_or_default(),
+        ]
     };
     let rows: Vec<_> = all.iter().map(&mut row).collect();
     table(["NAME", "STATE", "OWNER", "NEXT", "THEN", "LAST RUN"], rows) + &reasons

@@ -29,7 +29,7 @@ pub(crate) struct EnvironmentBuildArgs {
 }
 
 impl EnvironmentBuildArgs {
-    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+    pub(crate) fn submit(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let name = format!("build-{}", friendly_name());
         let pool = self.pool.map(|pool| format!("compute=azureml:{pool}"));
         let nodes = (self.nodes > 1).then(|| format!("resources.instance_count={}", self.nodes));

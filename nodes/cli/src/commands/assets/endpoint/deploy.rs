@@ -1,7 +1,6 @@
 //! `tidegate deploy` makes an endpoint with one deployment, and prints a request to it.
 
-use super::deployment::{give_all_traffic, wait};
-use crate::commands::assets::AssetFile;
+use super::deployment::{gather, give_all_traffic, wait};
 use crate::commands::run::download::list_blob;
 use crate::commands::submit::{named_environment, require_environment};
 use crate::error::CliError;
@@ -125,7 +124,7 @@ impl DeployArgs {
         let (name, here) = (self.name.unwrap_or(name), Path::new(""));
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         (spec.endpoint, spec.name) = (Some(name.clone()), Some(self.deployment.clone()));
-        let file = AssetFile::of_deployment(spec, here)?;
+        let file = gather(spec, here)?;
         let is_new =
             matches!(client.endpoint(&name), Err(ClientError::Refused(problem)) if problem.status == 404);
         if is_new {

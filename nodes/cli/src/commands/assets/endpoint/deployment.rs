@@ -1,23 +1,28 @@
 //! `tidegate deployment`: applies a deployment, and waits until it serves.
 
 use super::view;
-use crate::commands::assets::AssetFile;
+use crate::commands::assets::file::{AssetFile, folder_of, print_warnings, require_readable};
+use crate::commands::assets::kind::KindCommands;
+use crate::commands::assets::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::submit::{scalar, set_all};
 use crate::error::CliError;
 use crate::file_argument::FileArgument;
+use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{OutputFormat, note};
-use clap::{Command, Subcommand};
+use crate::upload::gather_files;
+use clap::{ArgMatches, Command, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, Page, TrafficChange};
 use tidegate_client::{Client, LogAttempts};
-use tidegate_scheduler::asset::{AssetKind, LATEST};
-use tidegate_spec::DeploymentSpec;
+use tidegate_scheduler::asset::{AssetKind, DeploymentKind, KindType, LATEST};
+use tidegate_spec::{Converted, DeploymentSpec, SpecError};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DeploymentSubcommand {
+enum DeploymentSubcommand {
     /// Create or update a deployment from a file, and wait until it serves
     Apply {
         #[command(flatten)]
@@ -66,28 +71,91 @@ pub(crate) enum DeploymentSubcommand {
     },
 }
 
-pub(crate) fn command() -> Command {
-    let command = DeploymentSubcommand::augment_subcommands(Command::new(AssetKind::DEPLOYMENT.name));
-    command
-        .about("Manage the deployments behind online endpoints")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
+impl KindCommands for DeploymentKind {
+    fn command(&self) -> Command {
+        DeploymentSubcommand::augment_subcommands(Command::new(self.kind().name))
+            .about("Manage the deployments behind online endpoints")
+    }
+
+    fn parse_own(&self, matches: &ArgMatches) -> Option<ParsedAction> {
+        parse_as::<DeploymentSubcommand>(matches)
+    }
+
+    /// The server keeps an earlier version only to fall back on it.
+    fn shows_versions(&self) -> bool {
+        false
+    }
+
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        gather(DeploymentSpec::from_file(path)?, folder_of(path))
+    }
+
+    fn next_step(&self, name: &str) -> Option<String> {
+        Some(format!("`tidegate deployment wait {name}` waits until it serves"))
+    }
+
+    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        let spec = match converted {
+            Some(converted) => DeploymentSpec::from_json(&converted.keys, None),
+            None => DeploymentSpec::from_file(path),
+        };
+        Ok(spec.map_or_else(|error| vec![error], |spec| spec.warnings))
+    }
 }
 
-impl DeploymentSubcommand {
-    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        match self {
+/// Model, code and environment are uploaded as those of a job are. Their paths start at `folder`.
+pub(super) fn gather(spec: DeploymentSpec, folder: &Path) -> Result<AssetFile, CliError> {
+    let DeploymentSpec { name, endpoint, mut job, mut keys, model, warnings, .. } = spec;
+    print_warnings(&warnings);
+    let Some((endpoint, name)) = endpoint.zip(name) else {
+        let why = "a deployment needs `name` and `endpoint_name`; `tidegate deployment apply` also takes `--name` and `--endpoint`";
+        return Err(CliError::Usage(why.to_owned()));
+    };
+    // A job goes on without this file, but a model would not load.
+    if let Some(missing) = job.include_conda_file(folder)? {
+        return Err(missing.into());
+    }
+    let local_model = job.inputs.get("model").and_then(|input| input.data()?.path.resolve(folder));
+    if let Some(path) = &local_model {
+        require_readable("model", path)?;
+    }
+    if let Some(path) = job.code.as_ref().and_then(|code| code.resolve(folder)) {
+        require_readable("code", &path)?;
+    }
+    let (upload, _) = gather_files(&mut job, folder)?;
+    let mut job = json!(job);
+    if keys.get("environment").is_some() {
+        keys["environment"] = job["environment"].take();
+    }
+    if keys.get("code_configuration").is_some() {
+        keys["code_configuration"]["code"] = job["code"].take();
+    }
+    if local_model.is_some() {
+        if !keys["model"].is_object() {
+            keys["model"] = json!({});
+        }
+        keys["model"]["path"] = job["inputs"]["model"]["path"].take();
+        keys["model"]["folder"] = model.folder.unwrap_or_else(|| "model".to_owned()).into();
+    }
+    Ok(AssetFile::new(AssetKind::DEPLOYMENT, Some(format!("{endpoint}.{name}")), keys).with_upload(upload))
+}
+
+impl AssetAction for DeploymentSubcommand {
+    fn run(self: Box<Self>, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        match *self {
             DeploymentSubcommand::Apply { file, name, endpoint, set, all_traffic, no_wait, .. } => {
                 let file = file.path();
-                let (mut spec, folder) =
-                    (DeploymentSpec::from_file(&file)?, file.parent().unwrap_or(Path::new("")));
+                let folder = folder_of(&file);
+                let mut spec = DeploymentSpec::from_file(&file)?;
                 if !set.is_empty() {
                     set_all(&mut spec.keys, &set, scalar)?;
                     spec = DeploymentSpec::from_json(&spec.keys, Some(folder))
                         .map_err(|error| CliError::Usage(format!("--set: {error}")))?;
                 }
-                (spec.name, spec.endpoint) = (name.or(spec.name), endpoint.or(spec.endpoint));
-                let file = AssetFile::of_deployment(spec, folder)?;
+                spec.name = name.or(spec.name);
+                spec.endpoint = endpoint.or(spec.endpoint);
+                let file = gather(spec, folder)?;
                 let whole = file.name.clone().unwrap_or_default();
                 file.send(&whole, client)?;
                 let (endpoint, name) = split(&whole)?;
@@ -96,19 +164,20 @@ impl DeploymentSubcommand {
                 if all_traffic {
                     status = give_all_traffic(client, endpoint, name)?;
                 }
-                format.print(&status, |it| view::list(std::slice::from_ref(it)))
+                format.print(&status, |status| view::list(std::slice::from_ref(status)))
             }
             DeploymentSubcommand::List => list(format, client),
             DeploymentSubcommand::Wait { name } => {
                 let (endpoint, name) = split(&name)?;
-                format.print(&wait(client, endpoint, name)?, |it| view::list(std::slice::from_ref(it)))
+                format
+                    .print(&wait(client, endpoint, name)?, |status| view::list(std::slice::from_ref(status)))
             }
             DeploymentSubcommand::Show { name: whole } => {
                 let (endpoint, name) = split(&whole)?;
                 let found = client.asset(AssetKind::DEPLOYMENT, &whole, LATEST)?;
                 match format {
                     OutputFormat::Table => {
-                        format.print(&client.endpoint(endpoint)?, |it| view::deployment(it, name))
+                        format.print(&client.endpoint(endpoint)?, |status| view::deployment(status, name))
                     }
                     _ => format.print(&found, |_| String::new()),
                 }
@@ -117,7 +186,7 @@ impl DeploymentSubcommand {
                 let (endpoint, name) = split(whole)?;
                 client.delete_deployment(whole)?;
                 note(format_args!("the instances of {whole} stop after their open requests"));
-                while client.endpoint(endpoint)?.deployments.iter().any(|it| it.name == name) {
+                while client.endpoint(endpoint)?.deployments.iter().any(|status| status.name == name) {
                     std::thread::sleep(Duration::from_millis(100));
                 }
                 note(format_args!("deployment {whole} is deleted"));
@@ -136,9 +205,9 @@ struct ListedDeployment<'a> {
 
 fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let mut endpoints = client.endpoints()?.items;
-    endpoints.retain(|it| !it.deployments.is_empty());
-    let items = endpoints.iter().flat_map(|it| {
-        it.deployments.iter().map(move |status| ListedDeployment { endpoint: &it.name, status })
+    endpoints.retain(|endpoint| !endpoint.deployments.is_empty());
+    let items = endpoints.iter().flat_map(|endpoint| {
+        endpoint.deployments.iter().map(move |status| ListedDeployment { endpoint: &endpoint.name, status })
     });
     format.print(&Page::whole(items.collect()), |_| view::list(&endpoints))
 }

@@ -1,0 +1,59 @@
+//! `tidegate component`, whose files name code and other components.
+
+use super::file::{AssetFile, folder_of, print_warnings};
+use super::kind::KindCommands;
+use super::standard;
+use crate::commands::convert::document_findings;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::table;
+use crate::upload::gather_pipeline;
+use std::path::Path;
+use tidegate_api::{AssetView, PutEffect};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::{ComponentKind, KindType};
+use tidegate_spec::{Converted, PipelineDocument, SpecError};
+
+impl KindCommands for ComponentKind {
+    /// The definition includes the components that it names by file, and has addresses for its code.
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        let mut document = PipelineDocument::read_component(path)?;
+        print_warnings(&document.check_component()?);
+        let upload = gather_pipeline(&mut document, folder_of(path))?;
+        let keys = document.json.as_object().cloned().unwrap_or_default();
+        Ok(AssetFile::of_keys(self.kind(), keys).with_upload(upload))
+    }
+
+    fn apply(
+        &self,
+        name: &str,
+        file: &AssetFile,
+        format: OutputFormat,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        let effect = client.dry_run_asset(self.kind(), name, &file.put)?.effect;
+        let AssetView { name, version, .. } = standard::send_and_print(name, file, format, client)?;
+        if effect == PutEffect::Unchanged {
+            note(format_args!("component {name}:{version} is unchanged"));
+        } else {
+            note(format_args!("steps name it as `component: azureml:{name}:{version}`"));
+        }
+        Ok(())
+    }
+
+    fn table(&self, versions: &[AssetView]) -> String {
+        let row = |component: &AssetView| {
+            let [name, version, latest, added] = standard::row(component);
+            [name, version, latest, added, component.author.clone().unwrap_or_default()]
+        };
+        table(["NAME", "VERSION", "LATEST", "ADDED", "AUTHOR"], versions.iter().map(row))
+    }
+
+    fn shows_time_added(&self) -> bool {
+        true
+    }
+
+    fn findings(&self, path: &Path, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        document_findings(path, converted)
+    }
+}

@@ -1,0 +1,111 @@
+//! All that differs between kinds of asset in the command line.
+
+use super::file::AssetFile;
+use super::standard::{self, NamedVersion};
+use super::subcommands::ParsedAction;
+use crate::error::CliError;
+use crate::output::OutputFormat;
+use crate::table::table;
+use clap::{ArgMatches, Command};
+use serde_json::Value;
+use std::path::Path;
+use tidegate_api::{AssetPut, AssetView};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::KindType;
+use tidegate_spec::{Converted, SpecError, read_keys};
+
+/// The defaults give a kind the standard subcommands `apply`, `list`, `show` and `delete`, and send the keys of its files
+/// to the server as they are.
+pub(crate) trait KindCommands: KindType {
+    /// `tidegate KIND` with its subcommands.
+    fn command(&self) -> Command {
+        standard::command(self.kind())
+    }
+
+    /// Parses a subcommand that the kind adds or replaces. `None` leaves it to the standard one of that name.
+    fn parse_own(&self, _matches: &ArgMatches) -> Option<ParsedAction> {
+        None
+    }
+
+    /// Whether output names an asset as `NAME:VERSION`.
+    fn shows_versions(&self) -> bool {
+        !self.kind().properties().keeps_one_version
+    }
+
+    // Files, for whichever command reads or sends them.
+
+    /// Reads a file, and gathers the local content that it names. This needs no server.
+    fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
+        Ok(AssetFile::of_keys(self.kind(), read_keys(path)?))
+    }
+
+    /// Replaces the credentials in a definition by names of secrets, and returns these names with their values.
+    fn take_secrets(&self, _name: &str, _definition: &mut Value) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// Stores a version, once the server has its content and its secrets.
+    fn put(&self, name: &str, wanted: &AssetPut, client: &Client) -> Result<AssetView, CliError> {
+        Ok(client.put_asset(self.kind(), name, wanted)?)
+    }
+
+    // The standard subcommands.
+
+    /// Sends the file of `apply`, and prints the result.
+    fn apply(
+        &self,
+        name: &str,
+        file: &AssetFile,
+        format: OutputFormat,
+        client: &Client,
+    ) -> Result<(), CliError> {
+        standard::send_and_print(name, file, format, client)?;
+        Ok(())
+    }
+
+    /// What `list` prints for people.
+    fn table(&self, versions: &[AssetView]) -> String {
+        table(["NAME", "VERSION", "LATEST", "ADDED"], versions.iter().map(standard::row))
+    }
+
+    /// Prints the result of `show` for people.
+    fn show(&self, asset: AssetView, _client: &Client) -> Result<(), CliError> {
+        standard::print_as_file(self.kind(), &asset)
+    }
+
+    /// Whether `show` says when the version was added.
+    fn shows_time_added(&self) -> bool {
+        false
+    }
+
+    /// Deletes what the arguments of `delete` name, and prints the result.
+    fn delete(&self, assets: &[NamedVersion], format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let versions = standard::require_versions(self.kind(), assets)?;
+        format.delete_each_resolved(&versions, Some(client), |(name, version)| {
+            standard::delete_version(self.kind(), name, version, client)
+        })
+    }
+
+    // Commands that take files of any kind.
+
+    /// Whether a pool may name such an asset, so that `tidegate apply` must apply it before pools.
+    fn is_used_by_pools(&self) -> bool {
+        false
+    }
+
+    /// What `tidegate apply` suggests after it has changed such an asset.
+    fn next_step(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// For `tidegate convert`: what would be refused or have no effect, as far as that needs no server. An error ends the
+    /// command, whereas findings are printed with the file.
+    fn findings(&self, _path: &Path, _converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
+        Ok(Vec::new())
+    }
+
+    /// For `tidegate spec`: the body of Azure ML's request. `None` leaves the file to the reader of jobs and pools.
+    fn rest_body(&self, _path: &Path) -> Result<Option<Value>, SpecError> {
+        Ok(None)
+    }
+}
