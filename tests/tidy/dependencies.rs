@@ -84,7 +84,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
         "nodes/controller",
         &["api", "cloud", "disk", "scheduler", "transport", "spec", "provider", "store", "wire"],
     ),
-    ("tidegate-api", "nodes/api", &["scheduler"]),
+    ("tidegate-api", "nodes/api", &["spec", "scheduler"]),
     (
         "tidegate-admission",
         "nodes/admission",

@@ -1,5 +1,6 @@
 //! Generates the manual's tables in `docs/reference` from the source.
 
+mod job_keys;
 mod keys;
 mod settings;
 

@@ -7,17 +7,7 @@ use crate::{refuse, tree};
 /// The names that several types may have, by the reason.
 const SHARED: [&[&str]; 5] = [
     // The same thing in a file, in the REST API, in a message, or as replicas store it. OpenAPI's names are a promise.
-    &[
-        "After",
-        "DependsOn",
-        "Job",
-        "JobInput",
-        "JobLimits",
-        "JobOutput",
-        "JobResources",
-        "JobSettings",
-        "JobTier",
-    ],
+    &["After", "DependsOn", "Job"],
     &["OnDisconnect", "TerminalSize", "Tier"],
     // One for each kind of cgroup, in a module of that name.
     &["Cgroup", "CgroupRoot"],

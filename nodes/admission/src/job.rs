@@ -53,17 +53,14 @@ pub(crate) fn read(
     let references = references(&job);
     // The name is not part of the body, so that jobs that differ only in their names are stored once.
     let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
-    job.name = None;
     let mut settings = job.tidegate.for_core();
     settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
     settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority(&job);
-    // These two do not make it another run, and agents of earlier releases would refuse them.
     let code_times =
         job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
-    (settings.attempts.code_times, job.tidegate.keep_files) =
-        (code_times.map(|blob: Digest| blob.into()), None);
+    settings.attempts.code_times = code_times.map(|blob: Digest| blob.into());
     leave_out_of_body(&mut job);
     let elements = job.element_count(request.count).map_err(|error| wrong(vec![error]))?;
     mark_array_of_one(&mut job, elements);
@@ -102,13 +99,9 @@ pub(crate) fn read(
 }
 
 fn leave_out_of_body(job: &mut CommandJob) {
-    // These have no effect, and agents of earlier releases would refuse them.
-    job.identity = None;
-    job.services.iter_mut().flatten().for_each(|(_, service)| service.ssh_public_keys = None);
+    job.clear_unstored_keys();
     // The body never contained `continue`, and a repeated submission must have the same digest as the first.
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
-    // A hold is a state of the run, so it is no part of what identifies the job.
-    job.tidegate.hold = None;
 }
 
 fn states_priority(job: &CommandJob) -> bool {

@@ -1,9 +1,11 @@
 //! Reads the values of a tree by a schema. Errors name the key and its position.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::duration;
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::keys::KeyMap;
 use crate::moment;
 use crate::nearest::nearest;
 use crate::python_float::python_float;
@@ -27,12 +29,18 @@ pub(crate) struct Field<'a> {
     pub(crate) node: &'a YamlNode,
     pub(crate) key: String,
     pub(crate) position: TextPosition,
+    /// Where relative paths start. A request body has no such directory.
+    pub(crate) folder: Option<&'a Path>,
     source: &'a Arc<SourceText>,
 }
 
 impl<'a> Field<'a> {
     pub(crate) fn root(node: &'a YamlNode, source: &'a Arc<SourceText>) -> Field<'a> {
-        Field { node, key: String::new(), position: node.position, source }
+        Field { node, key: String::new(), position: node.position, folder: None, source }
+    }
+
+    pub(crate) fn in_folder(&self, folder: Option<&'a Path>) -> Field<'a> {
+        Field { folder, ..self.clone() }
     }
 
     pub(crate) fn source(&self) -> &'a Arc<SourceText> {
@@ -44,6 +52,7 @@ impl<'a> Field<'a> {
             node: &entry.node,
             key: dotted(&self.key, &entry.key),
             position: entry.position,
+            folder: self.folder,
             source: self.source,
         }
     }
@@ -225,6 +234,7 @@ impl<'a> Field<'a> {
             node,
             key: format!("{}[{index}]", self.key),
             position: node.position,
+            folder: self.folder,
             source: self.source,
         };
         Ok(items.iter().enumerate().map(item).collect())
@@ -247,15 +257,27 @@ impl<'a> Field<'a> {
 
     /// The value as a map whose keys were checked against a schema.
     pub(crate) fn read_map(&self, schema: &'static MapSchema) -> Result<Fields<'a>, SpecError> {
+        let is_valid = |key: &str| schema.known.contains(&key) || schema.read_only.contains(&key);
+        self.check_keys(&is_valid, &|| schema.known.to_vec())
+    }
+
+    /// The same for a map of a job.
+    pub(crate) fn read_declared(&self, keys: &KeyMap) -> Result<Fields<'a>, SpecError> {
+        let is_valid = |key: &str| keys.get(key).is_some() || keys.read_only.contains(&key);
+        self.check_keys(&is_valid, &|| keys.names())
+    }
+
+    fn check_keys(
+        &self,
+        is_valid: &dyn Fn(&str) -> bool,
+        suggested: &dyn Fn() -> Vec<&'static str>,
+    ) -> Result<Fields<'a>, SpecError> {
         let Value::Map(entries) = &self.node.value else { return Err(self.wrong_type("a map")) };
-        for entry in entries {
-            let key = entry.key.as_str();
-            if !schema.known.contains(&key) && !schema.read_only.contains(&key) {
-                if entry.is_boolean {
-                    return Err(refuse(boolean_key(key), entry.position, "", self.source));
-                }
-                return Err(self.child(entry).unknown_key(key, schema.known));
+        if let Some(entry) = entries.iter().find(|entry| !is_valid(&entry.key)) {
+            if entry.is_boolean {
+                return Err(refuse(boolean_key(&entry.key), entry.position, "", self.source));
             }
+            return Err(self.child(entry).unknown_key(&entry.key, &suggested()));
         }
         Ok(Fields { entries, map: self.clone() })
     }

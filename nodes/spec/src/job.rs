@@ -29,9 +29,9 @@ pub use distribution::{Distribution, DistributionKind};
 pub use environment::{Build, CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, read_environment};
 pub use extension::{After, ArrayElements, ArrayIndices, DependsOn, OnDisconnect, TidegateSettings};
 pub use identity::{JobIdentity, JobIdentityKind};
+pub(crate) use input::check_name;
 pub use input::{DataInput, DataKind, InputMode, JobInput};
-pub(crate) use input::{SCHEMA as INPUT_SCHEMA, check_name};
-use labels::labels;
+use labels::LABELS;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
 pub use queue::{JobTier, Priority, QueueSettings};
@@ -46,9 +46,12 @@ pub use service::{Service, ServiceKind};
 use crate::data_path::DataPath;
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::expand;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::fields::{Field, Fields};
+use crate::keys::types::{KeyType, TEXT, map, text};
+use crate::keys::{DeclaredKeys, JobKey, KeyShape, job_keys};
 use crate::literal::Literal;
 use crate::load::FILE_LIMIT;
+use crate::pipeline::{PIPELINE_KEYS, SWEEP_KEYS};
 use crate::pool::Tier;
 use crate::secret;
 use crate::source::SourceText;
@@ -60,94 +63,132 @@ pub(crate) const PREPARE: &str = "tidegate.prepare";
 /// The time that it may take, unless the job says otherwise or its command may take longer.
 const PREPARE_SECONDS: u64 = 2 * 3600;
 
-/// A command job of Azure ML's v2 schema, with Tidegate's additions.
-///
-/// Serialised it has the keys of the YAML file in a fixed order, without empty ones. Clients post this form and nodes
-/// receive it. Deserialising applies the same checks as reading YAML.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct CommandJob {
-    /// The run's name. The CLI generates one if the file has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// The name to show instead of the run's name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub display_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    /// The experiment. Defaults to the name of the file's folder.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub experiment_name: Option<String>,
-    /// Tags can be changed after the submission. A tag may have no value.
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub tags: IndexMap<String, Option<String>>,
-    /// Properties cannot be changed after the submission.
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub properties: IndexMap<String, Option<String>>,
-    /// The command with unexpanded expressions; see [`CommandJob::template`].
-    pub command: String,
-    /// The file or folder that is copied to the working folder.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub code: Option<DataPath>,
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub inputs: IndexMap<String, JobInput>,
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub outputs: IndexMap<String, JobOutput>,
-    /// Defaults to the host's own programs; see [`EnvironmentRef::is_host`].
-    pub environment: EnvironmentRef,
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub environment_variables: IndexMap<String, Literal>,
-    /// The pool as written, with an optional `azureml:` prefix; see [`CommandJob::pool`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub compute: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub resources: Option<JobResources>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub limits: Option<JobLimits>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queue_settings: Option<QueueSettings>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub distribution: Option<Distribution>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub services: Option<IndexMap<String, Service>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub identity: Option<JobIdentity>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub parent_job_name: Option<String>,
-    /// Settings that Azure ML does not have.
-    #[serde(skip_serializing_if = "TidegateSettings::is_default")]
-    pub tidegate: TidegateSettings,
-    /// The positions of the keys, if the job was read from YAML.
-    #[serde(skip)]
-    pub(crate) source_map: SourceMap,
+job_keys! {
+    /// A command job of Azure ML's v2 schema, with Tidegate's additions.
+    ///
+    /// Serialised it has the keys of the YAML file in a fixed order, without empty ones. Clients post this form and nodes
+    /// receive it. Deserialising applies the same checks as reading YAML.
+    #[derive(Debug, Clone, PartialEq, Serialize)]
+    #[keys(
+        schema = "Job",
+        description = "A command job, a pipeline or a sweep, with the keys of Azure ML's YAML files and the map `tidegate`.",
+        other_kinds = &[PIPELINE_KEYS, SWEEP_KEYS],
+        read_only = &["id", "status", "creation_context", "log_files", "parameters"],
+    )]
+    #[without_field(KIND_OF_FILE)]
+    pub struct CommandJob {
+        /// A unique name of up to 255 letters, digits, `-` and `_`, starting with a letter or digit. Submitting the same
+        /// job under the same name returns the existing run.
+        #[key(TEXT, changes = Nothing, not_compared, default = "generated")]
+        pub name: Option<String>,
+
+        /// Free text that lists show in addition to the run's name.
+        #[key(TEXT, changes = Run, not_compared)]
+        pub display_name: Option<String>,
+
+        /// What the run is for.
+        #[key(TEXT, changes = Run, not_compared)]
+        pub description: Option<String>,
+
+        /// Groups related runs.
+        #[key(TEXT, changes = Run, not_compared, default = "the name of the file's directory, or else `Default`")]
+        pub experiment_name: Option<String>,
+
+        /// Metadata that can be changed later. A tag may have no value. Filter by tag with
+        /// `tidegate run list --tag KEY=VALUE`.
+        #[key(LABELS, changes = Run)]
+        pub tags: IndexMap<String, Option<String>>,
+
+        /// Metadata that cannot be changed after the submission.
+        #[key(LABELS, changes = Run)]
+        pub properties: IndexMap<String, Option<String>>,
+
+        /// The command line, run by `bash`. It may contain [expressions](#expressions) such as `${{inputs.NAME}}`. A
+        /// pipeline or a sweep has none.
+        #[key(text(command), changes = Result)]
+        pub command: String,
+
+        /// A directory or file to [upload](submit.md#code-upload). The command runs in a copy of it. The REST API takes
+        /// the address of an uploaded directory, `tree:sha256-...`.
+        #[key(text(code), changes = Result, default = "an empty directory")]
+        pub code: Option<DataPath>,
+
+        /// [Inputs](#inputs) by name: literal values, files and directories.
+        #[key(input::INPUTS, changes = Result)]
+        pub inputs: IndexMap<String, JobInput>,
+
+        /// [Outputs](#outputs) by name: files and directories that the command writes.
+        #[key(output::OUTPUTS, changes = Result)]
+        pub outputs: IndexMap<String, JobOutput>,
+
+        /// The [packages or image](environments.md#specifying-an-environment) to use.
+        #[key(environment::ENVIRONMENT, changes = Result, default = "the machine's own software")]
+        pub environment: EnvironmentRef,
+
+        /// Values are strings, numbers or booleans (passed as `True` or `False`), and may contain expressions. You can
+        /// extend a search path, as in `PATH: /opt/bin:$PATH`.
+        #[key(VARIABLES, changes = Result)]
+        pub environment_variables: IndexMap<String, Literal>,
+
+        /// A pool name, with or without the prefix `azureml:`, or `serverless`.
+        #[key(text(compute), changes = Result, default = "[selected by the server](scheduling.md#pool-selection)")]
+        pub compute: Option<String>,
+
+        /// The nodes that the run needs, and its share of their [resources](#resources).
+        #[key(map::<JobResources>(), changes = Result, default = "one whole node")]
+        pub resources: Option<JobResources>,
+
+        /// [Limits](#limits) on the run.
+        #[key(map::<JobLimits>(), changes = Run)]
+        pub limits: Option<JobLimits>,
+
+        /// The run's [priority and tier](#queue-settings).
+        #[key(map::<QueueSettings>(), changes = Run)]
+        pub queue_settings: Option<QueueSettings>,
+
+        /// How to launch a [distributed run](distributed.md).
+        #[key(distribution::DISTRIBUTION, changes = Result)]
+        pub distribution: Option<Distribution>,
+
+        /// The [services](interactive.md#services) that `tidegate run open` opens, by name. Each has a `type`:
+        /// `jupyter_lab`, `tensor_board` with `log_dir`, `vs_code`, `ssh`, or `custom` with a `port`.
+        #[key(service::SERVICES, changes = Result)]
+        pub services: Option<IndexMap<String, Service>>,
+
+        /// The identity that the run has in Azure ML. It has no effect here.
+        #[key(identity::IDENTITY, changes = Nothing, unlisted)]
+        pub identity: Option<JobIdentity>,
+
+        /// The open run that this one is a [child](pipelines.md#child-runs) of.
+        #[key(TEXT, changes = Run)]
+        pub parent_job_name: Option<String>,
+
+        /// [Settings](#tidegate-settings) that Azure ML does not have.
+        #[key(map::<TidegateSettings>(), changes = Result)]
+        pub tidegate: TidegateSettings,
+
+        // The positions of the keys, if the job was read from YAML.
+        #[serde(skip)]
+        pub(crate) source_map: SourceMap,
+    }
 }
 
-pub(crate) const SCHEMA: MapSchema = MapSchema {
-    known: &[
-        "$schema",
-        "type",
-        "name",
-        "display_name",
-        "description",
-        "experiment_name",
-        "tags",
-        "properties",
-        "command",
-        "code",
-        "inputs",
-        "outputs",
-        "environment",
-        "environment_variables",
-        "compute",
-        "resources",
-        "limits",
-        "queue_settings",
-        "distribution",
-        "services",
-        "identity",
-        "parent_job_name",
-        "tidegate",
-    ],
-    read_only: &["id", "status", "creation_context", "log_files", "parameters"],
+const EDITOR_SCHEMA: JobKey =
+    JobKey::new("$schema", KeyShape::Text, "The address of Azure ML's schema, which editors use.");
+
+const KIND_OF_FILE: &[JobKey] = &[
+    EDITOR_SCHEMA,
+    JobKey::new("type", KeyShape::Text, "The kind of job, such as `command`, `pipeline` or `sweep`.")
+        .default("`pipeline` with `jobs`, `sweep` with `trial`, or else `command`"),
+];
+
+const VARIABLES: KeyType<IndexMap<String, Literal>> = KeyType {
+    shape: KeyShape::MapOf(&KeyShape::Named {
+        schema: "JobLiteral",
+        description: "A literal value, which the command sees as text.",
+        shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::Number, KeyShape::Boolean]),
+    }),
+    read: variables,
 };
 
 /// The name in the value of `compute`, which may be a reference or a resource id.
@@ -159,38 +200,11 @@ pub fn compute_name(written: &str) -> &str {
 impl CommandJob {
     /// Reads a command job. Relative paths start at `folder`; a request body has none.
     pub(crate) fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
-        let fields = root.read_map(&SCHEMA)?;
+        let fields = root.in_folder(folder).read_declared(CommandJob::KEYS)?;
         fields.read("type", |field| field.choice(&[("command", ())], str::to_owned))?;
-        let code = |field: &Field<'_>| match field.text()?.as_str() {
-            "" => Err(field.invalid("a path or a reference")),
-            text => Ok(DataPath::parse(text)),
-        };
-        let job = CommandJob {
-            name: fields.text("name")?,
-            display_name: fields.text("display_name")?,
-            description: fields.text("description")?,
-            experiment_name: fields.text("experiment_name")?.or_else(|| folder.and_then(experiment_of)),
-            tags: fields.read("tags", labels)?.unwrap_or_default(),
-            properties: fields.read("properties", labels)?.unwrap_or_default(),
-            command: expand::double_braces(&fields.required("command")?.text()?),
-            code: fields.read("code", code)?,
-            inputs: fields.read("inputs", input::read_all)?.unwrap_or_default(),
-            outputs: fields.read("outputs", output::read_all)?.unwrap_or_default(),
-            environment: fields
-                .read("environment", |field| EnvironmentRef::read(field, folder))?
-                .unwrap_or_else(EnvironmentRef::host),
-            environment_variables: fields.read("environment_variables", variables)?.unwrap_or_default(),
-            compute: fields.read("compute", compute)?,
-            resources: fields.read("resources", JobResources::read)?,
-            limits: fields.read("limits", JobLimits::read)?,
-            queue_settings: fields.read("queue_settings", QueueSettings::read)?,
-            distribution: fields.read("distribution", Distribution::read)?,
-            services: fields.read("services", service::read_all)?,
-            identity: fields.read("identity", JobIdentity::read)?,
-            parent_job_name: fields.text("parent_job_name")?,
-            tidegate: fields.read("tidegate", TidegateSettings::read)?.unwrap_or_default(),
-            source_map: SourceMap::of(root),
-        };
+        let mut job = CommandJob::from_fields(&fields)?;
+        job.experiment_name = job.experiment_name.or_else(|| folder.and_then(experiment_of));
+        job.source_map = SourceMap::of(root);
         // Like the Azure ML client, refuse unknown inputs while reading. `CommandJob::template` reports other errors in
         // expressions before the job runs.
         if let Ok(template) = expand::Template::parse_parts(&job.command) {
@@ -240,6 +254,15 @@ impl CommandJob {
             .text("type")?
             .map_or(fields.get("entry").is_some(), |kind| kind.eq_ignore_ascii_case("spark"));
         if is_spark { CommandJob::read_spark(&root, None) } else { CommandJob::read(&root, None) }
+    }
+
+    /// Removes the keys that do not make it another run. What the scheduler needs of them must be taken before.
+    pub fn clear_unstored_keys(&mut self) {
+        self.clear_unstored();
+        self.tidegate.clear_unstored();
+        for (_, service) in self.services.iter_mut().flatten() {
+            service.ssh_public_keys = None;
+        }
     }
 
     /// The pool's name: `compute` without `azureml:` or a path before the name. None for `serverless` or without `compute`.
@@ -347,6 +370,14 @@ pub(crate) fn experiment_of(folder: &Path) -> Option<String> {
     Some(if name.is_empty() { "Default".to_owned() } else { name })
 }
 
+fn command(field: &Field<'_>) -> Result<String, SpecError> {
+    Ok(expand::double_braces(&field.text()?))
+}
+
+fn code(field: &Field<'_>) -> Result<DataPath, SpecError> {
+    Ok(DataPath::parse(&field.name("a path or a reference")?))
+}
+
 fn variables(field: &Field<'_>) -> Result<IndexMap<String, Literal>, SpecError> {
     let variable = |(name, value): (&str, Field<'_>)| {
         // The operating system takes variables as `name=value`, ended by a zero byte.
@@ -386,18 +417,4 @@ impl CommandJob {
         });
         texts.flat_map(|text| secret::names(text)).map(str::to_owned).collect()
     }
-}
-
-/// The schemas of a job and its parts, for the test that compares them with Azure ML's.
-#[cfg(test)]
-pub(crate) mod schemas {
-    pub(crate) use super::SCHEMA as JOB;
-    pub(crate) use super::distribution::{PROCESSES, RAY, TENSORFLOW};
-    pub(crate) use super::environment::{BUILD, PROJECT, ROUTE, ROUTES, SCHEMA as ENVIRONMENT};
-    pub(crate) use super::identity::SCHEMA as IDENTITY;
-    pub(crate) use super::input::SCHEMA as INPUT;
-    pub(crate) use super::limits::SCHEMA as LIMITS;
-    pub(crate) use super::output::SCHEMA as OUTPUT;
-    pub(crate) use super::resources::SCHEMA as RESOURCES;
-    pub(crate) use super::service::SCHEMA as SERVICE;
 }

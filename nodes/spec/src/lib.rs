@@ -29,6 +29,7 @@ mod fuzz;
 mod ignored;
 mod image_name;
 mod job;
+mod keys;
 mod kind;
 mod likely_cause;
 mod literal;
@@ -82,6 +83,7 @@ pub use job::{
 pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
+pub use keys::{JOB_KEYS, JobKey, KeyEffect, KeyMap, KeyShape};
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
@@ -93,7 +95,7 @@ pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan,
     PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
 };
-pub use pipeline::{PROGRAMS_INPUT, SHARDS};
+pub use pipeline::{PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,
     PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,

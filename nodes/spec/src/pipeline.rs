@@ -6,6 +6,7 @@
 mod automl;
 mod compile;
 mod expression;
+mod keys;
 mod load;
 mod mini_batches;
 mod order;
@@ -20,6 +21,8 @@ mod sweep;
 
 pub use compile::{CompiledPipeline, FindComponent};
 pub(crate) use expression::is_expression;
+pub(crate) use keys::SWEEP_LIMITS;
+pub use keys::{PIPELINE_KEYS, SWEEP_KEYS};
 pub(crate) use mini_batches::SETTINGS as MINI_BATCH_SETTINGS;
 pub use mini_batches::{PROGRAMS_INPUT, SHARDS};
 pub use parts::PipelinePart;

@@ -7,8 +7,7 @@ use tidegate_scheduler::time::Millis;
 use crate::Tier;
 use std::collections::BTreeSet;
 
-use crate::fields::MapSchema;
-use crate::job::schemas as job;
+use crate::keys::JOB_KEYS;
 use crate::pool;
 
 const TSV: &str = "azureml/schema-fields.tsv";
@@ -17,28 +16,21 @@ fn table() -> Option<String> {
     Some(std::fs::read_to_string(tidegate_skip::shared_folder("schema_tests", TSV)?).unwrap())
 }
 
-/// Our schemas for a path in Azure ML's schema; several where Azure ML has a union.
-fn schemas(root: &str, prefix: &str) -> Option<Vec<&'static MapSchema>> {
-    Some(match (root, prefix) {
-        ("job.command", "") => vec![&job::JOB],
-        ("job.command", "services.*") => vec![&job::SERVICE],
-        ("job.command", "identity") => vec![&job::IDENTITY],
-        ("job.command", "environment") => vec![&job::ENVIRONMENT],
-        ("job.command", "environment.build") => vec![&job::BUILD],
-        ("job.command", "environment.inference_config") => vec![&job::ROUTES],
-        ("job.command", p) if p.starts_with("environment.inference_config.") => vec![&job::ROUTE],
-        ("job.command", "resources") => vec![&job::RESOURCES],
-        ("job.command", "distribution") => vec![&job::PROCESSES, &job::TENSORFLOW, &job::RAY],
-        ("job.command", "limits") => vec![&job::LIMITS],
-        ("job.command", "inputs.*") => vec![&job::INPUT],
-        ("job.command", "outputs.*") => vec![&job::OUTPUT],
-        ("compute.amlcompute", "") => vec![&pool::SCHEMA],
-        ("compute.amlcompute", "ssh_settings") => vec![&pool::SSH],
-        ("compute.amlcompute", "network_settings") => vec![&pool::NETWORK],
-        ("compute.amlcompute", "identity") => vec![&pool::IDENTITY],
-        ("compute.amlcompute", "identity.user_assigned_identities[]") => vec![&pool::USER_ASSIGNED],
+/// Our known and our read-only keys for a path in Azure ML's schema.
+fn our_keys(root: &str, prefix: &str) -> Option<(Vec<&'static str>, &'static [&'static str])> {
+    if root == "job.command" {
+        let map = JOB_KEYS.below(prefix.trim_end_matches(".*"))?;
+        return Some((map.names(), map.read_only));
+    }
+    let schema = match prefix {
+        "" => &pool::SCHEMA,
+        "ssh_settings" => &pool::SSH,
+        "network_settings" => &pool::NETWORK,
+        "identity" => &pool::IDENTITY,
+        "identity.user_assigned_identities[]" => &pool::USER_ASSIGNED,
         _ => return None,
-    })
+    };
+    Some((schema.known.to_vec(), schema.read_only))
 }
 
 #[test]
@@ -53,20 +45,20 @@ fn every_key_of_azure_mls_schemas_is_known() {
             continue;
         }
         let (prefix, key) = path.rsplit_once('.').unwrap_or(("", path));
-        let Some(schemas) = schemas(root, prefix) else {
+        let Some((names, read_only)) = our_keys(root, prefix) else {
             elsewhere.insert(path.to_owned());
             continue;
         };
         if path == "inputs.*.value" {
             continue; // `{value: X}` is the same as the literal X.
         }
-        let known = schemas.iter().any(|schema| match dump_only {
+        let known = match dump_only {
             // The table does not show that an environment's `id` is read-only.
             // `$schema` is read-only in Azure ML's schema, and a normal key in ours.
-            _ if path == "environment.id" => schema.read_only.contains(&key),
-            "True" => schema.read_only.contains(&key) || schema.known.contains(&key),
-            _ => schema.known.contains(&key),
-        });
+            _ if path == "environment.id" => read_only.contains(&key),
+            "True" => read_only.contains(&key) || names.contains(&key),
+            _ => names.contains(&key),
+        };
         assert!(known, "{root}: {path} is not known");
         checked += 1;
     }
@@ -86,18 +78,19 @@ fn tidegate_adds_only_its_documented_keys() {
         .filter_map(|row| row.strip_prefix("job.command\t"))
         .filter_map(|row| row.split('\t').next())
         .collect();
-    let own = |schema: &MapSchema, prefix: &str| -> Vec<&str> {
-        schema
-            .known
-            .iter()
-            .copied()
+    let own = |prefix: &str| -> Vec<&str> {
+        JOB_KEYS
+            .below(prefix)
+            .unwrap()
+            .names()
+            .into_iter()
             .filter(|key| !azure.contains(format!("{prefix}{key}").as_str()))
             .collect()
     };
-    assert_eq!(own(&job::JOB, ""), ["tidegate"]);
-    assert_eq!(own(&job::ENVIRONMENT, "environment."), ["project", "files"]);
-    assert_eq!(job::PROJECT.known, ["pyproject", "lock"]);
-    assert_eq!(own(&job::RESOURCES, "resources."), ["cpus", "memory", "gpus"]);
+    assert_eq!(own(""), ["tidegate"]);
+    assert_eq!(own("environment."), ["project", "files"]);
+    assert_eq!(own("environment.project."), ["pyproject", "lock"]);
+    assert_eq!(own("resources."), ["cpus", "memory", "gpus"]);
 }
 
 #[test]

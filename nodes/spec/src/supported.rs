@@ -10,7 +10,7 @@ use crate::job::{
 use crate::pool::{PoolSpec, machines};
 
 /// The most processes that a run starts on one instance.
-const PROCESSES_MAX: u32 = 1024;
+pub(crate) const PROCESSES_MAX: u32 = 1024;
 
 /// Checks that Tidegate can run a job.
 ///

@@ -2,17 +2,25 @@
 
 use std::collections::BTreeSet;
 
+use super::job_keys::declared;
 use crate::tree;
 
-/// Headings, and lines of the form `place = module:CONSTANT...`.
+/// Headings, and lines of the form `place = module:CONSTANT...`. A map of a job is given by its path, as in `job.limits`.
 const OUTLINE: &str = include_str!("keys.txt");
 
-fn known_keys(constant: &str) -> Vec<String> {
-    let (module, name) = constant.split_once(':').unwrap();
+fn strings_in_constant(module: &str, name: &str) -> Vec<String> {
     let source = std::fs::read_to_string(tree::root().join(format!("nodes/spec/src/{module}.rs"))).unwrap();
     let value = source.split_once(&format!("const {name}:")).and_then(|(_, rest)| rest.split('=').nth(1));
     let list = value.and_then(|value| value.split(']').next()).unwrap_or_default();
-    let keys = list.split('"').skip(1).step_by(2).filter(|key| !key.starts_with(['$', '_']));
+    list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+fn known_keys(constant: &str) -> Vec<String> {
+    let names = match constant.split_once(':') {
+        Some((module, name)) => strings_in_constant(module, name),
+        None => declared(constant).names().into_iter().map(str::to_owned).collect(),
+    };
+    let keys = names.iter().filter(|key| !key.starts_with(['$', '_']));
     let keys: Vec<String> = keys.map(|key| format!("`{key}`")).collect();
     assert!(!keys.is_empty(), "keys.txt names {constant}, which lists no keys");
     keys

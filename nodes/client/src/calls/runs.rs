@@ -9,6 +9,7 @@ use tidegate_api::{
     ChildView, ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange,
     RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched, TrialsQuery,
 };
+use tidegate_spec::JOB_KEYS;
 
 /// Which runs are listed. The fields are the query parameters of `GET /runs`.
 #[derive(Debug, Clone, Default)]
@@ -48,14 +49,14 @@ impl Client {
 
     /// Servers of earlier releases refuse the keys that clients add unasked. They get the job without those.
     fn post_job<T: DeserializeOwned>(&self, path: &str, body: &SubmitRequest) -> Result<T, ClientError> {
-        const ADDED: [&str; 2] = ["code_times", "keep_files"];
-        let is_added = |key: &str| key.strip_prefix("job.tidegate.").is_some_and(|key| ADDED.contains(&key));
+        let is_added = |refused: &str| {
+            let added = JOB_KEYS.paths(|key| key.is_added_by_clients);
+            added.iter().any(|path| refused == format!("job.{path}"))
+        };
         match self.post(path, &[], body) {
             Err(ClientError::Refused(problem)) if problem.key.as_deref().is_some_and(is_added) => {
                 let mut body = body.clone();
-                if let Some(settings) = body.job.get_mut("tidegate").and_then(Value::as_object_mut) {
-                    settings.retain(|key, _| !ADDED.contains(&key.as_str()));
-                }
+                JOB_KEYS.remove_from(&mut body.job, |key| key.is_added_by_clients);
                 let warning = "warning: the server does not take file times and `keep_files`; if it has an earlier release, only \
                                outputs/ and logs/ are kept";
                 (self.sender.notify)(warning.to_owned());

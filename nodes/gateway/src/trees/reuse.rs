@@ -12,15 +12,10 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, State};
-use tidegate_spec::{CommandJob, DataKind, PipelinePlan};
+use tidegate_spec::{CommandJob, DataKind, JOB_KEYS, KeyEffect, PipelinePlan};
 use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
-/// Keys that name a job or say when it runs. Any other key counts, also one of a later release.
-const NO_CONTENT: &str = "display_name description experiment_name tags properties limits queue_settings \
-    environment.name environment.version environment.description environment.tags tidegate.retries tidegate.on_disconnect \
-    tidegate.grace_period tidegate.priority tidegate.team tidegate.after tidegate.expected_time tidegate.topology \
-    tidegate.dedicated_after tidegate.deadline tidegate.preemptible tidegate.keep_until tidegate.prepare_timeout";
 /// So many earlier runs with the same content are looked at.
 pub(super) const SEARCHED: usize = 1000;
 /// Of those that have completed, so many are tried until one still has all its outputs.
@@ -140,10 +135,11 @@ pub(super) fn mark(described: Value) -> ContentId {
 
 /// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
 pub(super) fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
-    let counts = |key: &String| !NO_CONTENT.split(' ').any(|other| other == key);
-    let job: BTreeMap<String, Value> = serde_json::from_slice(body).map_err(internal)?;
+    let mut job: Value = serde_json::from_slice(body).map_err(internal)?;
+    JOB_KEYS.remove_from(&mut job, |key| key.effect != KeyEffect::Result);
+    let job: BTreeMap<String, Value> = serde_json::from_value(job).map_err(internal)?;
     let mut parts = BTreeMap::new();
-    for (key, value) in job.into_iter().filter(|(key, _)| counts(key)) {
+    for (key, value) in job {
         match value {
             Value::Object(map) => {
                 parts.extend(map.into_iter().map(|(name, part)| (format!("{key}.{name}"), part)))
@@ -151,7 +147,6 @@ pub(super) fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
             value => parts.extend([(key, value)]),
         }
     }
-    parts.retain(|key, _| counts(key));
     Ok(parts)
 }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::error::SpecError;
-use crate::fields::{Field, Fields, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, at_least, between};
+use crate::keys::{JobKey, KeyMap, KeyShape};
+use crate::supported::PROCESSES_MAX;
 
 /// How the processes of a run are started and find each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -82,80 +85,86 @@ const FRAMEWORKS: [(&str, Framework); 6] = [
     ("dask", Framework::Dask),
 ];
 
-pub(crate) const PROCESSES: MapSchema =
-    MapSchema { known: &["type", "process_count_per_instance"], read_only: &[] };
-pub(crate) const TENSORFLOW: MapSchema =
-    MapSchema { known: &["type", "parameter_server_count", "worker_count"], read_only: &[] };
-pub(crate) const RAY: MapSchema = MapSchema {
-    known: &[
-        "type",
-        "port",
-        "address",
-        "include_dashboard",
-        "dashboard_port",
-        "head_node_additional_args",
-        "worker_node_additional_args",
-    ],
-    read_only: &[],
-};
-const SPARK: MapSchema = MapSchema { known: &["type", "conf"], read_only: &[] };
-const DASK: MapSchema = MapSchema { known: &["type"], read_only: &[] };
-/// The keys of all frameworks together, for reading `type` before the framework is known.
-const ANY: MapSchema = MapSchema {
-    known: &[
-        "type",
-        "process_count_per_instance",
+const TYPE: &[JobKey] =
+    &[JobKey::new("type", KeyShape::Text, "`pytorch`, `tensorflow`, `mpi`, `ray`, `spark` or `dask`.")
+        .required(true)];
+const PROCESSES: &[JobKey] = &[JobKey::new(
+    "process_count_per_instance",
+    between(1, PROCESSES_MAX).shape(),
+    "For `pytorch` and `mpi`: the number of processes per instance.",
+)
+.default("1")];
+const TENSORFLOW: &[JobKey] = &[
+    JobKey::new(
         "parameter_server_count",
-        "worker_count",
-        "conf",
-        "port",
-        "address",
-        "include_dashboard",
-        "dashboard_port",
+        at_least(0).shape(),
+        "For `tensorflow`: the number of parameter servers.",
+    ),
+    JobKey::new("worker_count", at_least(0).shape(), "For `tensorflow`: the number of workers."),
+];
+const SPARK: &[JobKey] =
+    &[JobKey::new("conf", KeyShape::Object, "For `spark`: its settings, such as `spark.executor.cores`.")];
+const RAY: &[JobKey] = &[
+    JobKey::new("port", at_least(0).shape(), "For `ray`: the port of the head node.").default("a free one"),
+    JobKey::new("address", KeyShape::Text, "For `ray`: the address of the head node.").unlisted(),
+    JobKey::new("include_dashboard", KeyShape::Boolean, "For `ray`: whether the dashboard is started."),
+    JobKey::new("dashboard_port", at_least(0).shape(), "For `ray`: the port of the dashboard."),
+    JobKey::new(
         "head_node_additional_args",
+        KeyShape::Text,
+        "More arguments of `ray start` on the first instance.",
+    ),
+    JobKey::new(
         "worker_node_additional_args",
-    ],
-    read_only: &[],
-};
+        KeyShape::Text,
+        "More arguments of `ray start` on all other instances.",
+    ),
+];
+/// The keys of all frameworks together, for reading `type` before the framework is known.
+const ANY: &KeyMap = &KeyMap::new(&[TYPE, PROCESSES, TENSORFLOW, SPARK, RAY])
+    .schema("JobDistribution")
+    .description("How the instances of a distributed run find each other.");
+
+pub(super) const DISTRIBUTION: KeyType<Distribution> =
+    KeyType { shape: KeyShape::Keys(ANY), read: Distribution::read };
+
+impl Framework {
+    fn keys(self) -> KeyMap {
+        match self {
+            Framework::PyTorch | Framework::Mpi => KeyMap::new(&[TYPE, PROCESSES]),
+            Framework::TensorFlow => KeyMap::new(&[TYPE, TENSORFLOW]),
+            Framework::Ray => KeyMap::new(&[TYPE, RAY]),
+            Framework::Spark => KeyMap::new(&[TYPE, SPARK]),
+            Framework::Dask => KeyMap::new(&[TYPE]),
+        }
+    }
+}
 
 impl Distribution {
     pub(crate) fn read(field: &Field<'_>) -> Result<Distribution, SpecError> {
-        let framework = field.read_map(&ANY)?.required("type")?.choice(&FRAMEWORKS, str::to_lowercase)?;
-        let processes =
-            |fields: &Fields<'_>| fields.read("process_count_per_instance", |field| field.count(1));
-        let port = |fields: &Fields<'_>, key| {
-            let port = fields.read(key, |field: &Field<'_>| field.integer(0, 65_535))?;
-            Ok::<_, SpecError>(port.and_then(|port| u32::try_from(port).ok()))
-        };
+        let framework = field.read_declared(ANY)?.required("type")?.choice(&FRAMEWORKS, str::to_lowercase)?;
+        let fields = field.read_declared(&framework.keys())?;
+        let process_count_per_instance = fields.read("process_count_per_instance", |field| field.count(1))?;
+        let port = |key| fields.read(key, |field| between(0, 65_535).read::<u32>(field));
         let kind = match framework {
-            Framework::PyTorch => DistributionKind::PyTorch {
-                process_count_per_instance: processes(&field.read_map(&PROCESSES)?)?,
+            Framework::PyTorch => DistributionKind::PyTorch { process_count_per_instance },
+            Framework::Mpi => DistributionKind::Mpi { process_count_per_instance },
+            Framework::TensorFlow => DistributionKind::TensorFlow {
+                parameter_server_count: fields.read("parameter_server_count", |field| field.count(0))?,
+                worker_count: fields.read("worker_count", |field| field.count(1))?,
             },
-            Framework::Mpi => {
-                DistributionKind::Mpi { process_count_per_instance: processes(&field.read_map(&PROCESSES)?)? }
-            }
-            Framework::TensorFlow => {
-                let fields = field.read_map(&TENSORFLOW)?;
-                DistributionKind::TensorFlow {
-                    parameter_server_count: fields.read("parameter_server_count", |field| field.count(0))?,
-                    worker_count: fields.read("worker_count", |field| field.count(1))?,
-                }
-            }
             Framework::Spark => DistributionKind::Spark {
-                conf: field.read_map(&SPARK)?.read("conf", super::spark::read_conf)?.unwrap_or_default(),
+                conf: fields.read("conf", super::spark::read_conf)?.unwrap_or_default(),
             },
-            Framework::Dask => field.read_map(&DASK).map(|_| DistributionKind::Dask)?,
-            Framework::Ray => {
-                let fields = field.read_map(&RAY)?;
-                DistributionKind::Ray {
-                    port: port(&fields, "port")?,
-                    address: fields.text("address")?,
-                    include_dashboard: fields.read("include_dashboard", Field::boolean)?,
-                    dashboard_port: port(&fields, "dashboard_port")?,
-                    head_node_additional_args: fields.text("head_node_additional_args")?,
-                    worker_node_additional_args: fields.text("worker_node_additional_args")?,
-                }
-            }
+            Framework::Dask => DistributionKind::Dask,
+            Framework::Ray => DistributionKind::Ray {
+                port: port("port")?,
+                address: fields.text("address")?,
+                include_dashboard: fields.read("include_dashboard", Field::boolean)?,
+                dashboard_port: port("dashboard_port")?,
+                head_node_additional_args: fields.text("head_node_additional_args")?,
+                worker_node_additional_args: fields.text("worker_node_additional_args")?,
+            },
         };
         Ok(Distribution { kind })
     }

@@ -15,8 +15,11 @@ use serde::{Serialize, Serializer};
 
 pub use file::read_environment;
 
+use super::EDITOR_SCHEMA;
+use super::labels::LABELS;
 use crate::data_path::DataPath;
-use crate::fields::MapSchema;
+use crate::keys::types::{KeyType, TEXT, map, object, text};
+use crate::keys::{DeclaredKeys, JobKey, KeyShape, KeySlot, job_keys};
 
 /// The environment that a command needs. In JSON a reference is a string and an inline definition a map.
 ///
@@ -28,55 +31,83 @@ pub enum EnvironmentRef {
     Inline(Box<InlineEnvironment>),
 }
 
-/// An environment by its content. It has an image, a build, a conda file or a project.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct InlineEnvironment {
-    /// The name is used only to look the environment up, and to show it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub tags: IndexMap<String, Option<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub image: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub build: Option<Build>,
-    /// A conda environment. With an image or a build it is added to that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub conda_file: Option<CondaFile>,
-    /// Python packages as `uv` has locked them. Azure ML does not have this key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub project: Option<PythonProject>,
-    /// Further files for pip or `uv` by name, such as constraints and `.python-version`: each as its text, or as the address of a
-    /// long one. Azure ML does not have this key.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub files: BTreeMap<String, String>,
-    /// `linux` or `windows`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub os_type: Option<String>,
-    /// The datastore to which local files are uploaded.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub datastore: Option<String>,
-    /// Routes of a scoring server. Runs do not use them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub inference_config: Option<serde_json::Value>,
-    /// When Azure ML deletes the environment. Runs do not use it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub auto_delete_setting: Option<serde_json::Value>,
+job_keys! {
+    /// An environment by its content. It has an image, a build, a conda file or a project.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+    #[keys(
+        schema = "JobEnvironmentDefinition",
+        read_only = &["id", "creation_context", "latest_version", "intellectual_property"],
+    )]
+    #[without_field(KIND_OF_FILE)]
+    pub struct InlineEnvironment {
+        /// The name is used only to look the environment up, and to show it.
+        #[key(TEXT, changes = Run)]
+        pub name: Option<String>,
+
+        /// The environment's version.
+        #[key(text(read::version_as_written), changes = Run)]
+        pub version: Option<String>,
+
+        /// What the environment is for.
+        #[key(TEXT, changes = Run)]
+        pub description: Option<String>,
+
+        /// Tags by name. A tag may have no value.
+        #[key(LABELS, changes = Run)]
+        pub tags: IndexMap<String, Option<String>>,
+
+        /// The container image.
+        #[key(TEXT, changes = Result)]
+        pub image: Option<String>,
+
+        /// The directory from which an image is built.
+        #[key(map::<Build>(), changes = Result)]
+        pub build: Option<Build>,
+
+        /// A conda environment. With an image or a build it is added to that.
+        #[key(object(read::conda_file), changes = Result)]
+        pub conda_file: Option<CondaFile>,
+
+        /// Python packages as `uv` has locked them. Azure ML does not have this key.
+        #[key(read::PROJECT, changes = Result)]
+        pub project: Option<PythonProject>,
+
+        /// Further files for pip or `uv` by name, such as constraints and `.python-version`: each as its text, or as the
+        /// address of a long one. Azure ML does not have this key.
+        #[key(read::FILES, changes = Result)]
+        pub files: BTreeMap<String, String>,
+
+        /// The operating system: `linux`. The value `windows` has no effect.
+        #[key(text(read::operating_system), changes = Result)]
+        pub os_type: Option<String>,
+
+        /// The datastore to which local files are uploaded.
+        #[key(TEXT, changes = Result, unlisted)]
+        pub datastore: Option<String>,
+
+        /// Routes of a scoring server. Runs do not use them.
+        #[key(read::INFERENCE_CONFIG, changes = Result, unlisted)]
+        pub inference_config: Option<serde_json::Value>,
+
+        /// When Azure ML deletes the environment. Runs do not use it.
+        #[key(object(|field| Ok(field.node.to_json())), changes = Result, unlisted)]
+        pub auto_delete_setting: Option<serde_json::Value>,
+    }
 }
 
-/// The files from which an image is built.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Build {
-    /// The folder with the Dockerfile.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path: Option<DataPath>,
-    /// The Dockerfile's path in that folder. Defaults to `Dockerfile`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dockerfile_path: Option<String>,
+job_keys! {
+    /// The files from which an image is built.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+    #[keys(schema = "JobEnvironmentBuild")]
+    pub struct Build {
+        /// The directory with the Dockerfile. The REST API takes its address, `tree:sha256-...`.
+        #[key(text(read::path), changes = Result)]
+        pub path: Option<DataPath>,
+
+        /// The Dockerfile's path in that directory.
+        #[key(TEXT, changes = Result, default = "`Dockerfile`")]
+        pub dockerfile_path: Option<String>,
+    }
 }
 
 /// A conda environment file, by path or by content.
@@ -97,30 +128,16 @@ pub struct PythonProject {
     pub lock: String,
 }
 
-pub(crate) const SCHEMA: MapSchema = MapSchema {
-    known: &[
-        "$schema",
-        "name",
-        "version",
-        "description",
-        "tags",
-        "image",
-        "build",
-        "conda_file",
-        "project",
-        "files",
-        "os_type",
-        "datastore",
-        "inference_config",
-        "auto_delete_setting",
-    ],
-    read_only: &["id", "creation_context", "latest_version", "intellectual_property"],
+const KIND_OF_FILE: &[JobKey] = &[EDITOR_SCHEMA.unlisted()];
+
+pub(super) const ENVIRONMENT: KeyType<EnvironmentRef> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobEnvironment",
+        description: "A reference such as `azureml:NAME@latest` or `azureml:NAME:VERSION`, or a definition.",
+        shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::Keys(InlineEnvironment::KEYS)]),
+    },
+    read: |field| EnvironmentRef::read(field, field.folder),
 };
-pub(crate) const BUILD: MapSchema = MapSchema { known: &["path", "dockerfile_path"], read_only: &[] };
-pub(crate) const PROJECT: MapSchema = MapSchema { known: &["pyproject", "lock"], read_only: &[] };
-pub(crate) const ROUTES: MapSchema =
-    MapSchema { known: &["liveness_route", "scoring_route", "readiness_route"], read_only: &[] };
-pub(crate) const ROUTE: MapSchema = MapSchema { known: &["port", "path"], read_only: &[] };
 
 /// The reference in a job without `environment`. It is sent with the job, because agents of earlier
 /// releases require one.
@@ -142,6 +159,11 @@ impl EnvironmentRef {
     fn inline(environment: InlineEnvironment) -> EnvironmentRef {
         EnvironmentRef::Inline(Box::new(environment))
     }
+}
+
+impl KeySlot for EnvironmentRef {
+    type Read = Self;
+    const DEFAULT: Option<fn() -> Self> = Some(EnvironmentRef::host);
 }
 
 impl Serialize for EnvironmentRef {

@@ -1,4 +1,4 @@
-//! Tidegate's additions to Azure ML's job schema: the map under the key `tidegate`.
+//! Tidegate's additions to Azure ML's job schema: the map under the key `tidegate`. Durations are kept in seconds.
 
 mod after;
 mod array;
@@ -13,98 +13,150 @@ use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::time::WallMicros;
 
-use super::remote_data::{MountRequest, RemoteData, read_mounts};
+use super::remote_data::{MOUNTS, MountRequest, RemoteData};
 use crate::data_path::DataPath;
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{
+    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, object, text, words,
+};
+use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 use crate::moment;
 use crate::size::MemorySize;
 use crate::slurm::SlurmSettings;
 
-/// Tidegate's own settings of a run. The Azure ML REST body does not include them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct TidegateSettings {
-    /// How often a failed command is retried, 0 to 1000. Defaults to 0.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub retries: u32,
-    /// Defaults to `stop` shortly before the run starts elsewhere, on machines that joined, and to `continue` on other nodes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub on_disconnect: Option<OnDisconnect>,
-    /// Seconds between SIGTERM and SIGKILL when the run is stopped, up to a day. Defaults to the node's setting.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub grace_period: Option<u32>,
-    /// The priority, 0 to 100. Overrides `queue_settings.priority`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<u8>,
-    /// The team that the run belongs to, if teams share the workspace's pools.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub team: Option<String>,
-    /// Runs of the same workspace that must end before this run starts.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub after: Vec<After>,
-    /// Whether the run is held from its submission on.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hold: Option<bool>,
-    /// With MPI: the command executes once, on the first instance, and starts `mpirun` itself.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub own_mpirun: Option<bool>,
-    /// Makes the run an array with these elements.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub array: Option<ArrayElements>,
-    /// Makes the command a batch script of Slurm.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub slurm: Option<Box<SlurmSettings>>,
-    /// The most elements of an array run that run at the same time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_concurrent: Option<u32>,
-    /// The expected run time in seconds. A command that takes longer is not stopped.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expected_time: Option<u64>,
-    /// How close the nodes of a run with several instances must be. Defaults to `any`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub topology: Option<Topology>,
-    /// After this many evictions from low-priority nodes, the run moves to a dedicated pool if there is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dedicated_after: Option<u16>,
-    /// Seconds from submission to the deadline. The run uses low-priority VMs for as long as it can meet the deadline there.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deadline: Option<u64>,
-    /// Whether the scheduler may preempt the run. Defaults to true.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub preemptible: Option<bool>,
-    /// The date, or date and time, until which the run, its logs and its outputs are kept.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub keep_until: Option<String>,
-    /// Labels that a machine must have to execute the run, such as `gpu: A100`.
-    #[serde(skip_serializing_if = "Labels::is_empty")]
-    pub require: Labels,
-    /// A shell script that runs on each node before the command. The run fails at its first command that fails.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prepare: Option<String>,
-    /// The longest time that `prepare` may take in seconds; 0 is no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prepare_timeout: Option<u64>,
-    /// Files that the command writes beside `outputs/` and `logs/` are kept up to this size.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub keep_files: Option<MemorySize>,
-    /// The address of the checkpoint from which each element begins; empty for none. A single one holds for all.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub checkpoints: Vec<String>,
-    /// The address of the modification times of `code`. The client fills it in.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub code_times: Option<String>,
-    /// What is mounted while the command runs, by name.
-    #[serde(skip_serializing_if = "IndexMap::is_empty")]
-    pub mounts: IndexMap<String, MountRequest>,
-    /// A directory in a datastore that keeps the run's checkpoints in place of the controllers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub checkpoint_store: Option<String>,
-    /// Seconds for which a datastore may be silent while files move.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub data_timeout: Option<u64>,
-    /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub data: Option<Box<RemoteData>>,
+job_keys! {
+    /// Settings that Azure ML does not have.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+    #[keys(schema = "JobSettings")]
+    pub struct TidegateSettings {
+        /// How many times to [retry](checkpoints.md#retries) a failed command, on a different node if one is free.
+        /// Evictions and lost nodes do not use up retries.
+        #[key(between(0, 1000), changes = Run, default = "0")]
+        pub retries: u32,
+
+        /// Whether the command keeps running or is stopped after 3 s when its node cannot reach a controller. If unset,
+        /// it is [frozen](checkpoints.md#disconnected-nodes) in a static pool and keeps running in other pools.
+        #[key(ON_DISCONNECT, changes = Run)]
+        pub on_disconnect: Option<OnDisconnect>,
+
+        /// The seconds between SIGTERM and SIGKILL when the run is stopped.
+        #[key(GRACE_PERIOD, changes = Run, default = "30 seconds")]
+        pub grace_period: Option<u32>,
+
+        /// A run with a higher number comes earlier in the [queue](scheduling.md#queue-order).
+        #[key(between(0, 100), changes = Run, of_parent, default = "from `queue_settings`")]
+        pub priority: Option<u8>,
+
+        /// The team that is charged for the run in a [shared pool](../operate/quota.md).
+        #[key(text(|field| field.name("the name of a team")), changes = Run, of_parent)]
+        pub team: Option<String>,
+
+        /// Up to 1000 runs that must finish first. Each entry is a name or `{run: NAME, on: completed}`. `on` can also be
+        /// `failed`, which includes cancelled runs, or `ended`.
+        #[key(after::DEPENDENCIES, changes = Run, of_parent)]
+        pub after: Vec<After>,
+
+        /// Keeps the run in the queue until `tidegate run release`.
+        #[key(BOOLEAN, changes = Nothing, of_parent, default = "`false`")]
+        pub hold: Option<bool>,
+
+        /// For `type: mpi` with several ranks, runs the command only once, so that it can call
+        /// `mpirun --hostfile $TIDEGATE_RANKS_FOLDER/hosts` itself.
+        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        pub own_mpirun: Option<bool>,
+
+        /// Makes the run an [array](submit.md#arrays), with indices such as `1-100` or `1,5,10-50:10`, or with a list of
+        /// values.
+        #[key(ARRAY, changes = Result, not_compared)]
+        pub array: Option<ArrayElements>,
+
+        /// Treats the command as a [Slurm batch script](slurm.md), with `srun` and the `SLURM_*` variables.
+        #[key(SLURM, changes = Result)]
+        pub slurm: Option<Box<SlurmSettings>>,
+
+        /// How many array elements may run at once.
+        #[key(at_least(1), changes = Result, default = "no limit")]
+        pub max_concurrent: Option<u32>,
+
+        /// An estimate for backfill scheduling. The run is not stopped if it takes longer.
+        #[key(DURATION, changes = Run, default = "`limits.timeout`")]
+        pub expected_time: Option<u64>,
+
+        /// Whether the instances must be close to each other in the network.
+        #[key(TOPOLOGY, changes = Run, default = "`any`")]
+        pub topology: Option<Topology>,
+
+        /// Moves the run to a dedicated pool, if there is one, after this many evictions.
+        #[key(between(1, 1000), changes = Run, default = "never")]
+        pub dedicated_after: Option<u16>,
+
+        /// A [deadline](scheduling.md#deadlines), counted from submission.
+        #[key(DURATION, changes = Run)]
+        pub deadline: Option<u64>,
+
+        /// Set to `false` to prevent other runs from preempting this one.
+        #[key(BOOLEAN, changes = Run, default = "`true`")]
+        pub preemptible: Option<bool>,
+
+        /// Keeps the run, its logs and its outputs until this date, or until a time such as `2099-12-31T18:00:00Z`.
+        #[key(text(|field| field.moment()), changes = Run, of_parent, default = "30 days after the run ends")]
+        pub keep_until: Option<String>,
+
+        /// Labels that the machine must have, such as `{gpu: A100}`. Only [machines in static pools](machines.md) have
+        /// labels. The `gpu` label matches any part of the model name, and also works with GPU VM sizes and in the
+        /// `this-machine` pool of a single-controller server.
+        #[key(REQUIRED_LABELS, changes = Result)]
+        pub require: Labels,
+
+        /// A [shell script](environments.md#preparation) to run on each node before the command.
+        #[key(text(|field| field.name("a shell script")), changes = Result)]
+        pub prepare: Option<String>,
+
+        /// The time limit of `prepare`; 0 means no limit. Exceeding it gives exit code 124.
+        #[key(DURATION_OR_ZERO, changes = Run, default = "2 hours, or `limits.timeout` if that is longer")]
+        pub prepare_timeout: Option<u64>,
+
+        /// Also stores files written [outside the output directories](#outputs), up to a size such as `10Gi`.
+        #[key(SIZE, changes = Nothing, added_by_clients)]
+        pub keep_files: Option<MemorySize>,
+
+        /// Set by [`submit --from-checkpoint`](checkpoints.md#after-a-run-ends): the checkpoint from which each element
+        /// begins, as `tree:sha256-...`, or an empty string for none. A single one applies to all.
+        #[key(CHECKPOINTS, changes = Result)]
+        pub checkpoints: Vec<String>,
+
+        /// Set by `submit`: the modification times of `code`, as `blob:sha256-...`. The blob is a MessagePack array with
+        /// nanoseconds since 1970 for each entry.
+        #[key(text(|field| address(field, "blob:")), changes = Nothing, added_by_clients, not_compared)]
+        pub code_times: Option<String>,
+
+        /// Datastore directories to [mount](mounts.md#pool-and-job-mounts) while the command runs, by name. The command
+        /// finds them in `$TIDEGATE_MOUNTS`.
+        #[key(MOUNTS, changes = Result)]
+        pub mounts: IndexMap<String, MountRequest>,
+
+        /// The URI of a [datastore directory for the run's checkpoints](checkpoints.md#checkpoints-in-a-datastore).
+        #[key(TEXT, changes = Result, default = "the pool's")]
+        pub checkpoint_store: Option<String>,
+
+        /// How long to wait for an [unresponsive datastore](mounts.md#failures).
+        #[key(DURATION, changes = Result, default = "2 minutes")]
+        pub data_timeout: Option<u64>,
+
+        /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.
+        #[key(object(RemoteData::read), changes = Result, internal)]
+        pub data: Option<Box<RemoteData>>,
+    }
+}
+
+impl KeySlot for TidegateSettings {
+    type Read = Self;
+    const DEFAULT: Option<fn() -> Self> = Some(Self::default);
+
+    fn is_skipped(&self) -> bool {
+        self.is_default()
+    }
 }
 
 /// What happens to a command while its node cannot reach the controllers.
@@ -116,86 +168,56 @@ pub enum OnDisconnect {
     Stop,
 }
 
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
-
-pub(crate) const SCHEMA: MapSchema = MapSchema {
-    known: &[
-        "retries",
-        "on_disconnect",
-        "grace_period",
-        "priority",
-        "team",
-        "after",
-        "hold",
-        "own_mpirun",
-        "array",
-        "slurm",
-        "max_concurrent",
-        "expected_time",
-        "topology",
-        "dedicated_after",
-        "deadline",
-        "preemptible",
-        "keep_until",
-        "require",
-        "prepare",
-        "prepare_timeout",
-        "keep_files",
-        "checkpoints",
-        "code_times",
-        "mounts",
-        "data_timeout",
-        "checkpoint_store",
-    ],
-    read_only: &["data"],
+const DISCONNECT_WORDS: [(&str, OnDisconnect); 2] =
+    [("continue", OnDisconnect::Continue), ("stop", OnDisconnect::Stop)];
+const ON_DISCONNECT: KeyType<OnDisconnect> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobOnDisconnect",
+        description: "What happens to a command while its node cannot reach the controllers.",
+        shape: &KeyShape::Words(|| words(&DISCONNECT_WORDS)),
+    },
+    read: |field| field.choice(&DISCONNECT_WORDS, str::to_lowercase),
 };
 
 const TOPOLOGIES: [(&str, Topology); 3] =
     [("any", Topology::Any), ("preferred", Topology::Preferred), ("required", Topology::Required)];
+const TOPOLOGY: KeyType<Topology> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobTopology",
+        description: "How close the nodes of a distributed run must be.",
+        shape: &KeyShape::Words(|| words(&TOPOLOGIES)),
+    },
+    read: |field| field.choice(&TOPOLOGIES, str::to_lowercase),
+};
+
+const DAY_SECONDS: u32 = 86_400;
+const GRACE_PERIOD: KeyType<u32> = KeyType {
+    shape: KeyShape::Called("duration, up to a day", &KeyShape::Integer { least: 0, most: DAY_SECONDS }),
+    read: |field| Ok(field.seconds(DAY_SECONDS.into())? as u32),
+};
+
+const ARRAY: KeyType<ArrayElements> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobArray",
+        description: "The elements of an array: indices such as `1,5,10-50:10`, or a list of values.",
+        shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::ListOf(&KeyShape::Text)]),
+    },
+    read: ArrayElements::read,
+};
+
+const SLURM: KeyType<Box<SlurmSettings>> = KeyType {
+    shape: KeyShape::Keys(SlurmSettings::KEYS),
+    read: |field| SlurmSettings::read_keys(field).map(Box::new),
+};
+
+const REQUIRED_LABELS: KeyType<Labels> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: required_labels };
+
+const CHECKPOINTS: KeyType<Vec<String>> =
+    KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: checkpoints };
 
 impl TidegateSettings {
-    pub(crate) fn read(field: &Field<'_>) -> Result<TidegateSettings, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let number = |key: &str, most: i64| fields.read(key, |field| field.integer(0, most));
-        let words = [("continue", OnDisconnect::Continue), ("stop", OnDisconnect::Stop)];
-        Ok(TidegateSettings {
-            retries: number("retries", 1000)?.and_then(|n| u32::try_from(n).ok()).unwrap_or_default(),
-            on_disconnect: fields.read("on_disconnect", |field| field.choice(&words, str::to_lowercase))?,
-            grace_period: fields
-                .read("grace_period", |field| field.seconds(86_400))?
-                .and_then(|n| u32::try_from(n).ok()),
-            priority: number("priority", 100)?.and_then(|n| u8::try_from(n).ok()),
-            team: fields.read("team", |field| field.name("the name of a team"))?,
-            after: fields.read("after", after::read_all)?.unwrap_or_default(),
-            hold: fields.read("hold", Field::boolean)?,
-            own_mpirun: fields.read("own_mpirun", Field::boolean)?,
-            array: fields.read("array", ArrayElements::read)?,
-            slurm: fields.read("slurm", SlurmSettings::read)?.map(Box::new),
-            max_concurrent: fields.read("max_concurrent", |field| field.count(1))?,
-            expected_time: fields.read("expected_time", |field| field.duration(1))?,
-            topology: fields.read("topology", |field| field.choice(&TOPOLOGIES, str::to_lowercase))?,
-            dedicated_after: fields
-                .read("dedicated_after", |field| field.integer(1, 1000))?
-                .and_then(|n| u16::try_from(n).ok()),
-            deadline: fields.read("deadline", |field| field.duration(1))?,
-            preemptible: fields.read("preemptible", Field::boolean)?,
-            keep_until: fields.read("keep_until", Field::moment)?,
-            require: fields.read("require", required_labels)?.unwrap_or_default(),
-            prepare: fields.read("prepare", |field| field.name("a shell script"))?,
-            prepare_timeout: fields.read("prepare_timeout", |field| field.duration(0))?,
-            keep_files: fields.read("keep_files", super::memory)?,
-            checkpoints: fields.read("checkpoints", checkpoints)?.unwrap_or_default(),
-            code_times: fields.read("code_times", |field| address(field, "blob:"))?,
-            mounts: fields.read("mounts", read_mounts)?.unwrap_or_default(),
-            checkpoint_store: fields.text("checkpoint_store")?,
-            data_timeout: fields.read("data_timeout", |field| field.duration(1))?,
-            data: fields.read("data", RemoteData::read)?,
-        })
-    }
-
-    /// The settings that the scheduler keeps in [`JobSettings`]. A new one must be added here and in `read`.
+    /// The settings that the scheduler keeps in [`JobSettings`].
     pub fn for_core(&self) -> JobSettings {
         let mut settings = JobSettings::default();
         settings.keep_until = self.keep_until.as_deref().and_then(moment::parse_moment).map(WallMicros);

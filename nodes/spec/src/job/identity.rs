@@ -3,20 +3,32 @@
 use serde::Serialize;
 
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, TEXT, text};
+use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 use crate::snake_case::snake_case;
 
-/// The identity that a run uses towards other services.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct JobIdentity {
-    #[serde(rename = "type")]
-    pub kind: JobIdentityKind,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub object_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub msi_resource_id: Option<String>,
+job_keys! {
+    /// The identity that a run uses towards other services.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+    pub struct JobIdentity {
+        /// Whose identity it is.
+        #[key(text(|field| field.choice(&KINDS, snake_case)), changes = Nothing)]
+        #[serde(rename = "type")]
+        pub kind: JobIdentityKind,
+
+        /// The client ID of a managed identity.
+        #[key(TEXT, changes = Nothing)]
+        pub client_id: Option<String>,
+
+        /// The object ID of a managed identity.
+        #[key(TEXT, changes = Nothing)]
+        pub object_id: Option<String>,
+
+        /// The resource ID of a managed identity.
+        #[key(TEXT, changes = Nothing)]
+        pub msi_resource_id: Option<String>,
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -36,23 +48,18 @@ const KINDS: [(&str, JobIdentityKind); 4] = [
     ("user_identity", JobIdentityKind::UserIdentity),
 ];
 
-pub(crate) const SCHEMA: MapSchema =
-    MapSchema { known: &["type", "client_id", "object_id", "msi_resource_id"], read_only: &[] };
+impl KeySlot for JobIdentityKind {
+    type Read = Self;
+}
 
-impl JobIdentity {
-    pub(crate) fn read(field: &Field<'_>) -> Result<JobIdentity, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let kind = fields.required("type")?.choice(&KINDS, snake_case)?;
-        for key in ["client_id", "object_id", "msi_resource_id"] {
-            if let Some(field) = fields.get(key).filter(|_| kind != JobIdentityKind::Managed) {
-                return Err(field.contradiction("only an identity of type `managed` has this key"));
-            }
-        }
-        Ok(JobIdentity {
-            kind,
-            client_id: fields.text("client_id")?,
-            object_id: fields.text("object_id")?,
-            msi_resource_id: fields.text("msi_resource_id")?,
-        })
+pub(super) const IDENTITY: KeyType<JobIdentity> = KeyType { shape: KeyShape::Keys(JobIdentity::KEYS), read };
+
+fn read(field: &Field<'_>) -> Result<JobIdentity, SpecError> {
+    let identity = JobIdentity::read_keys(field)?;
+    if identity.kind != JobIdentityKind::Managed
+        && let Some((_, id)) = field.entries()?.into_iter().find(|(key, _)| *key != "type")
+    {
+        return Err(id.contradiction("only an identity of type `managed` has this key"));
     }
+    Ok(identity)
 }

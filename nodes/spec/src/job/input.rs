@@ -5,7 +5,9 @@ use serde::Serialize;
 
 use crate::data_path::DataPath;
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, TEXT, text, words, words_except};
+use crate::keys::{DeclaredKeys, KeyShape, job_keys};
 use crate::literal::Literal;
 use crate::tree::Value;
 
@@ -17,22 +19,35 @@ pub enum JobInput {
     Data(DataInput),
 }
 
-/// A file or folder that the command reads.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct DataInput {
-    /// Defaults to `uri_folder`.
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    pub kind: Option<DataKind>,
-    pub path: DataPath,
-    /// Defaults to `ro_mount`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<InputMode>,
-    /// The path on the node where the input is mounted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path_on_compute: Option<String>,
-    /// The datastore to which a local path is uploaded.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub datastore: Option<String>,
+job_keys! {
+    /// A file or directory that the command reads.
+    #[derive(Debug, Clone, PartialEq, Serialize)]
+    #[keys(schema = "JobInputData")]
+    pub struct DataInput {
+        /// `uri_file` for a file, `uri_folder` or `mltable` for a directory, or one of the model types.
+        #[key(DATA_KIND, changes = Result, default = "`uri_folder`")]
+        #[serde(rename = "type")]
+        pub kind: Option<DataKind>,
+
+        /// A path relative to the job file, or a [data URI](data.md#data-uris). Local files are uploaded unless the
+        /// server already has their content. The REST API takes their address: `blob:sha256-...` for a file,
+        /// `tree:sha256-...` for a directory.
+        #[key(text(|field| Ok(data_path(&field.text()?))), changes = Result)]
+        pub path: DataPath,
+
+        /// `ro_mount` gives read-only access, and `download` gives a copy that the command may change. Data in a
+        /// datastore may also have the mode `direct`, which gives its URL.
+        #[key(MODE, changes = Result, default = "`ro_mount`")]
+        pub mode: Option<InputMode>,
+
+        /// The path on the node where the input is mounted.
+        #[key(TEXT, changes = Result, unlisted)]
+        pub path_on_compute: Option<String>,
+
+        /// The datastore to which a local path is uploaded.
+        #[key(TEXT, changes = Result, unlisted)]
+        pub datastore: Option<String>,
+    }
 }
 
 /// The kind of data of an input or output.
@@ -94,10 +109,39 @@ const TABLE_MODES: [(&str, InputMode); 5] = [
     ("eval_download", InputMode::EvalDownload),
 ];
 
-pub(crate) const SCHEMA: MapSchema =
-    MapSchema { known: &["type", "path", "mode", "path_on_compute", "datastore"], read_only: &[] };
+const MODE: KeyType<InputMode> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobInputMode",
+        description: "How the command gets an input: read-only, or as a copy that it may change.",
+        shape: &KeyShape::Words(|| words_except(&MODES, "direct")),
+    },
+    read: |field| field.choice(&TABLE_MODES, str::to_lowercase),
+};
 
-pub(crate) fn read_all(field: &Field<'_>) -> Result<IndexMap<String, JobInput>, SpecError> {
+pub(super) const DATA_KIND: KeyType<DataKind> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobDataKind",
+        description: "Kind of an input or output.",
+        shape: &KeyShape::Words(|| words(&DataKind::WORDS)),
+    },
+    read: |field| field.choice(&DataKind::WORDS, str::to_lowercase),
+};
+
+pub(super) const INPUTS: KeyType<IndexMap<String, JobInput>> = KeyType {
+    shape: KeyShape::MapOf(&KeyShape::Named {
+        schema: "JobInput",
+        description: "An input: a literal value, or a file or directory.",
+        shape: &KeyShape::OneOf(&[
+            KeyShape::Text,
+            KeyShape::Number,
+            KeyShape::Boolean,
+            KeyShape::Keys(DataInput::KEYS),
+        ]),
+    }),
+    read: read_all,
+};
+
+fn read_all(field: &Field<'_>) -> Result<IndexMap<String, JobInput>, SpecError> {
     let input = |(name, value): (&str, Field<'_>)| {
         check_name(name, &value)?;
         Ok((name.to_owned(), JobInput::read(&value)?))
@@ -132,34 +176,23 @@ impl JobInput {
     }
 
     fn read_data(field: &Field<'_>) -> Result<JobInput, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let kind = fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?;
-        let path = fields.required("path")?;
-        let written = path.text()?;
-        if written.is_empty() {
-            return Err(path.invalid("a path or a reference"));
-        }
+        let fields = field.read_declared(DataInput::KEYS)?;
+        let kind = fields.read("type", DATA_KIND.read)?;
+        let written = fields.required("path")?.name("a path or a reference")?;
         if written.starts_with("${{") && written.ends_with("}}") {
             // The Azure ML client reads an expression as a literal too.
             return Ok(JobInput::Literal(Literal::Text(written)));
         }
-        let mode = fields.read("mode", |field| match kind {
-            Some(DataKind::Mltable) => field.choice(&TABLE_MODES, str::to_lowercase),
-            _ => field.choice(&MODES, str::to_lowercase),
-        })?;
-        let path_on_compute = fields.get("path_on_compute");
-        if let Some(field) = path_on_compute.as_ref()
+        if kind != Some(DataKind::Mltable) {
+            // Only a table has all modes.
+            fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?;
+        }
+        if let Some(field) = fields.get("path_on_compute")
             && matches!(kind, Some(DataKind::CustomModel | DataKind::MlflowModel | DataKind::TritonModel))
         {
             return Err(field.contradiction("a model cannot be given a path on the node"));
         }
-        Ok(JobInput::Data(DataInput {
-            kind,
-            path: data_path(&written),
-            mode,
-            path_on_compute: path_on_compute.as_ref().map(Field::text).transpose()?,
-            datastore: fields.text("datastore")?,
-        }))
+        DataInput::from_fields(&fields).map(JobInput::Data)
     }
 
     /// The file or folder, if the input is not a literal.

@@ -4,10 +4,15 @@ use indexmap::IndexMap;
 
 use crate::error::SpecError;
 use crate::fields::Field;
+use crate::keys::KeyShape;
+use crate::keys::types::KeyType;
 use crate::tree::Value;
 
+pub(super) const LABELS: KeyType<IndexMap<String, Option<String>>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::TextOrNull), read: labels };
+
 /// Reads a map of texts whose values may be null.
-pub(crate) fn labels(field: &Field<'_>) -> Result<IndexMap<String, Option<String>>, SpecError> {
+fn labels(field: &Field<'_>) -> Result<IndexMap<String, Option<String>>, SpecError> {
     let label = |(name, value): (&str, Field<'_>)| match value.node.value {
         Value::Null => Ok((name.to_owned(), None)),
         _ => Ok((name.to_owned(), Some(value.text()?))),

@@ -3,29 +3,41 @@
 use indexmap::IndexMap;
 use serde::Serialize;
 
-use super::input::{DataKind, check_name};
+use super::input::{DATA_KIND, DataKind, check_name};
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, TEXT, text, words_except};
+use crate::keys::{DeclaredKeys, KeyShape, job_keys};
 use crate::literal::Literal;
 use crate::tree::Value;
 
-/// A file or folder that the command writes and Tidegate stores. A key without a value is a folder.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct JobOutput {
-    /// Defaults to `uri_folder`.
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    pub kind: Option<DataKind>,
-    /// Defaults to `rw_mount`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<OutputMode>,
-    /// Where to store the output.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path: Option<String>,
-    /// The asset to register the output as.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
+job_keys! {
+    /// A file or directory that the command writes.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+    #[keys(schema = "JobOutput", read_only = &["$schema"])]
+    pub struct JobOutput {
+        /// `uri_file` is a single file, and the others are directories.
+        #[key(DATA_KIND, changes = Result, default = "`uri_folder`")]
+        #[serde(rename = "type")]
+        pub kind: Option<DataKind>,
+
+        /// [How files reach a datastore](mounts.md#outputs). An output with a `path` may also have the mode `direct`. An
+        /// output without one is stored after the command exits.
+        #[key(MODE, changes = Result, default = "`rw_mount`")]
+        pub mode: Option<OutputMode>,
+
+        /// A [location in a datastore](data.md#outputs) to write to, such as `azureml://datastores/NAME/paths/PATH`.
+        #[key(TEXT, changes = Result)]
+        pub path: Option<String>,
+
+        /// Registers the output as a version of this data asset or model.
+        #[key(TEXT, changes = Result)]
+        pub name: Option<String>,
+
+        /// The version to register.
+        #[key(text(read_version), changes = Result, default = "the next number")]
+        pub version: Option<String>,
+    }
 }
 
 /// How an output gets from the node to the store.
@@ -49,10 +61,19 @@ const MODES: [(&str, OutputMode); 4] = [
     ("mount", OutputMode::Mount),
 ];
 
-pub(crate) const SCHEMA: MapSchema =
-    MapSchema { known: &["type", "mode", "path", "name", "version"], read_only: &["$schema"] };
+const MODE: KeyType<OutputMode> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobOutputMode",
+        description: "How an output is stored.",
+        shape: &KeyShape::Words(|| words_except(&MODES, "direct")),
+    },
+    read: |field| field.choice(&MODES, str::to_lowercase),
+};
 
-pub(crate) fn read_all(field: &Field<'_>) -> Result<IndexMap<String, JobOutput>, SpecError> {
+pub(super) const OUTPUTS: KeyType<IndexMap<String, JobOutput>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Keys(JobOutput::KEYS)), read: read_all };
+
+fn read_all(field: &Field<'_>) -> Result<IndexMap<String, JobOutput>, SpecError> {
     let output = |(name, value): (&str, Field<'_>)| {
         check_name(name, &value)?;
         Ok((name.to_owned(), JobOutput::read(&value)?))
@@ -65,16 +86,9 @@ impl JobOutput {
         if field.node.value == Value::Null {
             return Ok(JobOutput::default());
         }
-        let fields = field.read_map(&SCHEMA)?;
-        let version = fields.get("version");
-        let output = JobOutput {
-            kind: fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?,
-            mode: fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?,
-            path: fields.text("path")?,
-            name: fields.text("name")?,
-            version: version.as_ref().map(read_version).transpose()?,
-        };
-        match version {
+        let fields = field.read_declared(JobOutput::KEYS)?;
+        let output = JobOutput::from_fields(&fields)?;
+        match fields.get("version") {
             Some(version) if output.name.is_none() => {
                 Err(version.contradiction("a version needs a `name`, the asset to register the output as"))
             }

@@ -2,16 +2,23 @@
 
 use serde::Serialize;
 
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::keys::types::{KeyType, words, words_except};
+use crate::keys::{KeyShape, job_keys};
 use crate::pool::Tier;
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct QueueSettings {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_tier: Option<JobTier>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<Priority>,
+job_keys! {
+    /// Azure ML's settings for the queue.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+    #[keys(schema = "JobQueueSettings")]
+    pub struct QueueSettings {
+        /// For a job without `compute`, `spot` requests a low-priority node, and the other tiers request a dedicated one.
+        #[key(TIER, changes = Run, default = "`null`")]
+        pub job_tier: Option<JobTier>,
+
+        /// Sets the priority to 25, 50 or 75. `tidegate.priority` is finer.
+        #[key(PRIORITY, changes = Run, of_parent, default = "`medium`")]
+        pub priority: Option<Priority>,
+    }
 }
 
 /// Azure ML's tiers of capacity for serverless runs.
@@ -35,8 +42,6 @@ pub enum Priority {
     High,
 }
 
-pub(crate) const SCHEMA: MapSchema = MapSchema { known: &["job_tier", "priority"], read_only: &[] };
-
 const TIERS: [(&str, JobTier); 5] = [
     ("spot", JobTier::Spot),
     ("basic", JobTier::Basic),
@@ -47,15 +52,23 @@ const TIERS: [(&str, JobTier); 5] = [
 const PRIORITIES: [(&str, Priority); 3] =
     [("low", Priority::Low), ("medium", Priority::Medium), ("high", Priority::High)];
 
-impl QueueSettings {
-    pub(crate) fn read(field: &Field<'_>) -> Result<QueueSettings, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        Ok(QueueSettings {
-            job_tier: fields.read("job_tier", |field| field.choice(&TIERS, str::to_lowercase))?,
-            priority: fields.read("priority", |field| field.choice(&PRIORITIES, str::to_lowercase))?,
-        })
-    }
-}
+const TIER: KeyType<JobTier> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobTier",
+        description: "The tier of a run without a pool.",
+        shape: &KeyShape::Words(|| words_except(&TIERS, "null")),
+    },
+    read: |field| field.choice(&TIERS, str::to_lowercase),
+};
+
+const PRIORITY: KeyType<Priority> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobPriority",
+        description: "Priority of a run: 25, 50 or 75 on the scale from 0 to 100.",
+        shape: &KeyShape::Words(|| words(&PRIORITIES)),
+    },
+    read: |field| field.choice(&PRIORITIES, str::to_lowercase),
+};
 
 impl JobTier {
     /// The tier of the VMs; none for [`JobTier::Null`].

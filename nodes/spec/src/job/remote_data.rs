@@ -6,7 +6,9 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, TEXT, text};
+use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 
 /// The key `tidegate.data`. Admission writes it and discards what a client has sent, so nodes look no name up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,19 +202,27 @@ impl RemotePath {
     }
 }
 
-/// An entry of `tidegate.mounts` in a job or a pool. It has one of `path`, `command` and `shell`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MountRequest {
-    /// A folder in a datastore, written as for an input.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path: Option<String>,
-    /// The name of a mount command of the controller's file.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-    /// A mount command as a line for the shell. That of a job must be one of the controller's file.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub shell: Option<String>,
-    pub mode: MountMode,
+job_keys! {
+    /// An entry of `tidegate.mounts` in a job or a pool. It has one of `path`, `command` and `shell`.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[keys(schema = "JobMount")]
+    pub struct MountRequest {
+        /// A directory in a datastore, written as for an input.
+        #[key(TEXT, changes = Result)]
+        pub path: Option<String>,
+
+        /// The name of a mount command of the controller's file.
+        #[key(TEXT, changes = Result)]
+        pub command: Option<String>,
+
+        /// A mount command as a line for the shell. That of a job must be one of the controller's file.
+        #[key(text(|field| field.secret()), changes = Result, unlisted)]
+        pub shell: Option<String>,
+
+        /// `ro_mount` or `rw_mount`.
+        #[key(text(|field| field.choice(&MODES, str::to_lowercase)), changes = Result, default = "`ro_mount`")]
+        pub mode: MountMode,
+    }
 }
 
 /// Whether a run can write through a mount.
@@ -224,7 +234,13 @@ pub enum MountMode {
     RwMount,
 }
 
-const MOUNT: MapSchema = MapSchema { known: &["path", "command", "shell", "mode"], read_only: &[] };
+impl KeySlot for MountMode {
+    type Read = Self;
+    const DEFAULT: Option<fn() -> Self> = Some(Self::default);
+}
+
+pub(super) const MOUNTS: KeyType<IndexMap<String, MountRequest>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Keys(MountRequest::KEYS)), read: read_mounts };
 const MODES: [(&str, MountMode); 2] = [("ro_mount", MountMode::RoMount), ("rw_mount", MountMode::RwMount)];
 
 pub(crate) fn read_mounts(field: &Field<'_>) -> Result<IndexMap<String, MountRequest>, SpecError> {
@@ -235,18 +251,15 @@ pub(crate) fn read_mounts(field: &Field<'_>) -> Result<IndexMap<String, MountReq
                 "the name of a mount has letters, digits and `_`, and after the first also `-` and `.`",
             ));
         }
-        let fields = value.read_map(&MOUNT)?;
-        let (path, command) = (fields.text("path")?, fields.text("command")?);
-        let shell = fields.read("shell", Field::secret)?;
-        if [&path, &command, &shell].into_iter().flatten().count() != 1 {
+        let mount = MountRequest::read_keys(&value)?;
+        if [&mount.path, &mount.command, &mount.shell].into_iter().flatten().count() != 1 {
             return Err(value.contradiction("a mount needs either `path` or `command` or `shell`"));
         }
-        if shell.as_ref().is_some_and(|line| line.contains("password=") || line.contains("pass=")) {
+        if mount.shell.as_ref().is_some_and(|line| line.contains("password=") || line.contains("pass=")) {
             let what = "readers of the workspace would see the password; let the command read it from a file of the node";
             return Err(value.contradiction(what).without_source());
         }
-        let mode = fields.read("mode", |field| field.choice(&MODES, str::to_lowercase))?.unwrap_or_default();
-        Ok((name.to_owned(), MountRequest { path, command, shell, mode }))
+        Ok((name.to_owned(), mount))
     };
     field.entries()?.into_iter().map(mount).collect()
 }

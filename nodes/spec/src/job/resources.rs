@@ -3,45 +3,60 @@
 use serde::{Serialize, Serializer};
 
 use crate::error::{SpecError, SpecProblem};
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, SIZE, TEXT, TEXTS, at_least, object};
+use crate::keys::{KeyShape, job_keys};
 use crate::size::MemorySize;
 use crate::tree::Value;
 
-/// The nodes that a run needs, and its share of each node.
-///
-/// By default a run gets whole nodes, as in Azure ML. With any of Tidegate's keys `cpus`, `memory` and `gpus` it shares its
-/// nodes with other runs and reserves only the amounts given.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct JobResources {
-    /// The number of nodes. Defaults to 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance_count: Option<u32>,
-    /// The VM size of a run without a pool.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance_type: Option<String>,
-    /// The most nodes that an elastic run may use.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_instance_count: Option<u32>,
-    /// Regions in which the run may start.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub locations: Option<Vec<String>>,
-    /// The size of the container's shared memory, such as `2g`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub shm_size: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub docker_args: Option<DockerArgs>,
-    /// Settings for special Azure ML capacity, such as Singularity.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub properties: Option<serde_json::Map<String, serde_json::Value>>,
-    /// Tidegate: vCPUs on each node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cpus: Option<u32>,
-    /// Tidegate: memory on each node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory: Option<MemorySize>,
-    /// Tidegate: GPUs on each node, or a fraction of one GPU.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gpus: Option<GpuAmount>,
+job_keys! {
+    /// The nodes that a run needs, and its share of each node.
+    ///
+    /// By default a run gets whole nodes, as in Azure ML. With any of Tidegate's keys `cpus`, `memory` and `gpus` it shares its
+    /// nodes with other runs and reserves only the amounts given.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+    #[keys(schema = "JobResources")]
+    pub struct JobResources {
+        /// The number of instances of a [distributed run](distributed.md), up to 10,000. They all start together.
+        #[key(at_least(1), changes = Result, default = "1")]
+        pub instance_count: Option<u32>,
+
+        /// The VM size for a job without `compute`.
+        #[key(TEXT, changes = Result)]
+        pub instance_type: Option<String>,
+
+        /// Accepted only if it does not exceed `instance_count`.
+        #[key(at_least(1), changes = Result)]
+        pub max_instance_count: Option<u32>,
+
+        /// Regions in which the run may start.
+        #[key(TEXTS, changes = Result, unlisted)]
+        pub locations: Option<Vec<String>>,
+
+        /// The size of the container's shared memory, such as `2g`.
+        #[key(TEXT, changes = Result)]
+        pub shm_size: Option<String>,
+
+        /// Options of `docker run` for a [container](environments.md#container-images).
+        #[key(DOCKER_ARGS, changes = Result)]
+        pub docker_args: Option<DockerArgs>,
+
+        /// Settings for special Azure ML capacity, such as Singularity.
+        #[key(object(properties), changes = Result, unlisted)]
+        pub properties: Option<serde_json::Map<String, serde_json::Value>>,
+
+        /// vCPUs per instance.
+        #[key(CPUS, changes = Result)]
+        pub cpus: Option<u32>,
+
+        /// Memory per instance, such as `512Mi`, `4Gi` or `2GB`.
+        #[key(SIZE, changes = Result)]
+        pub memory: Option<MemorySize>,
+
+        /// Whole GPUs per instance, or a fraction of one GPU from 0.001 to 0.999.
+        #[key(GPUS, changes = Result)]
+        pub gpus: Option<GpuAmount>,
+    }
 }
 
 /// A number of whole GPUs or a fraction of one GPU, in thousandths.
@@ -56,49 +71,30 @@ pub enum DockerArgs {
     List(Vec<String>),
 }
 
-pub(crate) const SCHEMA: MapSchema = MapSchema {
-    known: &[
-        "instance_count",
-        "instance_type",
-        "max_instance_count",
-        "locations",
-        "shm_size",
-        "docker_args",
-        "properties",
-        "cpus",
-        "memory",
-        "gpus",
-    ],
-    read_only: &[],
+const CPUS: KeyType<u32> = KeyType { shape: at_least(1).shape(), read: vcpu };
+const GPUS: KeyType<GpuAmount> = KeyType { shape: KeyShape::Number, read: GpuAmount::read };
+
+const DOCKER_ARGS: KeyType<DockerArgs> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobDockerArgs",
+        description: "Options of `docker run` for a container.",
+        shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::ListOf(&KeyShape::Text)]),
+    },
+    read: |field| match field.node.value {
+        Value::List(_) => TEXTS.read(field).map(DockerArgs::List),
+        Value::Text(_) => field.text().map(DockerArgs::Line),
+        _ => Err(field.wrong_type("text or a list of texts")),
+    },
 };
 
-impl JobResources {
-    pub(crate) fn read(field: &Field<'_>) -> Result<JobResources, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let texts = |field: &Field<'_>| field.list()?.iter().map(Field::text).collect::<Result<Vec<_>, _>>();
-        let docker_args = |field: &Field<'_>| match field.node.value {
-            Value::List(_) => texts(field).map(DockerArgs::List),
-            Value::Text(_) => field.text().map(DockerArgs::Line),
-            _ => Err(field.wrong_type("text or a list of texts")),
-        };
-        let properties = |field: &Field<'_>| match field.node.to_json() {
-            serde_json::Value::Object(map) => Ok(map),
-            _ => Err(field.wrong_type("a map")),
-        };
-        Ok(JobResources {
-            instance_count: fields.read("instance_count", |field| field.count(1))?,
-            instance_type: fields.text("instance_type")?,
-            max_instance_count: fields.read("max_instance_count", |field| field.count(1))?,
-            locations: fields.read("locations", texts)?,
-            shm_size: fields.text("shm_size")?,
-            docker_args: fields.read("docker_args", docker_args)?,
-            properties: fields.read("properties", properties)?,
-            cpus: fields.read("cpus", vcpu)?,
-            memory: fields.read("memory", memory)?,
-            gpus: fields.read("gpus", GpuAmount::read)?,
-        })
+pub(super) fn properties(field: &Field<'_>) -> Result<serde_json::Map<String, serde_json::Value>, SpecError> {
+    match field.node.to_json() {
+        serde_json::Value::Object(map) => Ok(map),
+        _ => Err(field.wrong_type("a map")),
     }
+}
 
+impl JobResources {
     /// Whether the run shares its nodes with other runs.
     pub fn is_part_of_node(&self) -> bool {
         self.cpus.is_some() || self.memory.is_some() || self.gpus.is_some()

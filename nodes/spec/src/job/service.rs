@@ -3,8 +3,11 @@
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 
+use super::resources::properties;
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::{KeyType, between};
+use crate::keys::{JobKey, KeyEffect, KeyMap, KeyShape};
 use crate::tree::Value;
 
 /// An interactive service that runs beside the command.
@@ -46,12 +49,22 @@ const KINDS: [(&str, ServiceKind); 4] = [
 /// Tidegate starts nothing for these. Azure ML itself adds the last three to downloaded files.
 const SYSTEM_KINDS: [&str; 4] = ["custom", "tracking", "studio", "raydashboard"];
 
-pub(crate) const SCHEMA: MapSchema = MapSchema {
-    known: &["type", "port", "nodes", "properties", "ssh_public_keys", "log_dir"],
-    read_only: &["$schema", "endpoint", "status", "error_message"],
-};
+const KEYS: &KeyMap = &KeyMap::new(&[&[
+    JobKey::new("type", KeyShape::Text, "The kind of service."),
+    JobKey::new("port", between(0, 65_535).shape(), "The port at which it listens."),
+    JobKey::new("nodes", KeyShape::Text, "`all` if it runs on every node."),
+    JobKey::new("properties", KeyShape::Object, "Azure ML's further settings.").unlisted(),
+    JobKey::new("ssh_public_keys", KeyShape::Text, "It has no effect.")
+        .changes(KeyEffect::Nothing)
+        .unlisted(),
+    JobKey::new("log_dir", KeyShape::Text, "The directory with TensorBoard's logs."),
+]])
+.read_only(&["$schema", "endpoint", "status", "error_message"]);
 
-pub(crate) fn read_all(field: &Field<'_>) -> Result<IndexMap<String, Service>, SpecError> {
+pub(super) const SERVICES: KeyType<IndexMap<String, Service>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Keys(KEYS)), read: read_all };
+
+fn read_all(field: &Field<'_>) -> Result<IndexMap<String, Service>, SpecError> {
     let service = |(name, value): (&str, Field<'_>)| Ok((name.to_owned(), Service::read(&value)?));
     field.entries()?.into_iter().map(service).collect()
 }
@@ -86,7 +99,7 @@ impl Service {
     }
 
     fn read(field: &Field<'_>) -> Result<Service, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
+        let fields = field.read_declared(KEYS)?;
         let system = matches!(
             fields.get("type").map(|field| &field.node.value),
             Some(Value::Text(word)) if SYSTEM_KINDS.contains(&word.to_lowercase().as_str())
@@ -108,10 +121,6 @@ impl Service {
         }
         let nodes = |field: &Field<'_>| field.choice(&[("all", "all")], str::to_owned).map(str::to_owned);
         let port = fields.read("port", |field| field.integer(0, 65_535))?;
-        let properties = |field: &Field<'_>| match field.node.to_json() {
-            serde_json::Value::Object(map) => Ok(map),
-            _ => Err(field.wrong_type("a map")),
-        };
         Ok(Service {
             kind,
             port: port.and_then(|port| u16::try_from(port).ok()),

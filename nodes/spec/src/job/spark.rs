@@ -6,9 +6,10 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{CommandJob, DistributionKind, SCHEMA, malformed};
+use super::{CommandJob, DistributionKind, malformed};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
+use crate::keys::JOB_KEYS;
 use crate::tree::{Value, YamlEntry, YamlNode};
 
 /// The keys that a command job lacks.
@@ -142,10 +143,10 @@ fn mib(field: &Field<'_>, least: u64) -> Result<u64, SpecError> {
 
 /// The command job. The keys that stay keep their positions in the file.
 pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
-    let mut known = [KEYS, SCHEMA.known].concat();
+    let mut known = [KEYS, &JOB_KEYS.names()].concat();
     known.retain(|key| !["command", "distribution"].contains(key));
     for (key, field) in root.entries()? {
-        if !known.contains(&key) && !SCHEMA.read_only.contains(&key) {
+        if !known.contains(&key) && !JOB_KEYS.read_only.contains(&key) {
             return Err(field.unknown_key(key, &known));
         }
     }

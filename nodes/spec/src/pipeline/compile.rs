@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
+use super::keys::SETTINGS;
 use super::outputs;
 use super::ports::OutputKinds;
 use super::size::ExpandedSize;
@@ -18,7 +19,8 @@ use super::{
 use crate::data_address::OWN_DATASTORE;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema, dotted};
-use crate::job::{CommandJob, check_name, compute_name, malformed};
+use crate::job::{CommandJob, QueueSettings, TidegateSettings, check_name, compute_name, malformed};
+use crate::keys::DeclaredKeys;
 use crate::load::FILE_LIMIT;
 use crate::nearest::nearest;
 use crate::source::SourceText;
@@ -39,10 +41,6 @@ const HEAD: [&str; 11] = [
     "queue_settings",
     "tidegate",
 ];
-
-/// The settings that a parent has itself, and passes on to its children.
-pub(super) const OF_PARENT: [(&str, &[&str]); 2] =
-    [("tidegate", &["priority", "team", "hold", "after", "keep_until"]), ("queue_settings", &["priority"])];
 
 const SCHEMA: MapSchema = MapSchema {
     known: &[
@@ -68,15 +66,6 @@ const SCHEMA: MapSchema = MapSchema {
     ],
     read_only: &["id", "status", "creation_context", "log_files"],
 };
-
-const SETTINGS: &[&str] = &[
-    "default_compute",
-    "default_step",
-    "default_datastore",
-    "continue_on_step_failure",
-    "force_rerun",
-    "_source",
-];
 
 /// The keys of components of both types.
 pub(super) const COMPONENT_KEYS: &[&str] = &[
@@ -165,16 +154,18 @@ impl PipelineDocument {
         let mut head: Map<String, Value> = Map::from_iter([("command".to_owned(), json!("pipeline"))]);
         let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
         head.extend(given.filter(|(_, value)| !value.is_null()));
-        for (map, known) in OF_PARENT {
+        for (map, declared) in [("tidegate", TidegateSettings::KEYS), ("queue_settings", QueueSettings::KEYS)]
+        {
+            let known = declared.paths(|key| key.is_of_parent);
             // The other keys of a sweep are for its trials, and those of a parallel job for its shards.
             if PipelineDocument::is_sweep(&self.json) || PipelineDocument::is_parallel(&self.json) {
                 if let Some(Value::Object(map)) = head.get_mut(map) {
-                    map.retain(|key, _| known.contains(&key.as_str()));
+                    map.retain(|key, _| known.contains(key));
                 }
                 continue;
             }
             let mut keys = self.json[map].as_object().into_iter().flat_map(Map::keys);
-            if let Some(key) = keys.find(|key| !known.contains(&key.as_str())) {
+            if let Some(key) = keys.find(|key| !known.contains(key)) {
                 let what = format!(
                     "a pipeline has only {} here; set other keys in a step, or for all in `settings.default_step`",
                     known.join(", ")
@@ -385,7 +376,8 @@ impl PlanCompiler<'_> {
         job: &Fields<'_>,
         pipeline: &mut PipelineDraft,
     ) -> Result<PipelinePlan, SpecError> {
-        let settings = present(job, "settings").map(|field| self.lenient(&field, SETTINGS)).transpose()?;
+        let settings =
+            present(job, "settings").map(|field| self.lenient(&field, &SETTINGS.names())).transpose()?;
         let setting = |key: &str| present(settings.as_ref()?, key);
         if let Some(field) = ["on_init", "on_finalize"].into_iter().find_map(setting) {
             let advice = "submit it as a run of its own, with `--after PIPELINE:ended` to come last";

@@ -11,7 +11,8 @@ use super::size::{self, ExpandedSize};
 use super::{StepOutput, instead, present};
 use crate::error::SpecError;
 use crate::fields::Field;
-use crate::job::{DataKind, INPUT_SCHEMA};
+use crate::job::{DataInput, DataKind};
+use crate::keys::DeclaredKeys;
 use crate::literal::Literal;
 use crate::tree::{self, shorten};
 
@@ -84,7 +85,7 @@ impl ParentValues {
     }
 
     fn data(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
-        let fields = field.read_map(&INPUT_SCHEMA)?;
+        let fields = field.read_declared(DataInput::KEYS)?;
         let kind = fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?;
         let mode = fields.text("mode")?;
         let Some(path) = present(&fields, "path") else { return Ok(InputValue::Absent) };

@@ -7,6 +7,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Goal, StoppingPolicy, StoppingRule};
 use tidegate_scheduler::tree::sweep::SweepRules;
 
+use super::keys::SWEEP_LIMITS;
 use super::present;
 use super::search_space::{SpaceReader, number, positive};
 use crate::error::SpecError;
@@ -22,14 +23,6 @@ const BAYESIAN_AT_ONCE: u32 = 4;
 /// A run shows a setting up to so many bytes.
 const SHOWN_BYTES: usize = 16 << 10;
 
-/// The keys that say how a sweep searches.
-pub(super) const SEARCH_KEYS: [&str; 5] =
-    ["sampling_algorithm", "search_space", "objective", "early_termination", "limits"];
-
-const LIMITS: MapSchema = MapSchema {
-    known: &["max_total_trials", "max_concurrent_trials", "timeout", "trial_timeout", "max_cost", "target"],
-    read_only: &[],
-};
 const OBJECTIVE: MapSchema = MapSchema { known: &["goal", "primary_metric"], read_only: &[] };
 const SAMPLING: MapSchema = MapSchema { known: &["type", "seed", "rule", "logbase"], read_only: &[] };
 const BANDIT: MapSchema = MapSchema {
@@ -200,7 +193,7 @@ fn read_limits(
     rules: &mut SweepRules,
     warnings: &mut Vec<SpecError>,
 ) -> Result<Option<u64>, SpecError> {
-    let limits = present(sweep, "limits").map(|it| it.read_map(&LIMITS)).transpose()?;
+    let limits = present(sweep, "limits").map(|field| field.read_declared(SWEEP_LIMITS)).transpose()?;
     let get = |key| present(limits.as_ref()?, key);
     let count = |key| get(key).map(|it| it.integer(1, TRIAL_LIMIT.into()).map(|it| it as u32)).transpose();
     let seconds =

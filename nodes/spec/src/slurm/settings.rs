@@ -2,71 +2,53 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::keys::job_keys;
+use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least};
 
-/// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SlurmSettings {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ntasks: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ntasks_per_node: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cpus_per_task: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gpus_per_task: Option<u32>,
-    /// The name of a file that gets a copy of the log, with Slurm's `%j` and the like.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub output: Option<String>,
-    /// The same for standard error, which otherwise goes to `output`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// These files keep what they have.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub append: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub chdir: Option<String>,
-    /// `$1` and so on.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub arguments: Vec<String>,
+job_keys! {
+    /// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    pub struct SlurmSettings {
+        /// The number of tasks on all nodes together.
+        #[key(at_least(1), changes = Result)]
+        pub ntasks: Option<u32>,
+
+        /// The number of tasks on each node.
+        #[key(at_least(1), changes = Result)]
+        pub ntasks_per_node: Option<u32>,
+
+        /// The vCPUs of each task.
+        #[key(at_least(1), changes = Result)]
+        pub cpus_per_task: Option<u32>,
+
+        /// The GPUs of each task.
+        #[key(at_least(1), changes = Result)]
+        pub gpus_per_task: Option<u32>,
+
+        /// The name of a file that gets a copy of the log, with Slurm's `%j` and the like.
+        #[key(TEXT, changes = Result)]
+        pub output: Option<String>,
+
+        /// The same for standard error, which otherwise goes to `output`.
+        #[key(TEXT, changes = Result)]
+        pub error: Option<String>,
+
+        /// These files keep what they have.
+        #[key(BOOLEAN, changes = Result)]
+        pub append: bool,
+
+        /// The directory in which the script starts.
+        #[key(TEXT, changes = Result)]
+        pub chdir: Option<String>,
+
+        /// `$1` and so on.
+        #[key(TEXTS, changes = Result)]
+        pub arguments: Vec<String>,
+    }
 }
 
-const SCHEMA: MapSchema = MapSchema {
-    known: &[
-        "ntasks",
-        "ntasks_per_node",
-        "cpus_per_task",
-        "gpus_per_task",
-        "output",
-        "error",
-        "append",
-        "chdir",
-        "arguments",
-    ],
-    read_only: &[],
-};
-
 impl SlurmSettings {
-    pub(crate) fn read(field: &Field<'_>) -> Result<SlurmSettings, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let count = |key| fields.read(key, |field| field.count(1));
-        Ok(SlurmSettings {
-            ntasks: count("ntasks")?,
-            ntasks_per_node: count("ntasks_per_node")?,
-            cpus_per_task: count("cpus_per_task")?,
-            gpus_per_task: count("gpus_per_task")?,
-            output: fields.text("output")?,
-            error: fields.text("error")?,
-            append: fields.read("append", Field::boolean)?.unwrap_or_default(),
-            chdir: fields.text("chdir")?,
-            arguments: fields
-                .read("arguments", |field| field.list()?.iter().map(Field::text).collect())?
-                .unwrap_or_default(),
-        })
-    }
-
     /// The tasks of a run with so many nodes.
     pub fn tasks(&self, nodes: u32) -> u32 {
         self.ntasks.unwrap_or(self.ntasks_per_node.unwrap_or(1).saturating_mul(nodes))

@@ -3,6 +3,7 @@
 mod batch_ai;
 mod errors;
 mod golden;
+mod keys;
 mod pipelines;
 mod properties;
 mod rest;

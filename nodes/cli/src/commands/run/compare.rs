@@ -10,23 +10,17 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use tidegate_api::{CostView, MetricSummary, MetricValue, RunDetails};
 use tidegate_client::Client;
+use tidegate_spec::JOB_KEYS;
 
 /// More runs are better read as a list.
 const MAX_RUNS: usize = 100;
 /// Keys of a job that are no setting of one run, or that have another row.
-const LEFT_OUT: [&str; 9] = [
-    "name",
-    "display_name",
-    "description",
-    "experiment_name",
-    "tidegate.array",
-    "tidegate.code_times",
-    "plan",
-    "submitted",
-    "document",
-];
+static LEFT_OUT: LazyLock<Vec<String>> = LazyLock::new(|| JOB_KEYS.paths(|key| !key.is_compared));
+/// The digests that the server adds to the job of a pipeline.
+const DIGESTS: [&str; 3] = ["plan", "submitted", "document"];
 /// Of a beginning that all values share, a table shows only the last characters.
 const SHARED: usize = 16;
 
@@ -140,7 +134,7 @@ fn settings_of(it: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, S
 /// Adds the values of a job under the keys that `submit --set` takes.
 fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
     match value {
-        _ if LEFT_OUT.contains(&key) => {}
+        _ if DIGESTS.contains(&key) || LEFT_OUT.iter().any(|path| path == key) => {}
         Value::Object(fields) if !fields.is_empty() => {
             let dot = if key.is_empty() { "" } else { "." };
             fields.iter().for_each(|(name, value)| flatten(&format!("{key}{dot}{name}"), value, all));

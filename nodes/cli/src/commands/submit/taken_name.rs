@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use tidegate_api::{RunDetails, SubmitRequest};
 use tidegate_client::{BlobDownload, Client, ClientError};
-use tidegate_spec::{CommandJob, PipelineDocument};
+use tidegate_spec::{CommandJob, JOB_KEYS, KeyEffect, PipelineDocument};
 use tidegate_store::{FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
@@ -58,12 +58,12 @@ fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut
     if let Some(experiment) = &request.experiment {
         job["experiment_name"] = json!(experiment);
     }
+    let mut known_job = known.job.clone();
+    for job in [&mut known_job, &mut job] {
+        JOB_KEYS.remove_from(job, |key| key.effect == KeyEffect::Nothing);
+    }
     let mut keys = Vec::new();
-    different_keys(&known.job, &job, "", &mut keys);
-    // These are no part of the stored job.
-    keys.retain(|key| {
-        !["name", "tidegate.hold", "tidegate.code_times", "tidegate.keep_files"].contains(&key.as_str())
-    });
+    different_keys(&known_job, &job, "", &mut keys);
     if known.gang.is_none()
         && job["tidegate"]["array"].is_null()
         && known.summary.count != request.count.unwrap_or(1)

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{
-    BUILD, Build, CondaFile, EnvironmentRef, InlineEnvironment, PROJECT, PythonProject, ROUTE, ROUTES,
-    SCHEMA, file,
-};
+use super::{CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, file};
 use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::Field;
-use crate::job::labels::labels;
 use crate::job::output::read_version;
+use crate::keys::types::{KeyType, between};
+use crate::keys::{DeclaredKeys, JobKey, KeyMap, KeyShape};
 use crate::tree::Value;
 
 const FORMS: &str = "a map, or a reference such as `azureml:name:version`, `azureml:name@label`, \
@@ -46,41 +44,7 @@ impl EnvironmentRef {
 impl InlineEnvironment {
     /// Reads a definition whose relative paths start at `folder`.
     pub(super) fn read(field: &Field<'_>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
-        let fields = field.read_map(&SCHEMA)?;
-        let local = |written: &str| DataPath::parse(written).rebased(folder);
-        let build = |field: &Field<'_>| {
-            let fields = field.read_map(&BUILD)?;
-            let path = fields.text("path")?.map(|written| local(&written));
-            Ok(Build { path, dockerfile_path: fields.text("dockerfile_path")? })
-        };
-        let conda_file = |field: &Field<'_>| match (&field.node.value, field.node.to_json()) {
-            (Value::Text(written), _) => Ok(CondaFile::Path(local(written))),
-            (_, serde_json::Value::Object(content)) => Ok(CondaFile::Inline(content)),
-            _ => Err(field.wrong_type("the path of a conda file, or its content")),
-        };
-        let project = |field: &Field<'_>| {
-            let fields = field.read_map(&PROJECT)?;
-            let lock = fields.text("lock")?.unwrap_or_default();
-            Ok(PythonProject { pyproject: fields.required("pyproject")?.text()?, lock })
-        };
-        let system = |field: &Field<'_>| {
-            field.choice(&[("linux", "linux"), ("windows", "windows")], str::to_lowercase).map(str::to_owned)
-        };
-        let environment = InlineEnvironment {
-            name: fields.text("name")?,
-            version: fields.read("version", version_as_written)?,
-            description: fields.text("description")?,
-            tags: fields.read("tags", labels)?.unwrap_or_default(),
-            image: fields.text("image")?,
-            build: fields.read("build", build)?,
-            conda_file: fields.read("conda_file", conda_file)?,
-            project: fields.read("project", project)?,
-            files: fields.read("files", files)?.unwrap_or_default(),
-            os_type: fields.read("os_type", system)?,
-            datastore: fields.text("datastore")?,
-            inference_config: fields.read("inference_config", routes)?,
-            auto_delete_setting: fields.read("auto_delete_setting", |field| Ok(field.node.to_json()))?,
-        };
+        let environment = InlineEnvironment::read_keys(&field.in_folder(Some(folder)))?;
         environment.check(field).map(|()| environment)
     }
 
@@ -101,9 +65,49 @@ impl InlineEnvironment {
 }
 
 /// YAML reads `1.10` as the number 1.1, which is another version.
-fn version_as_written(field: &Field<'_>) -> Result<String, SpecError> {
+pub(super) fn version_as_written(field: &Field<'_>) -> Result<String, SpecError> {
     if matches!(field.node.value, Value::Float(_)) { field.text() } else { read_version(field) }
 }
+
+pub(super) fn path(field: &Field<'_>) -> Result<DataPath, SpecError> {
+    Ok(DataPath::parse(&field.text()?).rebased(field.folder.unwrap_or(Path::new(""))))
+}
+
+pub(super) fn conda_file(field: &Field<'_>) -> Result<CondaFile, SpecError> {
+    match (&field.node.value, field.node.to_json()) {
+        (Value::Text(_), _) => path(field).map(CondaFile::Path),
+        (_, serde_json::Value::Object(content)) => Ok(CondaFile::Inline(content)),
+        _ => Err(field.wrong_type("the path of a conda file, or its content")),
+    }
+}
+
+pub(super) fn operating_system(field: &Field<'_>) -> Result<String, SpecError> {
+    field.choice(&[("linux", "linux"), ("windows", "windows")], str::to_lowercase).map(str::to_owned)
+}
+
+pub(super) const PROJECT: KeyType<PythonProject> =
+    KeyType { shape: KeyShape::Keys(PROJECT_KEYS), read: project };
+
+const PROJECT_KEYS: &KeyMap = &KeyMap::new(&[&[
+    JobKey::new("pyproject", KeyShape::Text, "The text of `pyproject.toml`.").required(true),
+    JobKey::new(
+        "lock",
+        KeyShape::Text,
+        "The text of `uv.lock`, or the address of a long one: `blob:sha256-...`.",
+    )
+    .default("nodes lock the project"),
+]])
+.schema("JobEnvironmentProject")
+.description("A Python project that `uv` has locked.");
+
+fn project(field: &Field<'_>) -> Result<PythonProject, SpecError> {
+    let fields = field.read_declared(PROJECT_KEYS)?;
+    let lock = fields.text("lock")?.unwrap_or_default();
+    Ok(PythonProject { pyproject: fields.required("pyproject")?.text()?, lock })
+}
+
+pub(super) const FILES: KeyType<BTreeMap<String, String>> =
+    KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: files };
 
 /// Nodes write these files into one folder, so their names are plain.
 fn files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
@@ -119,10 +123,23 @@ fn files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
     field.entries()?.into_iter().map(file).collect()
 }
 
+pub(super) const INFERENCE_CONFIG: KeyType<serde_json::Value> =
+    KeyType { shape: KeyShape::Keys(ROUTES), read: routes };
+
+const ROUTES: &KeyMap = &KeyMap::new(&[&[
+    JobKey::new("liveness_route", KeyShape::Keys(ROUTE), "Answers while the server is alive.").required(true),
+    JobKey::new("scoring_route", KeyShape::Keys(ROUTE), "Takes the requests.").required(true),
+    JobKey::new("readiness_route", KeyShape::Keys(ROUTE), "Answers once the server is ready.").required(true),
+]]);
+const ROUTE: &KeyMap = &KeyMap::new(&[&[
+    JobKey::new("port", between(0, 65_535).shape(), "The server's port.").required(true),
+    JobKey::new("path", KeyShape::Text, "The path in the URL.").required(true),
+]]);
+
 fn routes(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
-    let fields = field.read_map(&ROUTES)?;
-    for key in ROUTES.known {
-        let route = fields.required(key)?.read_map(&ROUTE)?;
+    let fields = field.read_declared(ROUTES)?;
+    for key in ROUTES.names() {
+        let route = fields.required(key)?.read_declared(ROUTE)?;
         route.required("port")?.integer(0, 65_535)?;
         route.required("path")?.text()?;
     }

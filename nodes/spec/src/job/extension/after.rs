@@ -4,7 +4,9 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::fmt;
 
 use crate::error::SpecError;
-use crate::fields::{Field, MapSchema};
+use crate::fields::Field;
+use crate::keys::types::KeyType;
+use crate::keys::{JobKey, KeyMap, KeyShape};
 use crate::tree::Value;
 
 /// A run that must end first. Written as the run's name if it must complete, else as a map.
@@ -53,14 +55,25 @@ impl Serialize for After {
     }
 }
 
-pub(crate) const SCHEMA: MapSchema = MapSchema { known: &["run", "on"], read_only: &[] };
+pub(super) const DEPENDENCIES: KeyType<Vec<After>> = KeyType {
+    shape: KeyShape::ListOf(&KeyShape::Named {
+        schema: "JobAfter",
+        description: "A run that must end first: its name if it must complete, or an object.",
+        shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::Keys(KEYS)]),
+    }),
+    read: |field| field.list()?.iter().map(read).collect(),
+};
+
+const KEYS: &KeyMap = &KeyMap::new(&[&[
+    JobKey::new("run", KeyShape::Text, "The run's name.").required(true),
+    JobKey::new("on", KeyShape::Text, "How the run must end: `completed`, `failed` or `ended`.")
+        .default("`completed`"),
+]])
+.schema("JobAfterEnd")
+.description("A run that must end in a certain way.");
 
 const WORDS: [(&str, DependsOn); 3] =
     [("completed", DependsOn::Completed), ("failed", DependsOn::Failed), ("ended", DependsOn::Ended)];
-
-pub(super) fn read_all(field: &Field<'_>) -> Result<Vec<After>, SpecError> {
-    field.list()?.iter().map(read).collect()
-}
 
 fn read(field: &Field<'_>) -> Result<After, SpecError> {
     const NAME: &str = "the name of a run";
@@ -69,7 +82,7 @@ fn read(field: &Field<'_>) -> Result<After, SpecError> {
             Ok(After { run: field.name(NAME)?, on: DependsOn::default() })
         }
         Value::Map(_) => {
-            let fields = field.read_map(&SCHEMA)?;
+            let fields = field.read_declared(KEYS)?;
             let on = fields.read("on", |field| field.choice(&WORDS, str::to_lowercase))?;
             Ok(After { run: fields.required("run")?.name(NAME)?, on: on.unwrap_or_default() })
         }

@@ -7,8 +7,9 @@ use super::{DEFAULTS, OF_STEP, STRUCTURE, StepDraft, output_kind};
 use crate::error::SpecError;
 use crate::fields::{Field, Fields};
 use crate::job::{DataKind, malformed};
+use crate::keys::JOB_KEYS;
 use crate::literal::Literal;
-use crate::pipeline::compile::{COMPONENT_KEYS, OF_PARENT, PipelineDraft, PlanCompiler};
+use crate::pipeline::compile::{COMPONENT_KEYS, PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, ParentValues};
 use crate::pipeline::mini_batches::{self, MiniBatchTask, OUTPUTS, SETTINGS, SHARDS};
 use crate::pipeline::{entries_of, not_yet, present};
@@ -39,10 +40,8 @@ impl PlanCompiler<'_> {
         // The pool of a job is among its settings, where `--pool` overrides it.
         keys.retain(|key| !is_job || !["compute", "display_name", "description"].contains(key));
         draft.take(step, &keys, &pipeline.values)?;
-        for (map, of_parent) in OF_PARENT.into_iter().filter(|_| is_job) {
-            if let Some(Value::Object(map)) = draft.job.get_mut(map) {
-                map.retain(|key, _| !of_parent.contains(&key.as_str()));
-            }
+        if is_job {
+            JOB_KEYS.remove_from_map(&mut draft.job, |key| key.is_of_parent);
         }
         self.split(&step.map, draft)
     }

@@ -7,11 +7,13 @@ use super::{OF_STEP, PROGRAM, SHARED, STRUCTURE, StepDraft, is_pipeline, output_
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::double_braces;
 use crate::fields::{Field, Fields, dotted};
-use crate::job::{SCHEMA as JOB, malformed};
+use crate::job::malformed;
+use crate::keys::JOB_KEYS;
 use crate::literal::Literal;
-use crate::pipeline::compile::{OF_PARENT, PipelineDraft, PlanCompiler};
+use crate::pipeline::compile::{PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, expressions};
-use crate::pipeline::sweep::{SEARCH_KEYS, SweepSettings};
+use crate::pipeline::keys::{SEARCH, SWEEP_KEYS};
+use crate::pipeline::sweep::SweepSettings;
 use crate::pipeline::{entries_of, instead, present};
 use crate::tree::{self, YamlNode, shorten};
 
@@ -28,7 +30,7 @@ impl PlanCompiler<'_> {
         pipeline: &PipelineDraft,
     ) -> Result<[InputValues; 2], SpecError> {
         let own: Vec<&str> = [SHARED, OF_STEP].concat().into_iter().filter(|key| *key != "limits").collect();
-        let mut known = [&own[..], STRUCTURE, &SEARCH_KEYS, &OF_JOB, JOB.read_only, &["trial"]].concat();
+        let mut known = [&own[..], STRUCTURE, &SWEEP_KEYS.names(), &OF_JOB, JOB_KEYS.read_only].concat();
         known.retain(|key| *key != "component");
         refuse_others(&sweep.map, known)?;
         let is_step = !sweep.map.key.is_empty();
@@ -54,10 +56,8 @@ impl PlanCompiler<'_> {
             draft.job.insert("limits".to_owned(), json!({"timeout": seconds}));
         }
         // Trials get these from their parent, so they follow when it is changed.
-        for (map, keys) in OF_PARENT.into_iter().filter(|_| !is_step) {
-            if let Some(Value::Object(map)) = draft.job.get_mut(map) {
-                map.retain(|key, _| !keys.contains(&key.as_str()));
-            }
+        if !is_step {
+            JOB_KEYS.remove_from_map(&mut draft.job, |key| key.is_of_parent);
         }
         self.pass_values(sweep, &mut draft, &first)?;
         let ports = self.finish(&sweep.map, draft)?;
@@ -74,7 +74,7 @@ impl PlanCompiler<'_> {
         pipeline: &PipelineDraft,
     ) -> Result<(SweepSettings, Option<u64>), SpecError> {
         let mut filled = Map::new();
-        for (key, field) in SEARCH_KEYS.iter().filter_map(|key| Some((*key, present(sweep, key)?))) {
+        for (key, field) in SEARCH.iter().filter_map(|key| Some((key.name, present(sweep, key.name)?))) {
             filled.extend(pipeline.values.setting(&field, None)?.map(|value| (key.to_owned(), value)));
         }
         let node = YamlNode::deserialize(&Value::Object(filled)).map_err(malformed)?;

@@ -1,0 +1,204 @@
+//! The keys of jobs as data: what each takes, and what it means for reuse and for a repeated submission.
+//!
+//! A key is declared once, as a field in a `job_keys!` block. The reader, the stored form, the OpenAPI schema and the manual's
+//! tables follow from that, and other crates ask [`JOB_KEYS`] instead of listing names.
+
+mod declare;
+mod shape;
+pub(crate) mod types;
+
+pub(crate) use declare::{DeclaredKeys, KeySlot, job_keys, key_name, read_slot};
+pub use shape::KeyShape;
+
+use serde_json::{Map, Value};
+
+use crate::fields::dotted;
+use crate::job::CommandJob;
+
+/// The keys of a command job.
+pub const JOB_KEYS: &KeyMap = CommandJob::KEYS;
+
+/// What a different value of a key changes.
+///
+/// Stored runs were hashed with these answers. If that of a released key is changed, steps that set it are no longer reused, or
+/// its job is no longer recognised when it is submitted again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyEffect {
+    /// The command may give another result, so no earlier step or trial is reused. It is also another run.
+    Result,
+    /// An earlier result is reused. But it is another run, so a submission under a name that is taken is refused.
+    Run,
+    /// It is the same run. The key is not stored with the job, so nodes never see it. See [`CommandJob::clear_unstored_keys`].
+    Nothing,
+}
+
+/// One key of a map in a job.
+#[derive(Debug, Clone, Copy)]
+pub struct JobKey {
+    pub name: &'static str,
+    pub shape: KeyShape,
+    /// Markdown, whose links start at `docs/reference`.
+    pub description: &'static str,
+    pub effect: KeyEffect,
+    /// What applies without the key, in words.
+    pub default: Option<&'static str>,
+    pub is_required: bool,
+    /// The OpenAPI schema and the manual's tables have it. Those of Azure ML's keys that are refused or ignored are unlisted.
+    pub is_listed: bool,
+    /// Only the server writes it, so no error suggests it.
+    pub is_internal: bool,
+    /// Clients add it unasked, and so drop it for a server that does not know it.
+    pub is_added_by_clients: bool,
+    /// `tidegate run compare` shows it as a setting.
+    pub is_compared: bool,
+    /// A pipeline or a sweep has it itself, and its children follow.
+    pub is_of_parent: bool,
+}
+
+/// The options of `#[key(...)]`. Each sets the field of a similar name.
+impl JobKey {
+    pub(crate) const fn new(name: &'static str, shape: KeyShape, description: &'static str) -> JobKey {
+        JobKey {
+            name,
+            shape,
+            description: description.trim_ascii(),
+            effect: KeyEffect::Result,
+            default: None,
+            is_required: false,
+            is_listed: true,
+            is_internal: false,
+            is_added_by_clients: false,
+            is_compared: true,
+            is_of_parent: false,
+        }
+    }
+
+    pub(crate) const fn changes(self, effect: KeyEffect) -> JobKey {
+        JobKey { effect, ..self }
+    }
+
+    pub(crate) const fn default(self, words: &'static str) -> JobKey {
+        JobKey { default: Some(words), ..self }
+    }
+
+    pub(crate) const fn required(self, is_required: bool) -> JobKey {
+        JobKey { is_required, ..self }
+    }
+
+    pub(crate) const fn unlisted(self) -> JobKey {
+        JobKey { is_listed: false, ..self }
+    }
+
+    pub(crate) const fn internal(self) -> JobKey {
+        JobKey { is_internal: true, is_listed: false, ..self }
+    }
+
+    pub(crate) const fn added_by_clients(self) -> JobKey {
+        JobKey { is_added_by_clients: true, ..self }
+    }
+
+    pub(crate) const fn not_compared(self) -> JobKey {
+        JobKey { is_compared: false, ..self }
+    }
+
+    pub(crate) const fn of_parent(self) -> JobKey {
+        JobKey { is_of_parent: true, ..self }
+    }
+}
+
+/// The keys that one map of a job may have.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyMap {
+    /// In groups, so that maps can share keys.
+    groups: &'static [&'static [JobKey]],
+    /// Its name in the OpenAPI document. A map without one is a free-form object there.
+    pub schema: Option<&'static str>,
+    pub description: &'static str,
+    /// The same map in pipelines and sweeps. One schema describes all kinds of jobs.
+    pub other_kinds: &'static [&'static KeyMap],
+    /// Keys that the Azure ML service fills in. A downloaded file may have them; they are ignored.
+    pub(crate) read_only: &'static [&'static str],
+}
+
+/// The options of `#[keys(...)]`. Each sets the field of its name.
+impl KeyMap {
+    pub(crate) const fn new(groups: &'static [&'static [JobKey]]) -> KeyMap {
+        KeyMap { groups, schema: None, description: "", other_kinds: &[], read_only: &[] }
+    }
+
+    pub(crate) const fn schema(self, name: &'static str) -> KeyMap {
+        KeyMap { schema: Some(name), ..self }
+    }
+
+    pub(crate) const fn description(self, text: &'static str) -> KeyMap {
+        KeyMap { description: text.trim_ascii(), ..self }
+    }
+
+    pub(crate) const fn other_kinds(self, other_kinds: &'static [&'static KeyMap]) -> KeyMap {
+        KeyMap { other_kinds, ..self }
+    }
+
+    pub(crate) const fn read_only(self, read_only: &'static [&'static str]) -> KeyMap {
+        KeyMap { read_only, ..self }
+    }
+}
+
+impl KeyMap {
+    /// In the order of their declaration.
+    pub fn keys(&self) -> impl Iterator<Item = &'static JobKey> {
+        self.groups.iter().copied().flatten()
+    }
+
+    pub fn get(&self, name: &str) -> Option<&'static JobKey> {
+        self.keys().find(|key| key.name == name)
+    }
+
+    /// The map at a dotted path that leaves out the names which users choose, such as `tidegate.mounts`.
+    pub fn below(&'static self, path: &str) -> Option<&'static KeyMap> {
+        path.split_terminator('.').try_fold(self, |map, name| map.get(name)?.shape.inner_keys())
+    }
+
+    /// The names that a user may write.
+    pub fn names(&self) -> Vec<&'static str> {
+        self.keys().filter(|key| !key.is_internal).map(|key| key.name).collect()
+    }
+
+    /// The paths of the chosen keys at any depth, such as `tidegate.hold` or `outputs.NAME.mode`. A chosen key stands for all
+    /// keys below it.
+    pub fn paths(&self, is_chosen: fn(&JobKey) -> bool) -> Vec<String> {
+        let mut paths = Vec::new();
+        for key in self.keys() {
+            if is_chosen(key) {
+                paths.push(key.name.to_owned());
+            } else if let Some(inner) = key.shape.inner_keys() {
+                let parent = match key.shape {
+                    KeyShape::MapOf(_) => dotted(key.name, "NAME"),
+                    _ => key.name.to_owned(),
+                };
+                paths.extend(inner.paths(is_chosen).iter().map(|path| dotted(&parent, path)));
+            }
+        }
+        paths
+    }
+
+    /// Removes the chosen keys from `map`, at any depth. Unknown keys stay, since they may be those of a later release.
+    pub fn remove_from(&self, map: &mut Value, is_chosen: fn(&JobKey) -> bool) {
+        if let Value::Object(map) = map {
+            self.remove_from_map(map, is_chosen);
+        }
+    }
+
+    pub(crate) fn remove_from_map(&self, map: &mut Map<String, Value>, is_chosen: fn(&JobKey) -> bool) {
+        map.retain(|name, _| !self.get(name).is_some_and(is_chosen));
+        for (name, value) in map {
+            let Some(key) = self.get(name) else { continue };
+            let Some(inner) = key.shape.inner_keys() else { continue };
+            let remove = |item: &mut Value| inner.remove_from(item, is_chosen);
+            match (key.shape, value) {
+                (KeyShape::MapOf(_), Value::Object(items)) => items.values_mut().for_each(remove),
+                (KeyShape::ListOf(_), Value::Array(items)) => items.iter_mut().for_each(remove),
+                (_, value) => remove(value),
+            }
+        }
+    }
+}

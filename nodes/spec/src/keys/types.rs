@@ -1,0 +1,93 @@
+//! The types that keys have in common. Each has a `shape` that describes its values, and `read`, which checks one.
+
+use super::{DeclaredKeys, KeyShape};
+use crate::error::SpecError;
+use crate::fields::Field;
+use crate::size::MemorySize;
+
+/// The values that a key takes.
+pub(crate) struct KeyType<T> {
+    pub(crate) shape: KeyShape,
+    pub(crate) read: fn(&Field<'_>) -> Result<T, SpecError>,
+}
+
+impl<T> KeyType<T> {
+    pub(crate) const fn shape(&self) -> KeyShape {
+        self.shape
+    }
+
+    pub(crate) fn read(&self, field: &Field<'_>) -> Result<T, SpecError> {
+        (self.read)(field)
+    }
+}
+
+pub(crate) const TEXT: KeyType<String> = text(|field| field.text());
+pub(crate) const TEXTS: KeyType<Vec<String>> = KeyType {
+    shape: KeyShape::ListOf(&KeyShape::Text),
+    read: |field| field.list()?.iter().map(Field::text).collect(),
+};
+pub(crate) const BOOLEAN: KeyType<bool> = KeyType { shape: KeyShape::Boolean, read: |field| field.boolean() };
+pub(crate) const SIZE: KeyType<MemorySize> =
+    KeyType { shape: KeyShape::Called("size", &KeyShape::Text), read: crate::job::memory };
+
+/// A positive number of seconds.
+pub(crate) const DURATION: KeyType<u64> = KeyType {
+    shape: KeyShape::Named {
+        schema: "JobDuration",
+        description: "A duration: a number of seconds, or text such as `90s`, `45m` or `1h30m`.",
+        shape: &KeyShape::Called("duration", &KeyShape::OneOf(&[KeyShape::Seconds, KeyShape::Text])),
+    },
+    read: |field| field.duration(1),
+};
+pub(crate) const DURATION_OR_ZERO: KeyType<u64> =
+    KeyType { shape: DURATION.shape, read: |field| field.duration(0) };
+
+/// Text that `read` checks or converts.
+pub(crate) const fn text<T>(read: fn(&Field<'_>) -> Result<T, SpecError>) -> KeyType<T> {
+    KeyType { shape: KeyShape::Text, read }
+}
+
+/// A map that `read` checks, and whose keys are not described.
+pub(crate) const fn object<T>(read: fn(&Field<'_>) -> Result<T, SpecError>) -> KeyType<T> {
+    KeyType { shape: KeyShape::Object, read }
+}
+
+/// A map that is declared in a `job_keys!` block.
+pub(crate) const fn map<T: DeclaredKeys>() -> KeyType<T> {
+    KeyType { shape: KeyShape::Keys(T::KEYS), read: T::read_keys }
+}
+
+/// Whole numbers within limits, for a field of any integer type.
+pub(crate) struct IntegerKeyType {
+    least: u32,
+    most: u32,
+}
+
+pub(crate) const fn between(least: u32, most: u32) -> IntegerKeyType {
+    IntegerKeyType { least, most }
+}
+
+pub(crate) const fn at_least(least: u32) -> IntegerKeyType {
+    between(least, u32::MAX)
+}
+
+impl IntegerKeyType {
+    pub(crate) const fn shape(&self) -> KeyShape {
+        KeyShape::Integer { least: self.least, most: self.most }
+    }
+
+    pub(crate) fn read<T: TryFrom<i64>>(&self, field: &Field<'_>) -> Result<T, SpecError> {
+        let number = field.integer(self.least.into(), self.most.into())?;
+        T::try_from(number).map_err(|_| field.invalid("a smaller number"))
+    }
+}
+
+/// The words of a table for [`Field::choice`].
+pub(crate) fn words<T>(choices: &[(&'static str, T)]) -> Vec<&'static str> {
+    choices.iter().map(|(word, _)| *word).collect()
+}
+
+/// The same without a word that the OpenAPI schema does not offer.
+pub(crate) fn words_except<T>(choices: &[(&'static str, T)], unlisted: &str) -> Vec<&'static str> {
+    words(choices).into_iter().filter(|word| *word != unlisted).collect()
+}
