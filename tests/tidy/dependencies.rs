@@ -91,6 +91,22 @@ const OURS: &[(&str, &str, &[&str])] = &[
         &["api", "cloud", "controller", "provider", "spec", "store", "transport", "wire", "scheduler"],
     ),
     (
+        "tidegate-reconcile",
+        "nodes/reconcile",
+        &[
+            "admission",
+            "api",
+            "controller",
+            "remote",
+            "sampler",
+            "scheduler",
+            "spec",
+            "store",
+            "transport",
+            "wire",
+        ],
+    ),
+    (
         "tidegate-gateway",
         "nodes/gateway",
         &[
@@ -98,8 +114,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "api",
             "cloud",
             "controller",
+            "reconcile",
             "remote",
-            "sampler",
             "spec",
             "store",
             "transport",
@@ -118,6 +134,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "gateway",
             "os",
             "provider",
+            "reconcile",
             "scheduler",
             "spec",
             "transport",
@@ -286,7 +303,7 @@ fn the_embedded_scheduler_needs_no_database_and_no_network_by_default() {
 fn each_library_is_used_only_by_its_crates() {
     let owners: [(&str, &[&str]); 7] = [
         ("anyhow", &["tidegate", "tidegate-machine", "tidegate-tests", "tidegate-bench"]),
-        ("actix", &["tidegate-controller", "tidegate-worker", "tidegate-gateway"]),
+        ("actix", &["tidegate-controller", "tidegate-reconcile", "tidegate-worker", "tidegate-gateway"]),
         ("dashmap", &["tidegate-controller", "tidegate-worker", "tidegate-gateway"]),
         ("quinn", &["tidegate-transport"]),
         ("rustls", &["tidegate-transport"]),

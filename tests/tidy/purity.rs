@@ -79,6 +79,7 @@ fn each_library_is_named_only_in_its_folders() {
             &[
                 "nodes/controller/",
                 "nodes/worker/",
+                "nodes/reconcile/",
                 "nodes/gateway/",
                 "nodes/server/",
                 "nodes/machine/",

@@ -4,41 +4,45 @@ use crate::caller::Caller;
 use crate::config::GatewayConfig;
 use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
-use crate::problem::{self, ApiError, no_leader, stopping};
+use crate::problem::{ApiError, stopping};
 use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
-use crate::serving::table::Serving;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_admission::AdmissionConfig;
 use tidegate_admission::shares::{budgets, on_thread};
-use tidegate_admission::{Admission, AdmissionConfig};
-use tidegate_controller::{Controller, NotCaughtUp};
+use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
+use tidegate_reconcile::Services;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
-use tidegate_scheduler::command::{ClientCommand, Command, Entry};
-use tidegate_store::SeriesStore;
+use tidegate_scheduler::command::ClientCommand;
 use tokio::time::timeout;
 
 /// How long a request with an unknown token or role waits for the leader's word on it.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct App {
-    pub(crate) controller: Controller,
-    pub(crate) admission: Admission,
+    pub(crate) services: Arc<Services>,
     pub(crate) config: GatewayConfig,
     pub(crate) guard: Guard,
     /// The files of the operator's certificate for HTTPS, and of its key.
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
-    pub(crate) serving: Serving,
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
-    /// This controller's samples for charts.
-    pub(crate) series: Arc<SeriesStore>,
     /// The URL for clients on this machine.
     pub(crate) url: String,
+}
+
+impl Deref for App {
+    type Target = Services;
+
+    fn deref(&self) -> &Services {
+        &self.services
+    }
 }
 
 impl App {
@@ -55,15 +59,12 @@ impl App {
             folder_limit: config.limits.folder,
         };
         App {
-            admission: Admission::new(controller.clone(), admission),
             guard: Guard::new(listen, secure, &config, &controller),
-            series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
             url: String::new(),
             https_files: None,
-            serving: Serving::default(),
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
-            controller,
+            services: Arc::new(Services::new(controller, admission)),
             config,
         }
     }
@@ -75,15 +76,6 @@ impl App {
         read: impl FnOnce(&Core) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         self.controller.read(read).await.map_err(stopping)
-    }
-
-    /// Has this controller know what the leader knows now. The relay does so before each request; a route does it again to see
-    /// what the request has changed beside the state.
-    pub(crate) async fn catch_up(&self) -> Result<(), ApiError> {
-        self.controller.catch_up().await.map_err(|error| match error {
-            NotCaughtUp::Stopping(error) => stopping(error),
-            NotCaughtUp::NoLeader | NotCaughtUp::OnlyLeader(_) => no_leader(error),
-        })
     }
 
     /// Learns of changes of users that were made a moment ago, before a request is refused. Returns whether a leader answered.
@@ -102,17 +94,6 @@ impl App {
         self.controller.ask_leader(Some(key.request()), command).await.map_err(ApiError::from)
     }
 
-    /// Applies a command to a fork of the state, which refuses what the cluster would refuse now.
-    pub(crate) async fn try_out(&self, caller: &Caller, command: ClientCommand) -> Result<Trial, ApiError> {
-        let before = self.read(|core| core.state().fork()).await?;
-        let commands = vec![Command::Client { key: None, command: command.requested_by(caller.requester()) }];
-        let mut after = before.fork();
-        let mut changes =
-            after.apply(before.applied() + 1, &Entry { now: before.now(), wall: before.wall(), commands });
-        let (_, reply) = changes.replies.pop().ok_or_else(|| problem::internal("the core gave no reply"))?;
-        Ok(Trial { outcome: reply?, before, after })
-    }
-
     /// Refuses a user who lacks a role in a workspace.
     pub(crate) fn require(&self, caller: &Caller, role: AccessRole, workspace: &str) -> Result<(), ApiError> {
         let need = RouteNeed::InWorkspace(role);
@@ -125,13 +106,6 @@ impl App {
         // Without a key: the same act again is another entry of the log.
         self.controller.ask_leader(None, command).await.map(drop).map_err(ApiError::from)
     }
-}
-
-/// What a command would do.
-pub(crate) struct Trial {
-    pub(crate) outcome: Outcome,
-    pub(crate) before: tidegate_scheduler::State,
-    pub(crate) after: tidegate_scheduler::State,
 }
 
 /// Runs blocking work on a thread of the user's share, so that the server threads stay free.

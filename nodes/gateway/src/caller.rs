@@ -4,7 +4,9 @@ use crate::problem::{ApiError, internal};
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use std::future::{Ready, ready};
+use std::ops::Deref;
 use tidegate_admission::shares::ShareHolder;
+use tidegate_reconcile::rights;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::Fence;
 
@@ -24,14 +26,14 @@ impl Caller {
         format!("{} {}", self.0.user, self.0.from)
     }
 
-    /// The owner of a run, for a request with the token of this attempt. An address never has this form.
+    /// The owner of a run, for a request with the token of this attempt.
     pub(crate) fn of_attempt(owner: &str, fence: Fence) -> Caller {
-        Caller(Requester { user: owner.to_owned(), from: format!("attempt {}", fence.0) })
+        Caller(rights::for_attempt(owner, fence))
     }
 
     /// The attempt whose token was used, if one's was.
     pub(crate) fn attempt(&self) -> Option<Fence> {
-        self.0.from.strip_prefix("attempt ")?.parse().ok().map(Fence)
+        rights::attempt_of(self)
     }
 
     pub(crate) fn user(&self) -> &str {
@@ -44,6 +46,14 @@ impl Caller {
 
     pub(crate) fn requester(&self) -> Option<Requester> {
         Some(self.0.clone())
+    }
+}
+
+impl Deref for Caller {
+    type Target = Requester;
+
+    fn deref(&self) -> &Requester {
+        &self.0
     }
 }
 

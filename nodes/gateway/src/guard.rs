@@ -8,12 +8,13 @@ mod host;
 mod permit;
 mod request_rate;
 mod rights;
+pub(crate) mod run_token;
 mod session;
 mod token;
 
 pub(crate) use credential::{CallerCredential, owner_of_attempt};
 pub(crate) use permit::{Permit, RECHECK_INTERVAL};
-pub(crate) use rights::{RouteNeed, check as check_right, own_workspace};
+pub(crate) use rights::{RouteNeed, check as check_right, other_workspace, own_workspace};
 pub(crate) use session::{SESSION_LIFETIME, SessionGrant, TICKET_LIFETIME};
 
 use crate::caller::Caller;

@@ -42,9 +42,9 @@ enum TailStop {
     Failed(ApiError),
 }
 
-impl From<ApiError> for TailStop {
-    fn from(problem: ApiError) -> TailStop {
-        TailStop::Failed(problem)
+impl<E: Into<ApiError>> From<E> for TailStop {
+    fn from(problem: E) -> TailStop {
+        TailStop::Failed(problem.into())
     }
 }
 

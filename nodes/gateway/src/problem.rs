@@ -1,5 +1,7 @@
 //! Converts errors of all crates into problem documents (RFC 9457).
 
+use crate::guard::other_workspace;
+use crate::routes::mlflow;
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::ResponseHead;
 use actix_web::error::JsonPayloadError;
@@ -10,7 +12,10 @@ use std::ops::Deref;
 use tidegate_admission::shares::ShareRefusal;
 use tidegate_admission::{AdmissionError, AdmissionFault};
 use tidegate_api::{Finding, Problem, UnknownWord};
-use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
+use tidegate_controller::{
+    BlobError, IncompleteHistory, InviteError, MachineError, NotCaughtUp, SecretError, Stopping,
+};
+use tidegate_reconcile::{ReconcileError, ReconcileFault};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::action::Hint;
 use tidegate_scheduler::asset::{OwnerRecord, Ownership};
@@ -437,6 +442,29 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::History(error) => error.into(),
             AdmissionFault::IncompleteHistory(error) => error.into(),
             AdmissionFault::Internal(error) => internal(error),
+        };
+        key.into_iter().fold(problem, ApiError::at)
+    }
+}
+
+impl From<ReconcileError> for ApiError {
+    fn from(ReconcileError { cause, key }: ReconcileError) -> ApiError {
+        let problem = match *cause {
+            ReconcileFault::Admission(fault) => AdmissionError::from(fault).into(),
+            ReconcileFault::Invalid(detail) => bad_request(detail),
+            ReconcileFault::NotFound(detail) => not_found(detail),
+            ReconcileFault::StepNotStarted(detail) => {
+                ApiError::new(404, "unknown-run", "There is no such run", detail)
+            }
+            ReconcileFault::OtherWorkspace { user, own } => other_workspace(&user, &own),
+            ReconcileFault::Datastore(detail) => {
+                ApiError::new(424, "datastore", "The datastore cannot be used", detail)
+            }
+            ReconcileFault::BadArtifact(detail) => mlflow::error::invalid(detail),
+            ReconcileFault::NoArtifacts(detail) => mlflow::error::missing(detail),
+            ReconcileFault::Tracking(error) => error.into(),
+            ReconcileFault::NotCaughtUp(NotCaughtUp::Stopping(error)) => stopping(error),
+            ReconcileFault::NotCaughtUp(error) => no_leader(error),
         };
         key.into_iter().fold(problem, ApiError::at)
     }

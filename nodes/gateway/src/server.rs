@@ -5,12 +5,11 @@ use crate::body_pace::abandon;
 use crate::caller::Caller;
 use crate::config::{GatewayConfig, HttpsConfig, ListenError};
 use crate::https::{self, Connections, PortCertificates};
-use crate::leading::while_leading;
 use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
 use crate::request_span;
 use crate::routes::{self, table};
-use crate::serving::{self, proxy};
+use crate::serving::proxy;
 use crate::startup_responder::StartupResponder;
 use actix_web::body::{EitherBody, MessageBody};
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
@@ -20,9 +19,11 @@ use actix_web::{Error, HttpMessage, HttpServer, ResponseError, web};
 use futures_util::future::LocalBoxFuture;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_controller::Controller;
+use tidegate_reconcile::Services;
 use tracing::Instrument;
 
 /// Two threads are enough, since slow work runs on others.
@@ -133,6 +134,8 @@ pub struct Gateway {
     pub server: LocalBoxFuture<'static, io::Result<()>>,
     /// Stops the server.
     pub handle: ServerHandle,
+    /// What the routes work with. No pipeline, schedule or deployment moves until the caller starts the reconcilers on it.
+    pub services: Arc<Services>,
 }
 
 impl Gateway {
@@ -161,7 +164,7 @@ impl Gateway {
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
         // Clients that connect now wait in the port's queue, because the port stays open.
         drop(startup_responder);
-        let of_trees = app.clone();
+        let services = app.services.clone();
         let routes = move || {
             actix_web::App::new()
                 .app_data(app.clone())
@@ -189,12 +192,6 @@ impl Gateway {
         let handle = server.handle();
         let renewal = certificates.map(|certificates| certificates.keep_valid(ca));
         let server = async move {
-            let server = async {
-                tokio::select! {
-                    ended = server => ended,
-                    () = work_in_background(&of_trees) => Ok(()),
-                }
-            };
             let ended = match renewal {
                 Some(renewal) => tokio::select! { ended = server => ended, () = renewal => Ok(()) },
                 None => server.await,
@@ -202,21 +199,7 @@ impl Gateway {
             forwarded_requests.stop();
             ended
         };
-        Ok(Gateway { address, url, handle, server: Box::pin(server) })
-    }
-}
-
-/// Does all that the gateway does without a request, until one of these tasks ends.
-async fn work_in_background(app: &web::Data<App>) {
-    tokio::select! {
-        () = routes::past::sampler::keep_sampling(app) => {}
-        () = while_leading(app, crate::trees::lead) => {}
-        () = while_leading(app, crate::trees::publishable::lead) => {}
-        () = while_leading(app, crate::trees::published::lead) => {}
-        () = while_leading(app, crate::schedules::lead) => {}
-        () = while_leading(app, serving::lead::lead) => {}
-        () = app.serving.follow_state(&app.controller) => {}
-        () = serving::collector::keep_storing(app) => {}
+        Ok(Gateway { address, url, handle, services, server: Box::pin(server) })
     }
 }
 

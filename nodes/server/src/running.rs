@@ -235,7 +235,7 @@ async fn serve(
     public_url: String,
 ) -> Result<RunningServer, ServerError> {
     let token = config.token.clone();
-    let Gateway { address, url, server, handle } =
+    let Gateway { address, url, server, handle, services } =
         match Gateway::start(socket, config, running.controller.clone()) {
             Ok(gateway) => gateway,
             Err(error) => {
@@ -244,7 +244,11 @@ async fn serve(
             }
         };
     let serving = actix_rt::spawn(server);
-    let stop_gateway = Box::pin(async move { handle.stop(true).await });
+    let loops = actix_rt::spawn(tidegate_reconcile::reconcile(services));
+    let stop_gateway = Box::pin(async move {
+        handle.stop(true).await;
+        loops.abort();
+    });
     let public_url = (!address.ip().is_loopback()).then_some(public_url);
     Ok(RunningServer { running, url, public_url, token, stop_gateway, serving })
 }

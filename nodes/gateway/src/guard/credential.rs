@@ -2,8 +2,8 @@
 
 use crate::app::App;
 use crate::problem::{ApiResult, unauthorized};
-use crate::serving::stored::KEY;
 use actix_web::http::header::{self, HeaderMap};
+use tidegate_reconcile::serving::stored::KEY;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::asset::AssetKey;
 use tidegate_scheduler::ids::{Fence, NodeId};

@@ -3,7 +3,7 @@
 
 use crate::problem::ApiError;
 use std::fmt;
-use tidegate_scheduler::Refusal;
+use tidegate_reconcile::rights::require_role;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::action::Hint;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -73,22 +73,16 @@ pub(crate) fn check(
         RouteNeed::InWorkspaces(role) => (role, workspace),
         RouteNeed::InCluster(role) => (role, None),
     };
-    if users.role(user, scope) >= Some(role) {
-        return Ok(());
-    }
-    let refusal = Refusal::NotAllowed { user: user.to_owned(), role, workspace: scope.map(str::to_owned) };
-    let own = users.get(user).into_iter().flat_map(|user| &user.roles.workspaces);
-    let own: Vec<String> =
-        own.filter(|(_, has)| **has >= role).map(|(name, _)| format!("`--workspace {name}`")).collect();
-    if scope == Some(DEFAULT_WORKSPACE) && users.role(user, scope).is_none() && !own.is_empty() {
-        let detail = format!("user {user} has no role in the workspace {DEFAULT_WORKSPACE}");
-        let hint = Hint::plain(format!(
-            "name a workspace of yours with {}, or in TIDEGATE_WORKSPACE",
-            own.join(" or ")
-        ));
-        return Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(hint));
-    }
-    Err(refusal.into())
+    Ok(require_role(users, user, role, scope)?)
+}
+
+/// The user has named no workspace, and has the role only in `own`.
+pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
+    let own: Vec<String> = own.iter().map(|name| format!("`--workspace {name}`")).collect();
+    let detail = format!("user {user} has no role in the workspace {DEFAULT_WORKSPACE}");
+    let hint =
+        Hint::plain(format!("name a workspace of yours with {}, or in TIDEGATE_WORKSPACE", own.join(" or ")));
+    ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(hint)
 }
 
 /// The workspace that a list covers if the request names none and the user may not see all of them: `default`, or the user's

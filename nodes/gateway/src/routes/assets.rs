@@ -5,7 +5,6 @@ pub(crate) mod data;
 mod document;
 pub(crate) mod endpoints;
 pub(crate) mod models;
-pub(crate) mod owners;
 mod route;
 pub(crate) mod schedules;
 pub(crate) mod webhooks;
@@ -22,10 +21,12 @@ use actix_web::{HttpResponse, web};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
+use tidegate_reconcile::assets::models::{LabelChanges, complete as complete_model};
+use tidegate_reconcile::assets::{added, command, owners};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
-use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
+use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
-use tidegate_scheduler::{Outcome, Refusal, State};
+use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{ModelChoice, OWN_DATASTORE};
 
 async fn list(
@@ -96,7 +97,7 @@ async fn put(
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
-    let labels = models::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
+    let labels = complete_model(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
@@ -129,7 +130,7 @@ async fn dry_run(
     }
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
-    let labels = models::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
+    let labels = complete_model(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     data::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let trial = app.try_out(&caller, command(asset.clone(), change)).await?;
@@ -173,22 +174,10 @@ async fn delete(
 }
 
 /// Whether setting these labels would change the version.
-async fn differ(app: &App, key: &AssetKey, version: &str, labels: &models::LabelChanges) -> ApiResult<bool> {
+async fn differ(app: &App, key: &AssetKey, version: &str, labels: &LabelChanges) -> ApiResult<bool> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let known = &locate(&assets, key, version)?.1.labels;
     Ok(labels.iter().any(|(key, value)| known.get(key) != value.as_ref()))
-}
-
-pub(crate) fn command(asset: AssetKey, change: AssetChange) -> ClientCommand {
-    ClientCommand::Asset(Box::new(AssetCommand::new(asset, change)))
-}
-
-/// The version that has the definition, and whether it existed.
-pub(crate) fn added(outcome: Outcome) -> ApiResult<(String, bool)> {
-    match outcome {
-        Outcome::Asset { version, known } | Outcome::Environment { version, known } => Ok((version, known)),
-        _ => Err(internal("the core gave no version")),
-    }
 }
 
 /// A version by its name, by an alias, or as `latest`.

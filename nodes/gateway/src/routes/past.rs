@@ -3,6 +3,5 @@
 pub(crate) mod changes;
 pub(crate) mod events;
 pub(crate) mod interruptions;
-pub(crate) mod sampler;
 pub(crate) mod series;
 pub(crate) mod timeline;

@@ -3,7 +3,6 @@
 pub(crate) mod artifacts;
 pub(crate) mod batch;
 pub(crate) mod change;
-pub(crate) mod checkpoints;
 pub(crate) mod control;
 pub(crate) mod dry_run;
 pub(crate) mod element_summary;
@@ -15,6 +14,8 @@ pub(crate) mod list;
 pub(crate) mod logs;
 pub(crate) mod many;
 pub(crate) mod outputs;
+mod pipeline_preview;
+mod retry;
 pub(crate) mod show;
 pub(crate) mod submit;
 pub(crate) mod top;

@@ -1,12 +1,8 @@
 //! One request to a deployment: its place in the queue, the search for a slot, and the answer.
 
-use super::instance::WatchedInstance;
 use super::samples::RequestSample;
-use super::stored::WOKEN;
-use super::table::RoutedDeployment;
 use crate::app::App;
 use crate::problem::{ApiError, ApiResult};
-use crate::routes::assets::command;
 use actix_web::web::{self, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -14,6 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tidegate_controller::Controller;
+use tidegate_reconcile::assets::command;
+use tidegate_reconcile::serving::instance::WatchedInstance;
+use tidegate_reconcile::serving::stored::WOKEN;
+use tidegate_reconcile::serving::table::RoutedDeployment;
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::serving::InstancePhase;
@@ -73,7 +73,7 @@ impl Drop for Exchange {
         if self
             .sample
             .take()
-            .is_some_and(|sample| !self.app.serving.samples.keep(sample, self.status.0, latency))
+            .is_some_and(|sample| !sample.keep(&self.app.serving.samples, self.status.0, latency))
         {
             meter.counts().dropped_samples += 1;
         }

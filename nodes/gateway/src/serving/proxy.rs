@@ -1,8 +1,6 @@
 //! Answers `/serve/WORKSPACE/ENDPOINT/...`: checks the key, chooses the deployment, and passes request and answer on.
 
 use super::exchange::Exchange;
-use super::stored::StoredEndpoint;
-use super::table::{RoutedDeployment, RoutingTable};
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
 use crate::guard::{CallerCredential, Permit, RouteNeed};
@@ -18,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::shares::{ShareHolder, budgets};
 use tidegate_api::DEPLOYMENT_HEADER;
+use tidegate_reconcile::serving::stored::StoredEndpoint;
+use tidegate_reconcile::serving::table::{RoutedDeployment, RoutingTable};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_store::Digest;

@@ -1,28 +1,14 @@
-//! Holds sampled requests and answers until they are stored.
+//! Samples requests and their answers for the collector.
 
-use super::stored::StoredDeployment;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tidegate_reconcile::serving::samples::SampleBuffers;
+use tidegate_reconcile::serving::stored::StoredDeployment;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_wire::peer::HttpRequest;
-use tokio::time::Instant;
 
 /// The most bytes of a body that are kept.
 const BODY_BYTES: usize = 1 << 20;
-/// A buffer is stored early at this size. At four times this size it takes no more.
-pub(super) const FILE_BYTES: usize = 8 << 20;
-
-/// Lines of JSON, by the data asset that they go to.
-#[derive(Default)]
-pub(super) struct SampleBuffers(Mutex<BTreeMap<AssetKey, SampleBuffer>>);
-
-pub(super) struct SampleBuffer {
-    pub(super) lines: Vec<u8>,
-    pub(super) due: Instant,
-    pub(super) folder_depth: usize,
-}
 
 /// A request that was sampled, while it is answered.
 pub(super) struct RequestSample {
@@ -62,6 +48,17 @@ impl RequestSample {
             answer.extend(piece);
         }
     }
+
+    /// Returns `false` if there is no room.
+    pub(super) fn keep(self, buffers: &SampleBuffers, status: u16, latency: Duration) -> bool {
+        let RequestSample { data, mut record, answer, every, folder_depth } = self;
+        record["status"] = status.into();
+        record["latency_ms"] = (latency.as_micros() as f64 / 1000.0).into();
+        if let Some(answer) = answer {
+            add_body(&mut record, "response", &answer);
+        }
+        buffers.keep(data, &format!("{record}\n"), every, folder_depth)
+    }
 }
 
 /// JSON stays JSON, and other text is a string.
@@ -70,27 +67,5 @@ fn add_body(record: &mut Value, key: &str, body: &[u8]) {
         _ if body.len() > BODY_BYTES => record[format!("{key}_omitted")] = "over 1 MiB".into(),
         Ok(text) => record[key] = serde_json::from_str(text).unwrap_or_else(|_| text.into()),
         Err(_) => record[format!("{key}_base64")] = data_encoding::BASE64.encode(body).into(),
-    }
-}
-
-impl SampleBuffers {
-    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<AssetKey, SampleBuffer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns `false` if there is no room.
-    pub(super) fn keep(&self, sample: RequestSample, status: u16, latency: Duration) -> bool {
-        let RequestSample { data, mut record, answer, every, folder_depth } = sample;
-        (record["status"], record["latency_ms"]) =
-            (status.into(), (latency.as_micros() as f64 / 1000.0).into());
-        answer.into_iter().for_each(|answer| add_body(&mut record, "response", &answer));
-        let (line, mut all) = (format!("{record}\n"), self.all());
-        let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, folder_depth };
-        let lines = &mut all.entry(data).or_insert_with(new).lines;
-        let has_room = lines.len() < 4 * FILE_BYTES;
-        if has_room {
-            lines.extend(line.as_bytes());
-        }
-        has_room
     }
 }

@@ -95,9 +95,11 @@ async fn serve(
     ready.send((gateway.address, running.controller.clone())).unwrap();
     let handle = gateway.handle.clone();
     let serving = actix_rt::spawn(gateway.server);
+    let loops = actix_rt::spawn(tidegate_reconcile::reconcile(gateway.services));
     drop(stop.await);
     handle.stop(true).await;
     serving.await.unwrap().unwrap();
+    loops.abort();
     running.stop().await;
 }
 

@@ -1,7 +1,6 @@
 //! What batch endpoints and deployments have beyond other assets: a default, pinned jobs, and invocations.
 
-use super::models::inputs::pin_logged;
-use super::{command, schedules};
+use super::schedules;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -13,6 +12,8 @@ use actix_web::{HttpResponse, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, BatchInvocation, SubmitAnswer, SubmitRequest};
+use tidegate_reconcile::assets::command;
+use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;

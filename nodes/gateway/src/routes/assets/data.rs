@@ -1,27 +1,21 @@
 //! What datastores and data assets have beyond other assets: a look at their files when they are added, and their runs.
 
-mod file_rights;
 pub(crate) mod files;
-pub(crate) mod source;
 
-use super::{added, command};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
-use crate::problem::{ApiResult, bad_request, internal};
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
-use source::FoundFiles;
-use tidegate_admission::{AdmittedKind, SubmitPurpose, read_data};
-use tidegate_api::{
-    AssetPut, AssetView, DataDefinition, DataLineage, DataOrigin, DataUse, RunState, Timestamp,
-};
-use tidegate_remote::{ListDepth, RemoteFault};
-use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_admission::{SubmitPurpose, read_data};
+use tidegate_api::{AssetPut, AssetView, DataDefinition, DataLineage, DataUse, RunState, Timestamp};
+use tidegate_reconcile::assets::data::describe;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::job::Ending;
-use tidegate_spec::{DataAddress, DataKind, OWN_DATASTORE, RemotePath, RemoteStore};
-use tidegate_store::{Digest, RunFilter, tag_of_use};
+use tidegate_spec::OWN_DATASTORE;
+use tidegate_store::{RunFilter, tag_of_use};
 
 const LISTED_RUNS: u32 = 100;
 
@@ -49,7 +43,7 @@ pub(super) async fn complete(
         let mut data = read_data(&wanted.definition)?;
         // A dry run comes before the upload, and before the datastores of the same `apply`.
         let is_early = |kind: &str| kind.ends_with("missing-blob") || kind.ends_with("no-data");
-        match describe(app, caller, &asset.workspace, &mut data, None).await {
+        match describe(app, caller, &asset.workspace, &mut data, None).await.map_err(ApiError::from) {
             Err(problem) if purpose == SubmitPurpose::DryRun && is_early(&problem.kind) => {}
             described => described.map_err(|problem| problem.at("definition.path"))?,
         }
@@ -77,133 +71,6 @@ pub(super) fn empty_own(workspace: &str) -> AssetView {
         definition: Some(json!({"type": "workspace"})),
         ..AssetView::default()
     }
-}
-
-/// Looks at the files, and writes what it has found into the definition. `united` takes the place of a run's stored output.
-pub(crate) async fn describe(
-    app: &App,
-    caller: &Caller,
-    workspace: &str,
-    data: &mut DataDefinition,
-    united: Option<Digest>,
-) -> ApiResult<()> {
-    let (given, said_file) =
-        (data.path.clone(), data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name()));
-    if matches!(DataAddress::parse(&given), Some(DataAddress::Asset { .. })) {
-        return Err(bad_request(
-            "this names another data asset; give the `path` that `tidegate data show` has for it",
-        ));
-    }
-    let mut origin = DataOrigin::default();
-    // Jobs get the local copy, so the address itself is not asked.
-    if app.config.outside.mirror(&given).is_some() {
-        origin.not_listed = Some("the server's configuration has a mirror for it".to_owned());
-        data.origin = Some(origin);
-        return Ok(());
-    }
-    let (files, run) = source::find(app, caller, workspace, &given, said_file == Some(false)).await?;
-    let found = match files {
-        FoundFiles::Stored(tree, is_file) => {
-            let tree = match united {
-                Some(digest) => app.admission.whole_tree(digest).await?,
-                None => tree,
-            };
-            data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
-            (origin.files, origin.bytes) = (Some(tree.files().count() as u64), Some(tree.total_bytes()));
-            Some((
-                is_file || (said_file == Some(true) && tree.entries().len() == 1),
-                tree.get("MLTable").is_some(),
-            ))
-        }
-        FoundFiles::Remote(path) => {
-            data.path.clone_from(&path.address);
-            list(app, caller, workspace, *path, &mut origin).await?
-        }
-    };
-    if let Some((is_file, has_table)) = found {
-        let kind = if is_file { DataKind::UriFile } else { DataKind::UriFolder };
-        let kind = data.kind.get_or_insert_with(|| kind.name().to_owned());
-        if said_file == Some(!is_file) {
-            let is = if is_file { "file" } else { "directory" };
-            return Err(bad_request(format!("this is a {is}, but the `type` is `{kind}`")));
-        }
-        if kind == DataKind::Mltable.name() && !has_table {
-            return Err(bad_request(
-                "the directory has no file `MLTable`; add it, or set `type: uri_folder`",
-            ));
-        }
-    }
-    data.origin = Some(DataOrigin { source: (given != data.path).then_some(given), run, ..origin });
-    Ok(())
-}
-
-/// Records the listing. Returns whether the path is a file, and whether it has an `MLTable`, unless only nodes can tell.
-async fn list(
-    app: &App,
-    caller: &Caller,
-    workspace: &str,
-    path: RemotePath,
-    origin: &mut DataOrigin,
-) -> ApiResult<Option<(bool, bool)>> {
-    if let Some(why) = source::only_for_nodes(app, caller, &path.store) {
-        origin.not_listed = Some(why.to_owned());
-        return Ok(None);
-    }
-    // The machines may have other files in a folder of this name.
-    let is_folder = matches!(path.store, RemoteStore::Folder { .. });
-    match source::with_remote(app, caller, workspace, path, |remote| remote.list(ListDepth::All)).await? {
-        Ok(listing) => {
-            origin.files = Some(listing.entries.iter().filter(|entry| !entry.is_folder).count() as u64);
-            (origin.bytes, origin.listing) = (Some(listing.bytes()), Some(listing.digest()));
-            Ok(Some((listing.is_file, listing.entries.iter().any(|entry| entry.path == "MLTable"))))
-        }
-        Err(error) if matches!(error.fault, RemoteFault::NoRclone { .. }) => {
-            origin.not_listed = Some(format!("on the server's machine, {}", error.fault));
-            Ok(None)
-        }
-        Err(error) if error.is_lasting() && (!is_folder || matches!(error.fault, RemoteFault::Missing)) => {
-            Err(source::problem(&error))
-        }
-        Err(error) => {
-            origin.not_listed = Some(format!("{:.500}", error.to_string()));
-            Ok(None)
-        }
-    }
-}
-
-/// Adds a version for the output of a run, whose instances may have written the folder `united` together, and returns its number.
-/// An earlier leader may have registered it, and a reused step brings no new files: neither adds a version.
-pub(crate) async fn register_output(
-    app: &App,
-    caller: &Caller,
-    key: &AssetKey,
-    put: AssetPut,
-    united: Option<Digest>,
-) -> ApiResult<String> {
-    let mut data = read_data(&put.definition)?;
-    describe(app, caller, &key.workspace, &mut data, united).await?;
-    let assets = app.read(|core| core.state().assets().clone()).await?;
-    let known = assets.find(key);
-    let meant = known.and_then(|known| known.version(put.version.as_deref().unwrap_or(LATEST)));
-    for version in known.iter().flat_map(|known| known.versions()).rev() {
-        let stored: DataDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
-        let [(was, by), (is, of)] =
-            [&stored, &data].map(|it| it.origin.clone().map(|it| (it.listing, it.run)).unwrap_or_default());
-        let is_meant = meant.is_some_and(|meant| meant.version == version.version);
-        if stored.path == data.path
-            && was == is
-            && (is_meant || (of.is_some() && by == of && put.version.is_none()))
-        {
-            return Ok(version.version.clone());
-        }
-    }
-    let put = AssetPut { definition: json!(data), ..put };
-    let change =
-        app.admission.admit_asset(caller.user(), &AdmittedKind::DATA, put, SubmitPurpose::Run).await?;
-    let change = command(key.clone(), change).requested_by(caller.requester());
-    let (version, _) = added(app.controller.ask_leader(None, change).await?)?;
-    super::owners::sign(app, caller, key, &version).await?;
-    Ok(version)
 }
 
 /// Lists the runs that have made and used a version of a data asset.

@@ -3,7 +3,6 @@
 pub(crate) mod apply;
 pub(crate) mod status;
 
-use super::command;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -11,12 +10,13 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiResult, bad_spec, not_found};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::serving::proxy::KEY_PREFIX;
-use crate::serving::stored::{DELETED, KEY};
 use actix_web::{HttpResponse, delete, post, web};
 use apply::{conflict, label, owned, traffic_labels};
 use data_encoding::HEXLOWER;
 use serde_json::json;
 use tidegate_api::{EndpointKey, EndpointStatus, TrafficChange};
+use tidegate_reconcile::assets::command;
+use tidegate_reconcile::serving::stored::{DELETED, KEY};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::AssetChange;
 use tidegate_spec::EndpointSpec;

@@ -1,19 +1,19 @@
 //! What schedules have beyond other assets: an owner, one version, a pause, and their times.
 
-use super::command;
-use super::models::inputs::pin_logged;
-use super::owners::require_owner;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::schedules::stored::{StoredSchedule, now, request, user_created};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, Page, ScheduleStatus, ScheduleTriggered};
+use tidegate_reconcile::assets::command;
+use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::assets::owners::require_owner;
+use tidegate_reconcile::schedules::stored::{StoredSchedule, now, request, user_created};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
@@ -161,7 +161,7 @@ async fn set_paused(
 /// A schedule that the caller may change, if it exists.
 async fn owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
     require_owner(app, caller, asset).await?;
-    StoredSchedule::load(&app.controller, asset).await
+    Ok(StoredSchedule::load(&app.controller, asset).await?)
 }
 
 /// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
@@ -208,7 +208,8 @@ pub(super) async fn complete(
         // No run has the name of a time so far away.
         let request = pin_logged(app, caller, request(asset, job, now() + (1 << 31), None)).await?;
         let job = submissions.admit(request, String::new).await?.job;
-        app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
+        app.try_out(caller, ClientCommand::SubmitJob(job)).await?;
+        Ok(())
     };
     try_out.await.map_err(|mut problem: ApiError| {
         problem.0.key = problem.0.key.take().map(|key| key.replacen("job", "definition.create_job", 1));

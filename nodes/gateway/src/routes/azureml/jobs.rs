@@ -5,12 +5,12 @@ use super::{ARCHIVED, is_listed, named, operations, references, remove, route, s
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
-use crate::routes::mlflow::{call::track, runs::run_key};
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_api::{Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
+use tidegate_reconcile::runs::tracking::{run_key, track};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::action::Hint;
 use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
@@ -109,7 +109,8 @@ pub(super) async fn set_tags(call: &ArmCall, tags: Vec<(String, String)>) -> Api
     let key = run_key(&call.app, &call.workspace, call.part("name")).await?;
     let texts = tags.into_iter().map(|(key, value)| (ValueKind::Tag, key, value)).collect();
     let change = TrackingChange::Log { metrics: Vec::new(), texts };
-    track(&call.app, &call.caller, &call.workspace, (ItemKind::Run, key), change).await.map(drop)
+    track(&call.app, &call.caller, &call.workspace, (ItemKind::Run, key), change).await?;
+    Ok(())
 }
 
 /// The page of runs that the request asks for. `filter` is a part of a query.

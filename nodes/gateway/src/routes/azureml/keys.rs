@@ -3,14 +3,14 @@
 use super::{named, online, route};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, ok};
-use crate::routes::assets::command;
 use crate::routes::assets::endpoints::apply::{label, owned};
 use crate::routes::table::Route;
 use crate::serving::proxy::{KEY_PREFIX, ticket_target};
-use crate::serving::stored::{KEY, StoredEndpoint};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tidegate_reconcile::assets::command;
+use tidegate_reconcile::serving::stored::{KEY, StoredEndpoint};
 use tidegate_scheduler::access::AccessRole::Contributor;
 use tidegate_store::Digest;
 

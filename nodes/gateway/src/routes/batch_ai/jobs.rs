@@ -134,7 +134,9 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     let BatchAiTranslation { mut keys, needs, shown, first_log, .. } = job;
     let properties = shown.as_object().cloned().unwrap_or_default();
     // A request that is sent again must not replace the secrets of the run.
-    if optional(live_view::run(&call.app, call.workspace.clone(), run.clone()).await)?.is_some() {
+    if optional(live_view::run(&call.app, call.workspace.clone(), run.clone()).await.map_err(Into::into))?
+        .is_some()
+    {
         let detail = format!(
             "the run {run} exists with other settings; delete it, or choose another name for the job"
         );

@@ -5,11 +5,11 @@
 use crate::history_view;
 use crate::problem::{ApiResult, too_large};
 use crate::routes::arm::ArmCall;
-use crate::routes::mlflow::call::track;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_api::Timestamp;
 use tidegate_controller::wall;
+use tidegate_reconcile::runs::tracking::track;
 use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, TrackingChange, ValueKind};
 
 const MAX_BYTES: usize = 32 << 10;
@@ -59,5 +59,5 @@ fn tag(kind: &str, name: &str) -> String {
 async fn change(call: &ArmCall, change: TrackingChange) -> ApiResult<()> {
     let item = (ItemKind::Experiment, DEFAULT_EXPERIMENT.to_owned());
     track(&call.app, &call.caller, &call.workspace, item, change).await?;
-    call.app.catch_up().await
+    Ok(call.app.catch_up().await?)
 }

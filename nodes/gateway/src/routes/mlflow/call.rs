@@ -16,12 +16,10 @@ use futures_util::TryStreamExt;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Map, Value, json};
 use std::ops::Deref;
-use tidegate_scheduler::access::AccessRole;
-use tidegate_scheduler::version::LASTING_RESULTS;
+use tidegate_reconcile::runs::tracking::track;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
-    ItemKind, ItemValues, TrackedItem, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest,
-    ValueKind, job_of_run_id,
+    ItemKind, ItemValues, TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
 };
 
 /// A request with its user, workspace and fields: those of its JSON body or its query, and of its path.
@@ -95,7 +93,7 @@ impl MlflowCall {
         key: &str,
         change: TrackingChange,
     ) -> ApiResult<String> {
-        track(&self.app, &self.caller, &self.workspace, (kind, key.to_owned()), change).await
+        Ok(track(&self.app, &self.caller, &self.workspace, (kind, key.to_owned()), change).await?)
     }
 
     /// As [`change`](Self::change), with an empty answer.
@@ -170,28 +168,6 @@ pub(super) fn check_value_count(json: &[u8]) -> ApiResult<()> {
         }
     }
     Ok(())
-}
-
-/// Changes an item for a user or an attempt, and returns its id.
-pub(crate) async fn track(
-    app: &App,
-    caller: &Caller,
-    workspace: &str,
-    (kind, key): (ItemKind, String),
-    change: TrackingChange,
-) -> ApiResult<String> {
-    let (user, attempt) = (caller.user().to_owned(), caller.attempt());
-    let is_operator = app.controller.users().role(&user, Some(workspace)) >= Some(AccessRole::Operator);
-    let job = job_of_run_id(&key);
-    let read = app
-        .read(move |core| (job.map(|(job, _)| core.state().owner(job).to_owned()), core.state().version()));
-    let (job_owner, version) = read.await?;
-    let version = (version >= LASTING_RESULTS).then_some(version);
-    let from = caller.requester().map(|requester| requester.from).unwrap_or_default();
-    let author = TrackingAuthor { user, from, is_operator, attempt };
-    let request =
-        TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change, version };
-    Ok(app.controller.track(&request).await?)
 }
 
 /// Answers with JSON. Nulls and empty lists are left out, as protobuf does.

@@ -1,4 +1,4 @@
-//! MLflow's rules for names, lengths and paths. No limit here is lower than MLflow's.
+//! MLflow's rules for names and lengths. No limit here is lower than MLflow's.
 
 use super::call::RequestFields;
 use super::error::invalid;
@@ -79,36 +79,9 @@ fn sized(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
     length(&name("value"), &value, MAX_VALUE).map(|()| (kind, key, value))
 }
 
-/// A text in lower case, with dots and slashes that are escaped once or several times written out.
-pub(super) fn unescaped(text: &str) -> String {
-    let parts = text.split('%').zip(0..).map(|(part, at)| match (at, part.trim_start_matches("25")) {
-        (0, _) => part.to_owned(),
-        (_, rest) => format!("%{rest}"),
-    });
-    parts.collect::<String>().to_lowercase().replace("%2e", ".").replace("%2f", "/")
-}
-
 pub(crate) fn experiment_name(name: &str) -> ApiResult<()> {
     if name.trim().is_empty() {
         return Err(invalid(format!("Invalid experiment name: '{name}'")));
     }
     length("name", name, 500)
-}
-
-/// The relative path of an artifact, without empty parts. Empty for the top folder.
-pub(crate) fn path(path: &str) -> ApiResult<String> {
-    let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
-    let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
-    // A client may write the file to its disk, on any system, and may undo escapes before.
-    let leaves = || {
-        let plain = unescaped(path);
-        plain.starts_with('/')
-            || plain.starts_with("file:/")
-            || plain.get(1..3) == Some(":/")
-            || plain.split('/').any(|part| part == "..")
-    };
-    if path.len() > 4096 || parts.len() > 256 || parts.iter().any(is_wrong) || leaves() {
-        return Err(invalid("Invalid path"));
-    }
-    Ok(parts.join("/"))
 }

@@ -7,6 +7,7 @@ use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use tidegate_reconcile::runs::artifacts::unescaped;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::ItemKind::{self, Experiment};
 use tidegate_store::tracking::{
@@ -65,7 +66,7 @@ fn checked_location(location: &str) -> ApiResult<String> {
     if location.contains('#') || has_parameters {
         return Err(invalid("'artifact_location' URL can't include fragments or params."));
     }
-    if location.split_once('?').is_some_and(|(_, query)| check::unescaped(query).contains("..")) {
+    if location.split_once('?').is_some_and(|(_, query)| unescaped(query).contains("..")) {
         return Err(invalid("Invalid query string"));
     }
     if location.starts_with("runs:") {

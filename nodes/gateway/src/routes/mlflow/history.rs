@@ -3,7 +3,6 @@
 use super::call::{MlflowCall, json_response};
 use super::error::invalid;
 use super::fields::SEE_DOCS;
-use super::runs::run_key;
 use super::{Route, route};
 use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
@@ -11,6 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use tidegate_api::MetricValue;
+use tidegate_reconcile::runs::tracking::run_key;
 use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint};

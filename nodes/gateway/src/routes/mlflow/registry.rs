@@ -1,6 +1,6 @@
 //! MLflow's routes for registered models and their versions. They are assets, and each call is one command of the core.
 
-pub(super) mod files;
+mod files;
 mod source;
 pub(super) mod view;
 
@@ -9,9 +9,7 @@ use super::error::{exists, invalid, missing};
 use super::{Route, check, route};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, ApiResult, internal};
-use crate::routes::assets::models::source::keep_results;
-use crate::routes::assets::models::{check_alias, known_stage, move_alias};
-use crate::routes::assets::{added, command, owners};
+use crate::routes::assets::models::{check_alias, move_alias};
 use actix_web::http::Method;
 use actix_web::http::header::USER_AGENT;
 use serde_json::{Value, json};
@@ -19,6 +17,9 @@ use std::time::{Duration, Instant};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, PROMPT, STAGE, STAGES, TAG, is_prompt};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::AssetPut;
+use tidegate_reconcile::assets::models::known_stage;
+use tidegate_reconcile::assets::models::source::keep_results;
+use tidegate_reconcile::assets::{added, command, owners};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, AssetKind, LATEST, Labels};
@@ -259,7 +260,7 @@ async fn tag(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResu
 async fn latest_versions(call: MlflowCall) -> ApiResult {
     let (name, assets) = (call.model_name("name")?, call.assets().await?);
     let model = call.model(&assets, name)?;
-    let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<ApiResult<Vec<_>>>()?;
+    let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<Result<Vec<_>, _>>()?;
     answer(json!({"model_versions": view::latest(name, model, &stages)?}))
 }
 

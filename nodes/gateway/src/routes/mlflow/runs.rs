@@ -5,19 +5,18 @@ use super::call::{
 };
 use super::error::invalid;
 use super::{Route, check, route};
-use crate::app::App;
-use crate::history_view;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::MetricValue;
+use tidegate_reconcile::runs::tracking::{find, is_id, run_key};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::ItemKind::Run;
 use tidegate_store::tracking::{
     DEFAULT_EXPERIMENT, ItemValues, NewItem, RUN_NAME_TAG, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder,
-    TrackedItem, TrackingChange, TrackingRefusal, ValueKind, job_of_run_id, job_run_id,
+    TrackedItem, TrackingChange, ValueKind, job_of_run_id,
 };
 
 /// A page of a search ends after the run with which it reaches this size. MLflow allows a page to be shorter than was asked for.
@@ -36,48 +35,12 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub(super) fn is_id(text: &str) -> bool {
-    text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
-}
-
-/// The id of a run that is given by its id, or as in Azure ML by the name of its job. `NAME[3]` is an element of an array.
-pub(crate) async fn run_key(app: &App, workspace: &str, given: &str) -> ApiResult<String> {
-    if job_of_run_id(given).is_some() {
-        return Ok(given.to_owned());
-    }
-    let element = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
-    let (name, element) =
-        element.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((given, 0));
-    let (place, name) = (workspace.to_owned(), name.to_owned());
-    let job = app.read(move |core| core.state().find_run(&place, &name).map(|(id, _)| id)).await?;
-    let (workspace, key) = (workspace.to_owned(), given.chars().take(300).collect::<String>());
-    match job.map(|job| job_run_id(job, element)) {
-        // A job may be named like an id, but it cannot hide the run that has this id.
-        Some(of_job) if is_id(given) => {
-            history_view::query(app, move |history| {
-                Ok(history.tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))
-            })
-            .await
-        }
-        of_job => Ok(of_job.unwrap_or(key)),
-    }
-}
-
-/// A run of the workspace, by its id or the name of its job.
-pub(crate) async fn find(app: &App, workspace: &str, given: &str) -> ApiResult<TrackedItem> {
-    let (key, workspace) = (run_key(app, workspace, given).await?, workspace.to_owned());
-    history_view::query(app, move |history| {
-        history.tracked(&workspace, Run, &key)?.ok_or_else(|| TrackingRefusal::Unknown(Run, key).into())
-    })
-    .await
-}
-
 impl MlflowCall {
     /// The id of the run that the request names.
     pub(super) async fn run(&self) -> ApiResult<String> {
         let given =
             self.filled("run_id")?.or(self.filled("run_uuid")?).ok_or_else(|| self.absent("run_id"))?;
-        run_key(&self.app, &self.workspace, given).await
+        Ok(run_key(&self.app, &self.workspace, given).await?)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Returns the samples of pools and attempts, for charts.
 
-use super::sampler::{ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series};
 use crate::app::{App, blocking};
 use crate::problem::{ApiResult, not_found};
 use crate::routes::parameters::{self, WorkspaceQuery, WorkspacesQuery};
@@ -9,6 +8,9 @@ use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::SeriesView;
+use tidegate_reconcile::sampler::{
+    ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series,
+};
 use tidegate_store::{SampleValues, Thinning};
 use utoipa::IntoParams;
 

@@ -6,13 +6,14 @@ use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, CostView, SpendingView, format_wall};
+use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, SpendingView, format_wall};
 use tidegate_controller::wall;
+use tidegate_reconcile::runs::costs::view;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_scheduler::state::costs::{CostLedger, CostParts, SpendingMeter};
+use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 
@@ -128,35 +129,6 @@ fn is_period(text: &str) -> bool {
         part.len() == digits && part.parse().is_ok_and(|n: u16| (1..=most).contains(&n))
     };
     text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
-}
-
-fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView {
-    let [total, work, lost, boot, idle] =
-        [work + lost + boot + idle, work, lost, boot, idle].map(|nanos| (nanos / 1000) as f64 / 1e6);
-    CostView { total, work, lost, boot, idle, vm_seconds: (vm_micros / 1000) as f64 / 1000.0 }
-}
-
-/// What each run and those below it have cost so far; `None` if none was on a rented VM.
-pub(crate) async fn of_runs(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Option<CostView>>> {
-    let sums = move |state: &State, ledger: &CostLedger| {
-        let sum = |run| {
-            let parts = state.descendants(run).into_iter().chain([run]).filter_map(|run| ledger.run(run));
-            parts.reduce(|mut sum, parts| {
-                sum += parts;
-                sum
-            })
-        };
-        runs.into_iter().map(|run| sum(run).map(view)).collect()
-    };
-    if app.controller.accounts().is_empty() {
-        return app.read(move |core| sums(core.state(), core.state().rentals().ledger())).await;
-    }
-    let state = app.read(|core| core.state().fork()).await?;
-    Ok(sums(&state, &state.ledger_at(wall())))
-}
-
-pub(crate) async fn of_run(app: &App, run: RunId) -> ApiResult<Option<CostView>> {
-    Ok(of_runs(app, vec![run]).await?.pop().flatten())
 }
 
 pub(super) fn dollars(micros: u64) -> f64 {

@@ -4,12 +4,12 @@ use super::tracked::find;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::ApiResult;
-use crate::routes::mlflow::artifacts::{store_tree, tree_of};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use tidegate_api::{OutputView, Page};
+use tidegate_reconcile::runs::artifacts::tree_of;
 use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_store::{Digest, RunHistory};
 use utoipa::IntoParams;
@@ -43,7 +43,7 @@ pub(crate) async fn list(
         let (count, bytes) = (files.len() as u64, files.iter().map(|file| file.size).sum());
         let tree = tree_of(files)?;
         let digest = if query.download {
-            store_tree(&app, &workspace, &tree).await?
+            app.admission.store_tree(&workspace, &tree).await?
         } else {
             Digest::of(&tree.encode())
         };

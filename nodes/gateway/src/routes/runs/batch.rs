@@ -7,7 +7,6 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
 use crate::request_memory::{PARSED_BYTES, received};
-use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -18,6 +17,7 @@ use std::fmt;
 use tidegate_admission::shares::budgets;
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
+use tidegate_reconcile::assets::models::inputs::pin_logged;
 
 pub(crate) const PATH: &str = "/api/v1/runs:batch";
 /// Largest number of runs in a batch.

@@ -1,16 +1,16 @@
 //! Cancels runs and retries them.
 
-use super::checkpoints::RunCheckpoints;
 use crate::app::{App, blocking};
 use crate::caller::Caller;
+use crate::guard::run_token;
 use crate::idempotency_key::IdempotencyKey;
 use crate::live_view;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::{self, run_token};
 use actix_web::{HttpResponse, post, web};
 use serde::Deserialize;
 use tidegate_api::Touched;
+use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::job::{ResumeFrom, RunSetting};
@@ -125,6 +125,6 @@ fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery
 }
 
 async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientCommand) -> ApiResult<u64> {
-    let outcome = trees::retry::ask(app, caller, key, command).await?;
+    let outcome = super::retry::ask(app, caller, key, command).await?;
     Ok(if let Outcome::Touched { elements } = outcome { elements } else { 0 })
 }

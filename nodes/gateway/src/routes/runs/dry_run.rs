@@ -1,17 +1,17 @@
 //! Tells what would happen to a run without submitting it.
 
-use super::explain;
+use super::{explain, pipeline_preview};
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
-use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::preview;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
+use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::trees::preview;
 use tidegate_scheduler::State;
 use tidegate_scheduler::forecast::{self, Price};
 use tidegate_scheduler::resources::Tier;
@@ -36,7 +36,7 @@ pub(crate) async fn dry_run(
     let AdmittedJob { mut job, mut warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
     if let Some(plan) = plan {
         let Some(trials) = preview::as_array(&app, &submissions, (&job, &plan), &mut warnings).await? else {
-            let preview = preview::preview(&app, &submissions, (*job, &plan), warnings).await?;
+            let preview = pipeline_preview::preview(&app, &submissions, (*job, &plan), warnings).await?;
             return Ok(HttpResponse::Ok().json(preview));
         };
         job = trials;

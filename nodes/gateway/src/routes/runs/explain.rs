@@ -3,11 +3,12 @@
 use crate::app::{App, blocking};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::explain::{TreeExplanation, UnknownName};
-use crate::{trees, vocabulary};
+use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
+use tidegate_reconcile::trees;
+use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
 use tidegate_scheduler::forecast::{self, Advice, Blocker, Change, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
@@ -47,7 +48,7 @@ pub(crate) async fn explain(
         .await?;
     let (fork, id, name, state, summary) = match found {
         Ok(found) => found,
-        Err(unknown) => return Err(unknown.problem(&app).await),
+        Err(unknown) => return Err(unknown.problem(&app).await.into()),
     };
     let TreeExplanation { holder, mut notes } = trees::explain::explain(&app, fork.state(), id).await?;
     let (id, held_up_by, summary) =

@@ -144,7 +144,7 @@ async fn change_each(
     command: fn(RunSelector) -> ClientCommand,
 ) -> ApiResult {
     let ask = |(part, which): (usize, RunSelector)| async move {
-        (crate::trees::retry::ask(app, caller, key.part(part), command(which.clone())).await, which)
+        (super::retry::ask(app, caller, key.part(part), command(which.clone())).await, which)
     };
     let mut answers = stream::iter(chosen).map(ask).buffered(AT_ONCE);
     let (mut touched, mut runs) = (TouchedRuns::default(), BTreeSet::new());

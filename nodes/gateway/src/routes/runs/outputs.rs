@@ -1,6 +1,5 @@
 //! Lists the outputs of runs and returns their files.
 
-use super::checkpoints::RunCheckpoints;
 use crate::app::App;
 use crate::body_stream::blob_body;
 use crate::history_view::{self, HistoryAttempt};
@@ -9,10 +8,11 @@ use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
-use tidegate_admission::shares::TakenShare;
 use tidegate_api::{OutputList, OutputView};
+use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
+use tidegate_reconcile::runs::outputs::{not_stored, tree};
 use tidegate_scheduler::ids::Slot;
-use tidegate_store::{Digest, FolderTree, TreeKind};
+use tidegate_store::TreeKind;
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -96,7 +96,7 @@ pub(crate) async fn file(
         None => return Err(problem::not_found(format!("output {output} of run {run} has no file `{file}`"))),
     };
     let opened = blob_body(&app, content, 0).await?;
-    let Some((length, body)) = opened else { return Err(not_stored(&app, content)) };
+    let Some((length, body)) = opened else { return Err(not_stored(&app, content).into()) };
     Ok(HttpResponse::Ok().content_type("application/octet-stream").no_chunking(length).streaming(body))
 }
 
@@ -121,20 +121,4 @@ async fn attempts(
     let others = attempts.iter().filter(|other| chosen.is_none_or(|chosen| chosen.fence != other.fence));
     let others = others.filter(|other| !other.outputs().is_empty()).map(|other| other.attempt).collect();
     Ok((run, slot, chosen.cloned(), others))
-}
-
-pub(crate) async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenShare), ApiError> {
-    app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))
-}
-
-/// The error for an output that is missing. Outputs can be removed before their run.
-fn not_stored(app: &App, digest: Digest) -> ApiError {
-    match app.controller.outputs_retention() {
-        Some(retention) => problem::not_found(format!(
-            "this output is no longer stored: the server removes outputs {} days after the end of their run, unless the \
-             run is kept with `tidegate run keep`",
-            retention.0 / 86_400_000
-        )),
-        None => problem::internal(format!("blob {digest} is not stored")),
-    }
 }

@@ -5,12 +5,14 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::{trees, unused, use_view, vocabulary};
+use crate::{unused, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
+use tidegate_reconcile::runs::costs;
+use tidegate_reconcile::trees;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -47,7 +49,7 @@ pub(crate) async fn show(
     details.evictions = interruptions.evictions;
     details.preemptions = interruptions.preemptions;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
-    details.cost = crate::routes::pools::costs::of_run(&app, run.id).await?;
+    details.cost = costs::of_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
         describe_plan(&mut details, &trees::pipeline::plan_of(&app, &body).await?);

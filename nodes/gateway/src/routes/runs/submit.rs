@@ -2,15 +2,15 @@
 
 use crate::app::App;
 use crate::caller::Caller;
+use crate::guard::run_token;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
-use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::run_token;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
+use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::ClientCommand;
 

@@ -5,14 +5,16 @@ use crate::caller::Caller;
 use crate::history_view;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::mlflow::check;
+use crate::routes::mlflow::history::thinned;
 use crate::routes::mlflow::runs::PAGE_BYTES;
-use crate::routes::mlflow::{self, check, history::thinned, runs::run_key};
 use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
 use tidegate_api::{
     MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
+use tidegate_reconcile::runs::tracking::{self, run_key};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
@@ -154,7 +156,7 @@ async fn matching(
 }
 
 pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
-    mlflow::runs::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem, name))
+    tracking::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem.into(), name))
 }
 
 /// Gives an error of MLflow's API the type that it has on other routes.
@@ -284,6 +286,6 @@ async fn change(
     change: TrackingChange,
 ) -> ApiResult {
     let key = run_key(app, workspace, name).await?;
-    let changed = mlflow::call::track(app, caller, workspace, (ItemKind::Run, key), change).await;
-    changed.map(|_| HttpResponse::NoContent().finish()).map_err(|problem| in_own_terms(problem, name))
+    let changed = tracking::track(app, caller, workspace, (ItemKind::Run, key), change).await;
+    changed.map(|_| HttpResponse::NoContent().finish()).map_err(|problem| in_own_terms(problem.into(), name))
 }

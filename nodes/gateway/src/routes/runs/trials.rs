@@ -3,12 +3,12 @@
 use crate::app::App;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::{self, WorkspaceQuery};
-use crate::routes::pools::costs;
-use crate::trees::pipeline::plan_of_run;
-use crate::trees::sweep::facts::{ObjectiveMetric, SweepSnapshot, TrialValue};
 use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use tidegate_api::{SweepView, Timestamp, TrialOrder, TrialState, TrialView, TrialsQuery};
+use tidegate_reconcile::runs::costs;
+use tidegate_reconcile::trees::pipeline::plan_of_run;
+use tidegate_reconcile::trees::sweep::facts::{ObjectiveMetric, SweepSnapshot, TrialValue};
 use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::sorting::CompactSort;

@@ -1,22 +1,23 @@
 //! Lists, reads and writes the files of datastores and data assets.
 
-use super::source::{self, FoundFiles};
 use crate::app::{App, blocking};
 use crate::body_stream::{blob_body, body_of};
 use crate::caller::Caller;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiResult, bad_request, internal, not_found, too_large};
+use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::web::Bytes;
 use actix_web::{HttpResponse, delete, get, post, web};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use std::io::{self, Write};
-use tidegate_admission::{AdmissionError, AdmissionFault, DataPlace};
+use tidegate_admission::DataPlace;
 use tidegate_api::{DataCopied, DataCopy, DataEntry, DataListing};
+use tidegate_reconcile::assets::data::conflict;
+use tidegate_reconcile::assets::data::source::{self, FoundFiles};
 use tidegate_remote::{ListDepth, Remote};
 use tidegate_spec::{DataAddress, OWN_DATASTORE, RemotePath};
-use tidegate_store::{FileMode, FolderTree, TreeEntry, TreeError, TreeKind, materialize};
+use tidegate_store::{FileMode, FolderTree, TreeEntry, TreeKind, materialize};
 use tokio::sync::mpsc;
 use utoipa::IntoParams;
 
@@ -47,33 +48,7 @@ pub(crate) async fn find(
     workspace: &str,
     query: &DataPathQuery,
 ) -> ApiResult<FoundFiles> {
-    app.admission.await_published(workspace).await?;
-    let below = query.below.as_deref().unwrap_or_default().trim_matches('/');
-    let files = match source::find(app, caller, workspace, &query.path, false).await?.0 {
-        files if below.is_empty() => files,
-        FoundFiles::Stored(tree, _) => {
-            let part = tree.part(below).map_err(|error| bad_request(error.to_string()))?;
-            let (tree, is_file) =
-                part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
-            FoundFiles::Stored(tree, is_file)
-        }
-        FoundFiles::Remote(path) => {
-            let address = format!("{}/{below}", path.address.trim_end_matches('/'));
-            source::find(app, caller, workspace, &address, false).await?.0
-        }
-    };
-    if let FoundFiles::Remote(path) = &files {
-        check_reachable(app, caller, path)?;
-    }
-    Ok(files)
-}
-
-fn check_reachable(app: &App, caller: &Caller, path: &RemotePath) -> ApiResult<()> {
-    let Some(why) = source::only_for_nodes(app, caller, &path.store) else { return Ok(()) };
-    Err(bad_request(format!(
-        "{why}; a run can look: `tidegate submit --stream --input data={} -- ls -l '${{{{inputs.data}}}}'`",
-        path.address
-    )))
+    Ok(source::find_below(app, caller, workspace, &query.path, query.below.as_deref()).await?)
 }
 
 /// Lists the files at an address: in a datastore, a data asset or the output of a run.
@@ -170,7 +145,9 @@ pub(crate) async fn content(
     let (pieces, mut arriving) = mpsc::channel(4);
     let read = move |remote: &Remote| remote.read(&mut PieceSender(pieces));
     let reading = source::start(&app, &caller, &scope.name(), path, read).await?;
-    let end = async move { reading.await.map_err(internal)?.map_err(|error| source::problem(&error)) };
+    let end = async move {
+        reading.await.map_err(internal)?.map_err(|error| ApiError::from(source::problem(&error)))
+    };
     let Some(first) = arriving.recv().await else {
         return end.await.map(|()| HttpResponse::Ok().content_type(BINARY).finish());
     };
@@ -217,18 +194,11 @@ pub(crate) async fn copy(
             Vec::new()
         }
         DataPlace::Remote(path) => {
-            check_reachable(&app, &caller, &path)?;
+            source::check_reachable(&app, &caller, &path)?;
             upload(&app, &caller, &workspace, (tree, file), *path).await?
         }
     };
     Ok(HttpResponse::Ok().json(DataCopied { to, files, bytes, warnings }))
-}
-
-pub(crate) fn conflict(error: TreeError) -> AdmissionError {
-    AdmissionFault::Definition(format!(
-        "{OWN_DATASTORE} cannot have a file and a directory of one name, or this name: {error}"
-    ))
-    .into()
 }
 
 async fn upload(
@@ -257,7 +227,9 @@ async fn upload(
         let from = file.map_or_else(|| folder.path().to_owned(), |file| folder.path().join(file));
         remote.upload(&from, &mut |_| {})
     };
-    source::with_remote(app, caller, workspace, path, send).await?.map_err(|error| source::problem(&error))
+    source::with_remote(app, caller, workspace, path, send)
+        .await?
+        .map_err(|error| source::problem(&error).into())
 }
 
 /// Removes a file or folder of `workspaceblobstore`. Tidegate deletes no file of another datastore.

@@ -4,17 +4,17 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, bad_spec, internal};
-use crate::routes::assets::models::LabelChanges;
-use crate::routes::assets::models::inputs::pin_logged;
-use crate::routes::assets::owners::require_owner;
-use crate::routes::assets::{added, command};
-use crate::schedules::stored::user_created;
-use crate::serving::stored::{CLEARED, MIRROR, PinnedInstance, StoredEndpoint, TRAFFIC};
-use crate::serving::table::RoutingTable;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tidegate_admission::{AdmittedKind, Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, PutEffect, SubmitRequest};
+use tidegate_reconcile::assets::models::LabelChanges;
+use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::assets::owners::require_owner;
+use tidegate_reconcile::assets::{added, command};
+use tidegate_reconcile::schedules::stored::user_created;
+use tidegate_reconcile::serving::stored::{CLEARED, MIRROR, PinnedInstance, StoredEndpoint, TRAFFIC};
+use tidegate_reconcile::serving::table::RoutingTable;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
@@ -160,7 +160,8 @@ async fn complete_deployment(
         let job =
             Submissions::new(&app.admission, caller.user(), purpose).admit_instance(&spec, request).await?;
         let pinned: Value = serde_json::from_slice(&job.submit.body).map_err(internal)?;
-        app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(|_| pinned)
+        app.try_out(caller, ClientCommand::SubmitJob(job)).await?;
+        ApiResult::Ok(pinned)
     };
     let job = admit.await.map_err(|mut problem: ApiError| {
         let renamed =

@@ -3,13 +3,13 @@
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::serving::meters::{LATENCY_BOUNDS, RequestCounts};
 use crate::serving::proxy::SERVED_PATH;
-use crate::serving::stored::StoredEndpoint;
-use crate::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
 use actix_web::{HttpResponse, get, web};
 use std::sync::atomic::Ordering;
 use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page};
+use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts};
+use tidegate_reconcile::serving::stored::StoredEndpoint;
+use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::serving::InstancePhase;
@@ -100,7 +100,7 @@ fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
         failure: stored.ledger.failure.clone(),
         collected_data: stored.collected_data(),
         requests: counts.total(),
-        errors: counts.errors(),
+        errors: errors(&counts),
         mean_latency_micros: counts.latency.as_micros() as u64 / counts.total().max(1),
         waiting: it.meter.waiting.load(Ordering::Relaxed),
     }
@@ -146,7 +146,7 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
         by_status
             .iter()
             .for_each(|(status, count)| add(0, "", &format!("{labels},status=\"{status}\""), *count as f64));
-        add(1, "", &labels, counts.errors() as f64);
+        add(1, "", &labels, errors(&counts) as f64);
         let Some(deployment) = deployment else { continue };
         for (bound, count) in LATENCY_BOUNDS
             .iter()
@@ -170,4 +170,9 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
             format!("# HELP tidegate_endpoint_{name} {help}\n# TYPE tidegate_endpoint_{name} {kind}\n{lines}")
         })
         .collect()
+}
+
+fn errors(counts: &RequestCounts) -> u64 {
+    let failed = counts.by_status.iter().filter(|(status, _)| matches!(status, 429 | 500..));
+    failed.map(|(_, count)| count).sum()
 }

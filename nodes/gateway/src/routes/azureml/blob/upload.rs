@@ -9,7 +9,6 @@ use crate::problem::{ApiError, ApiResult, bad_request, internal, too_large};
 use crate::request_memory;
 use crate::routes::arm::{ArmCall, ok, unsupported};
 use crate::routes::azureml::resource;
-use crate::routes::mlflow::artifacts::tree_of;
 use actix_web::http::Method;
 use actix_web::{HttpResponse, web};
 use dashmap::DashMap;
@@ -18,6 +17,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Instant;
 use tidegate_admission::shares::budgets;
+use tidegate_reconcile::runs::artifacts::tree_of;
 use tidegate_store::tracking::StoredFile;
 use tidegate_store::{BlobReader, BlobStore, Digest, FolderTree, TreeKind};
 
@@ -195,7 +195,7 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
 
 fn folder_of(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTree> {
     if !is_code {
-        return tree_of(files);
+        return Ok(tree_of(files)?);
     }
     // Each name begins with that of the local folder, unless the code is one file.
     for file in &mut files {

@@ -10,9 +10,9 @@ use super::{ARTIFACT_STORE, upload};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, optional};
 use crate::routes::assets::data::files::{self, DataPathQuery};
-use crate::routes::assets::data::source::FoundFiles;
 use crate::routes::azureml::log;
 use tidegate_api::{DataListing, OutputList, OutputView, Page, RunDetails};
+use tidegate_reconcile::assets::data::source::FoundFiles;
 use tidegate_store::Digest;
 
 pub(crate) struct FacadeBlob {

@@ -5,14 +5,15 @@
 
 use super::{files, is_prompt};
 use crate::problem::{ApiError, ApiResult};
-use crate::routes::assets::models::source::{from_artifacts, lineage_of_job};
 use crate::routes::mlflow::call::MlflowCall;
 use crate::routes::mlflow::check;
 use crate::routes::mlflow::error::{coded, denied, invalid};
-use crate::routes::mlflow::runs::{is_id, run_key};
 use std::path::Path;
 use tidegate_admission::model;
 use tidegate_api::{ModelDefinition, ModelLineage};
+use tidegate_reconcile::assets::models::source::{from_artifacts, lineage_of_job};
+use tidegate_reconcile::runs::artifacts::unescaped;
+use tidegate_reconcile::runs::tracking::{is_id, run_key};
 use tidegate_spec::ModelReference;
 use tidegate_store::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind};
 
@@ -105,7 +106,7 @@ async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefini
     let mut definition = ModelDefinition::default();
     if place.unwrap_or(source).starts_with("mlflow-artifacts:") {
         match from_artifacts(&call.app, &call.caller, &call.workspace, source, &mut definition).await {
-            Err(problem) if problem.status == 404 => {}
+            Err(problem) if problem.is_missing() => {}
             done => done?,
         }
     }
@@ -177,7 +178,7 @@ fn remote_path(uri: &str) -> Option<&str> {
 /// Refuses what would make a client that loads the version read other files than those of a model. `holder` is what the
 /// request's `field` names.
 fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResult<()> {
-    let plain = check::unescaped(source).replace("%00", "\0");
+    let plain = unescaped(source).replace("%00", "\0");
     let leaves = plain.contains('\0') || plain.split('/').any(|part| part == "..");
     if let Some(path) = remote_path(&plain).filter(|_| !plain.starts_with("file:")) {
         let is_absolute = path.starts_with('/') && !path.trim_matches('/').is_empty();

@@ -3,11 +3,11 @@
 use crate::app::{App, blocking};
 use crate::history_view;
 use crate::problem::ApiError;
-use crate::routes::pools::costs;
 use crate::routes::runs::explain::forecast_fork;
-use crate::trees::pipeline::plan_of_run;
 use serde_json::{Value, json};
 use tidegate_api::{RunState, RunSummary};
+use tidegate_reconcile::runs::costs;
+use tidegate_reconcile::trees::pipeline::plan_of_run;
 use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
 use tidegate_scheduler::ids::RunId;
 

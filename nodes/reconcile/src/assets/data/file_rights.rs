@@ -1,0 +1,39 @@
+//! Chooses the Unix user as which the server opens a `folder` datastore.
+
+use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
+use crate::services::{Services, blocking};
+use std::sync::LazyLock;
+use tidegate_os::env_vars::TIDEGATE_UNIX_USER;
+use tidegate_os::unix_user::{Accounts, FileUser, RunUser};
+use tidegate_scheduler::access::{AccessRole, Requester};
+
+static ACCOUNTS: LazyLock<Accounts> =
+    LazyLock::new(|| Accounts::new(std::env::var(TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty())));
+
+/// The rights of a caller who has no Unix user, which are those of the default user of runs. `None` means the server's own.
+pub(super) async fn without_unix_user(
+    app: &Services,
+    caller: &Requester,
+) -> ReconcileResult<Option<RunUser>> {
+    // Only root can act as another user. Any other server is the default user of its machine's runs itself.
+    if !rustix::process::geteuid().is_root() {
+        return Ok(None);
+    }
+    let unusable = |error| {
+        let detail = format!(
+            "the server cannot act as the default user of runs, which {TIDEGATE_UNIX_USER} names: {error}"
+        );
+        ReconcileError::from(ReconcileFault::Datastore(detail))
+    };
+    if let Some(default) = blocking(move || ACCOUNTS.find(None).map_err(unusable)).await? {
+        return Ok(Some(default.rights.clone()));
+    }
+    // Where Unix users keep people apart, lacking one must not give the rights of root.
+    let users = app.controller.users();
+    let has_unix_users = users.iter().any(|(name, _)| users.unix_user(name).is_some());
+    if !has_unix_users || users.role(&caller.user, None) == Some(AccessRole::Owner) {
+        return Ok(None);
+    }
+    let FileUser { user, group, groups } = FileUser::nobody();
+    Ok(Some(RunUser { user, group, groups, limits: Vec::new() }))
+}

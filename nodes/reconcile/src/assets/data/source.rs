@@ -1,0 +1,230 @@
+//! Finds the files at an address, and reaches datastores for users, who never get their credentials.
+
+use super::file_rights;
+use crate::assets::models;
+use crate::error::{ReconcileError, ReconcileFault, ReconcileResult, internal, invalid, not_found};
+use crate::runs::{history, live};
+use crate::services::Services;
+use crate::trees::pipeline::plan_of_run;
+use crate::trees::sweep::best_trial;
+use std::path::Path;
+use std::time::Duration;
+use tidegate_admission::shares::{self, ShareHolder, budgets};
+use tidegate_admission::{ContentReference, DataPlace};
+use tidegate_api::{ModelDefinition, RunState};
+use tidegate_remote::{Remote, RemoteAccess, RemoteError, RemoteFault};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::ids::RunId;
+use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
+use tidegate_store::FolderTree;
+use tokio::task::JoinError;
+
+/// A request waits this long for a silent store.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+pub enum FoundFiles {
+    /// With `true`, the only file of the folder is meant.
+    Stored(FolderTree, bool),
+    Remote(Box<RemotePath>),
+}
+
+/// The files, and the run that made them.
+pub(super) async fn find(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    address: &str,
+    is_folder: bool,
+) -> ReconcileResult<(FoundFiles, Option<String>)> {
+    let (admission, places) = (&app.admission, app.admission.data_places(workspace).await?);
+    let (mut address, mut is_file, mut run, mut listing) = (address.to_owned(), false, None, None);
+    if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
+        let (_, data) = places.data(&name, &version)?;
+        listing = data.origin.and_then(|origin| origin.listing);
+        (address, is_file) = (data.path, data.kind.as_deref() == Some(DataKind::UriFile.name()));
+    } else if let Some((name, remote)) = remote_output(app, workspace, &address).await? {
+        (address, run) = (remote, Some(name));
+    } else if is_logged_address(&address) && !address.starts_with("models:") {
+        let mut files = ModelDefinition { path: Some(address), ..ModelDefinition::default() };
+        models::source::fill(app, caller, workspace, &mut files).await?;
+        (address, is_file, run) =
+            (files.path.unwrap_or_default(), files.is_file, files.lineage.and_then(|it| it.run));
+    }
+    let files = if let Some(digest) = address.strip_prefix("tree:").and_then(|digest| digest.parse().ok()) {
+        admission
+            .check_content(&caller.user, &ContentReference { key: "path".to_owned(), digest, tree: true })
+            .await?;
+        FoundFiles::Stored(admission.whole_tree(digest).await?, is_file)
+    } else {
+        match places.place(&address, is_folder)? {
+            DataPlace::Remote(path) => FoundFiles::Remote(Box::new(RemotePath { listing, ..*path })),
+            DataPlace::Own(path) => {
+                let (tree, is_file) = admission.own_files(&places, &path).await?;
+                FoundFiles::Stored(tree, is_file)
+            }
+        }
+    };
+    Ok((files, run))
+}
+
+/// The files at a path below an address, if this controller can read them for the caller.
+pub async fn find_below(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    address: &str,
+    below: Option<&str>,
+) -> ReconcileResult<FoundFiles> {
+    app.admission.await_published(workspace).await?;
+    let below = below.unwrap_or_default().trim_matches('/');
+    let files = match find(app, caller, workspace, address, false).await?.0 {
+        files if below.is_empty() => files,
+        FoundFiles::Stored(tree, _) => {
+            let part = tree.part(below).map_err(|error| invalid(error.to_string()))?;
+            let (tree, is_file) =
+                part.ok_or_else(|| not_found(format!("there is no file at `{below:.300}`")))?;
+            FoundFiles::Stored(tree, is_file)
+        }
+        FoundFiles::Remote(path) => {
+            let address = format!("{}/{below}", path.address.trim_end_matches('/'));
+            find(app, caller, workspace, &address, false).await?.0
+        }
+    };
+    if let FoundFiles::Remote(path) = &files {
+        check_reachable(app, caller, path)?;
+    }
+    Ok(files)
+}
+
+pub fn check_reachable(app: &Services, caller: &Requester, path: &RemotePath) -> ReconcileResult<()> {
+    let Some(why) = only_for_nodes(app, caller, &path.store) else { return Ok(()) };
+    Err(invalid(format!(
+        "{why}; a run can look: `tidegate submit --stream --input data={} -- ls -l '${{{{inputs.data}}}}'`",
+        path.address
+    )))
+}
+
+/// The run and the address in a datastore, if `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` names an output that went there.
+pub async fn remote_output(
+    app: &Services,
+    workspace: &str,
+    address: &str,
+) -> ReconcileResult<Option<(String, String)>> {
+    let parts: Vec<&str> =
+        address.strip_prefix("azureml://jobs/").unwrap_or_default().splitn(5, '/').collect();
+    let [name, "outputs", output, ..] = parts[..] else { return Ok(None) };
+    // The name may also be an id of MLflow's API.
+    let Ok(run) = live::run(app, workspace.to_owned(), name.to_owned()).await else { return Ok(None) };
+    let (run, name, output) = match remote_step(app, run.id, output).await? {
+        Some((step, output)) => (live::run(app, workspace.to_owned(), step.clone()).await?, step, output),
+        None => (run, name.to_owned(), output.to_owned()),
+    };
+    let (run, name) = match best_trial(app, run.id).await? {
+        Some((_, trial)) => (live::run(app, workspace.to_owned(), trial.clone()).await?, trial),
+        None => (run, name),
+    };
+    let job = CommandJob::from_json_bytes(&history::run(app, run.id).await?.1).ok();
+    let Some(path) = job.and_then(|job| job.tidegate.data?.outputs.shift_remove(output.as_str())) else {
+        return Ok(None);
+    };
+    if run.state != RunState::Completed {
+        return Err(invalid(format!(
+            "run {name} has not completed, so its output `{output}` may be incomplete"
+        )));
+    }
+    let whole = format!("{}/{}", path.address.trim_end_matches('/'), parts.get(4).unwrap_or(&""));
+    let whole = whole.trim_end_matches('/').replace("${{name}}", &name);
+    Ok(Some((name, whole)))
+}
+
+/// The run of the step that writes this output of a pipeline to a datastore, and the output's name there.
+async fn remote_step(app: &Services, id: RunId, output: &str) -> ReconcileResult<Option<(String, String)>> {
+    if !app.read(move |core: &Core| core.state().has_steps(id)).await? {
+        return Ok(None);
+    }
+    let plan = plan_of_run(app, id).await?;
+    let Some(from) = plan.outputs.get(output).filter(|_| !plan.is_sweep) else { return Ok(None) };
+    let output = from.output.clone().filter(|it| plan.steps[from.step].remote_output(it).is_some());
+    let position = from.step as u32;
+    let name = move |core: &Core| {
+        Some(core.state().run(core.state().trees().step_at(id, position)?)?.name.to_string())
+    };
+    Ok(app.read(name).await?.zip(output))
+}
+
+/// Why this controller does not open a store for the caller.
+pub(super) fn only_for_nodes(
+    app: &Services,
+    caller: &Requester,
+    store: &RemoteStore,
+) -> Option<&'static str> {
+    match store {
+        RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => Some("only nodes mount this kind of store"),
+        RemoteStore::Folder { root } if !Path::new(root).is_dir() => {
+            Some("the server's machine does not have this directory")
+        }
+        RemoteStore::Folder { .. } if app.controller.users().unix_user(&caller.user).is_some() => {
+            Some("your runs have a Unix user, and the server would use this directory with other rights")
+        }
+        _ => None,
+    }
+}
+
+/// Works with a store on another thread.
+pub async fn with_remote<T: Send + 'static>(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    path: RemotePath,
+    work: impl FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static,
+) -> ReconcileResult<Result<T, RemoteError>> {
+    start(app, caller, workspace, path, work).await?.await.map_err(internal)
+}
+
+/// The same work, which goes on without its future.
+pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static>(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    path: RemotePath,
+    work: W,
+) -> ReconcileResult<impl Future<Output = Result<Result<T, RemoteError>, JoinError>> + use<T, W>> {
+    let allowed = app.admission.data_places(workspace).await?.allowed;
+    let mut access = RemoteAccess { allowed, patience: PATIENCE, ..RemoteAccess::default() };
+    for name in path.store.secrets() {
+        let value = app.controller.secret(workspace, &name).await?.ok_or_else(|| {
+            invalid(format!(
+                "the datastore needs the secret {name}; store it with `tidegate secret set {name}`"
+            ))
+        })?;
+        access.secrets.insert(name, value.0);
+    }
+    if matches!(path.store, RemoteStore::Folder { .. }) {
+        access.user = file_rights::without_unix_user(app, caller).await?;
+    }
+    let of_user = budgets::OPEN_STORES.take(1).await?;
+    let holder = ShareHolder::Workspace(workspace.to_owned());
+    let of_workspace = budgets::OPEN_STORES_OF_WORKSPACE.take_for(holder, 1, shares::PATIENCE).await?;
+    Ok(tokio::task::spawn_blocking(move || {
+        let _shares = [of_user, of_workspace];
+        work(&Remote::open(&path, &access)?)
+    }))
+}
+
+/// No client repeats these, so the user sees what the store has said.
+pub fn problem(error: &RemoteError) -> ReconcileError {
+    let is_top = matches!(DataAddress::parse(&error.address), Some(DataAddress::Datastore { path, .. }) if path.is_empty());
+    let advice = match error.fault {
+        RemoteFault::Missing if is_top => {
+            return not_found(format!(
+                "{}: nothing is there: the datastore is empty, or its bucket or path does not exist",
+                error.address
+            ));
+        }
+        RemoteFault::Missing => return not_found(error.to_string()),
+        RemoteFault::NoRclone { .. } => "; install it on the server's machine",
+        _ => "",
+    };
+    ReconcileFault::Datastore(format!("{error}{advice}")).into()
+}

@@ -1,0 +1,200 @@
+//! Finds the files that a model is registered from, and the run that made them.
+
+use crate::assets::data::source::remote_output;
+use crate::error::{ReconcileResult, internal, invalid, not_found};
+use crate::runs::artifacts::folder_of;
+use crate::runs::checkpoints::{self, RunCheckpoints};
+use crate::runs::tracking::{self, track};
+use crate::runs::{history, live, outputs};
+use crate::services::{Services, blocking};
+use serde_json::Value;
+use tidegate_api::{ModelDefinition, ModelLineage};
+use tidegate_controller::TrackError;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::version::LASTING_RESULTS;
+use tidegate_spec::DataKind;
+use tidegate_store::tracking::{ItemKind, TrackingChange, job_of_run_id, job_run_id};
+use tidegate_store::{Digest, FolderTree};
+
+/// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
+pub(crate) async fn fill(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    model: &mut ModelDefinition,
+) -> ReconcileResult<()> {
+    let source = model.path.clone().ok_or_else(|| invalid("a model needs a `path`"))?;
+    if source.starts_with("runs:/") {
+        return from_artifacts(app, caller, workspace, &source, model).await;
+    }
+    let Some(rest) = source.strip_prefix("azureml://jobs/") else { return Ok(()) };
+    let (given, output, path) = match rest.trim_end_matches('/').splitn(5, '/').collect::<Vec<_>>()[..] {
+        [name, "outputs", output] | [name, "outputs", output, "paths"] => (name, output, ""),
+        [name, "outputs", output, "paths", path] => (name, output, path),
+        _ => return Err(invalid("write `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`")),
+    };
+    // An element of an array goes by its id.
+    let job = match job_of_run_id(given) {
+        Some(_) => tracking::find(app, workspace, given).await?.job,
+        None => None,
+    };
+    let (name, element) = job.map_or((given.to_owned(), None), |job| (job.name, job.element));
+    let run = live::run(app, workspace.to_owned(), name.clone()).await?;
+    if run.count > 1 && run.gang.is_none() && element.is_none() {
+        return Err(invalid(format!(
+            "each element of array {name} has its own outputs; name one, as in `--run '{name}[INDEX]'`"
+        )));
+    }
+    let attempts = history::attempts(app, live::element(&run, element)?).await?;
+    let stored = history::accepted(&attempts).map(history::HistoryAttempt::outputs).unwrap_or_default();
+    // Azure ML's `artifacts` are the folders `outputs` and `logs`, and what the run has logged with MLflow.
+    let is_default = ["artifacts", "default"].contains(&output);
+    let whole = stored.iter().find(|(known, _)| known == output || is_default && known == "default");
+    let part = match whole {
+        Some((_, whole)) => part_of(&outputs::tree(app, *whole).await?.0, path)?,
+        None if output == checkpoints::NAME => {
+            checkpoint_part(app, caller, &run, element.unwrap_or(0), path).await?
+        }
+        None => None,
+    };
+    let Some((tree, is_file)) = part else {
+        if is_default {
+            match from_artifacts(app, caller, workspace, &format!("runs:/{given}/{path}"), model).await {
+                Err(problem) if problem.is_missing() => {}
+                done => return done,
+            }
+        }
+        if let Ok(Some((_, address))) = Box::pin(remote_output(app, workspace, &source)).await {
+            return Err(not_found(tidegate_admission::PathError::Datastore(address).to_string()));
+        }
+        let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
+        let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let hint = if is_default { checkpoint_hint(app, &run, element.unwrap_or(0)).await? } else { "" };
+        let yet = if run.state.is_over() { "" } else { " until it ends" };
+        let logged = if is_default { ", and has logged nothing of that name with MLflow" } else { "" };
+        return Err(not_found(format!(
+            "run {name} has no files at `{output}/{path}`{logged}; its outputs{yet}: {has}{hint}"
+        )));
+    };
+    let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
+    keep(app, caller, workspace, blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
+    model.is_file = is_file;
+    let run_id = Some(job_run_id(run.id, element.unwrap_or(0)));
+    model.lineage = Some(ModelLineage { source, run_id, ..lineage_of(app, run.id).await? });
+    Ok(())
+}
+
+fn part_of(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree, bool)>> {
+    whole.part(path).map_err(|error| invalid(format!("`{path}` cannot be used on its own: {error}")))
+}
+
+async fn checkpoint_hint(app: &Services, run: &live::LiveRun, element: u32) -> ReconcileResult<&'static str> {
+    let has_none = RunCheckpoints::of(app, run, element).await?.saves.is_empty();
+    Ok(if has_none { "" } else { "; for its checkpoint, add `--output-name checkpoint`" })
+}
+
+async fn checkpoint_part(
+    app: &Services,
+    caller: &Requester,
+    run: &live::LiveRun,
+    element: u32,
+    path: &str,
+) -> ReconcileResult<Option<(FolderTree, bool)>> {
+    let checkpoints = RunCheckpoints::of(app, run, element).await?;
+    let Some(latest) = checkpoints.saves.first() else { return Ok(None) };
+    let part = part_of(&latest.directory().map_err(internal)?.0, path)?;
+    if let Some((tree, _)) = &part {
+        checkpoints.import(app, caller, &run.workspace, tree).await?;
+    }
+    Ok(part)
+}
+
+/// Gives a model the files and the lineage of what was logged with MLflow in the workspace.
+pub async fn from_artifacts(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    source: &str,
+    model: &mut ModelDefinition,
+) -> ReconcileResult<()> {
+    let folder = folder_of(app, workspace, source).await?;
+    keep(app, caller, workspace, folder.tree, model).await?;
+    model.is_file = folder.is_file;
+    let lineage = lineage_of_job(app, workspace, folder.job).await?;
+    let (run_id, model_id) = (folder.run_id, folder.model_id);
+    model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });
+    Ok(())
+}
+
+/// Lets the metrics and parameters of a new version outlast its job. This comes first, so that no version is without them.
+pub async fn keep_results(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    model: &ModelDefinition,
+) -> ReconcileResult<()> {
+    let Some(lineage) = model.lineage.as_ref().filter(|lineage| lineage.run.is_some()) else { return Ok(()) };
+    if app.read(|core| core.state().version()).await? < LASTING_RESULTS {
+        return Ok(());
+    }
+    for (kind, key) in [(ItemKind::Run, &lineage.run_id), (ItemKind::Model, &lineage.model_id)] {
+        let Some(key) = key.clone() else { continue };
+        match track(app, caller, workspace, (kind, key), TrackingChange::Keep).await {
+            // No version was added yet, so the client may safely repeat its request.
+            Err(problem) if problem.is_uncertain() => return Err(TrackError::Lagging.into()),
+            // The copy of a version may name a run that was deleted for good.
+            Err(problem) if !problem.is_missing() => return Err(problem),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Makes a stored folder of the workspace the content of a model.
+async fn keep(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    digest: Digest,
+    model: &mut ModelDefinition,
+) -> ReconcileResult<()> {
+    let (tree, _memory) = outputs::tree(app, digest).await?;
+    if model.kind.is_none() && tree.get("MLmodel").is_some() {
+        model.kind = Some(DataKind::MlflowModel.name().to_owned());
+    }
+    model.path = Some(format!("tree:{digest}"));
+    // The folder is new, so admission would not know whose it is.
+    let content = tree.contents().into_iter().chain([digest]).collect();
+    Ok(app.admission.note_upload(&caller.user, Some(workspace), content).await?)
+}
+
+/// What a run has logged outlasts it, so only its name may be left.
+pub async fn lineage_of_job(
+    app: &Services,
+    workspace: &str,
+    job: Option<String>,
+) -> ReconcileResult<ModelLineage> {
+    let (of, name) = (workspace.to_owned(), job.clone());
+    match app.read(move |core| core.state().find_run(&of, &name?).map(|(run, _)| run)).await? {
+        Some(run) => lineage_of(app, run).await,
+        None => Ok(ModelLineage { run: job, ..ModelLineage::default() }),
+    }
+}
+
+async fn lineage_of(app: &Services, run: RunId) -> ReconcileResult<ModelLineage> {
+    let (row, body) = history::run(app, run).await?;
+    let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
+    let text = |key: &str| job[key].as_str().map(str::to_owned);
+    let (command, code) = (text("command"), text("code"));
+    let mut map = |key: &str| serde_json::from_value(job[key].take()).unwrap_or_default();
+    let (inputs, properties) = (map("inputs"), map("properties"));
+    Ok(ModelLineage {
+        run: Some(row.submit.name),
+        command,
+        code,
+        inputs,
+        properties,
+        ..ModelLineage::default()
+    })
+}

@@ -1,0 +1,66 @@
+//! Asks the core's rule of ownership ahead of a change.
+//!
+//! The core checks each command itself. A request of several commands asks first, so that it is refused as a whole. While a
+//! controller of an earlier release is in the cluster, the core neither checks nor notes owners, and this module does both.
+
+use super::command;
+use crate::error::ReconcileResult;
+use crate::services::Services;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::{AUTHOR, AssetKey, AssetKind, OWNER};
+use tidegate_scheduler::command::AssetChange;
+use tidegate_scheduler::state::assets::Asset;
+use tidegate_scheduler::{State, version};
+
+/// Refuses a change of what is another user's.
+pub async fn permit(
+    app: &Services,
+    caller: &Requester,
+    key: &AssetKey,
+    change: &AssetChange,
+) -> ReconcileResult<()> {
+    let state = app.read(|core| core.state().fork()).await?;
+    state.check_asset_owner(&caller.user, key, change)?;
+    // The asset keeps its owner when its first version goes.
+    if matches!(change, AssetChange::Delete { version: Some(_) })
+        && let Some(asset) = labelled_here(&state, key)
+        && !asset.labels().contains_key(OWNER)
+        && !asset.versions().is_empty()
+    {
+        label(app, key, None, (OWNER, asset.owner(key.kind).unwrap_or_default())).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a user who may not change the asset as a whole.
+pub async fn require_owner(app: &Services, caller: &Requester, key: &AssetKey) -> ReconcileResult<()> {
+    permit(app, caller, key, &AssetChange::Delete { version: None }).await
+}
+
+/// Makes the caller the author of a new version, if the core does not do so yet.
+pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &str) -> ReconcileResult<()> {
+    let state = app.read(|core| core.state().fork()).await?;
+    let added = labelled_here(&state, key).and_then(|asset| asset.version(version));
+    if added.is_some_and(|added| added.author(key.kind).is_none()) {
+        label(app, key, Some(version.to_owned()), (AUTHOR, &caller.user)).await?;
+    }
+    Ok(())
+}
+
+/// The asset, if this module has to write the labels with its authors and its owner.
+fn labelled_here<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
+    let has_authors = [AssetKind::MODEL, AssetKind::COMPONENT, AssetKind::DATA].contains(&key.kind);
+    state.assets().find(key).filter(|_| has_authors && state.version() < version::OWNERS)
+}
+
+/// Names a user as the author or owner, with the server's rights.
+pub async fn label(
+    app: &Services,
+    key: &AssetKey,
+    version: Option<String>,
+    (label, user): (&str, &str),
+) -> ReconcileResult<()> {
+    let change = AssetChange::Label { version, labels: [(label.to_owned(), Some(user.to_owned()))].into() };
+    app.controller.ask_leader(None, command(key.clone(), change)).await?;
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Why work on a run or an asset has failed, and whether trying again can help.
+
+use std::fmt;
+use thiserror::Error;
+use tidegate_admission::shares::ShareRefusal;
+use tidegate_admission::{AdmissionError, AdmissionFault};
+use tidegate_controller::{BlobError, IncompleteHistory, NotCaughtUp, SecretError, Stopping, TrackError};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_spec::hide_passwords;
+use tidegate_store::tracking::TrackingRefusal;
+use tidegate_store::{HistoryError, StoreError};
+
+pub type ReconcileResult<T> = Result<T, ReconcileError>;
+
+/// What is wrong, and where. Its text has no passwords, since it becomes part of results and warnings.
+#[derive(Debug, Error)]
+pub struct ReconcileError {
+    pub cause: Box<ReconcileFault>,
+    /// Dotted path of the wrong key in the job or definition.
+    pub key: Option<String>,
+}
+
+#[derive(Debug, Error)]
+pub enum ReconcileFault {
+    /// Also the errors of the core, the blob store and run history.
+    #[error(transparent)]
+    Admission(AdmissionFault),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NotFound(String),
+    /// The name is that of a planned step, which is no run yet.
+    #[error("{0}")]
+    StepNotStarted(String),
+    /// The user has the role only in the workspaces `own`.
+    #[error("user {user} has no role in the workspace {DEFAULT_WORKSPACE}")]
+    OtherWorkspace { user: String, own: Vec<String> },
+    /// A datastore cannot be opened, or has refused.
+    #[error("{0}")]
+    Datastore(String),
+    /// The path or URI of an artifact breaks MLflow's rules.
+    #[error("{0}")]
+    BadArtifact(String),
+    #[error("{0}")]
+    NoArtifacts(String),
+    #[error(transparent)]
+    Tracking(TrackError),
+    #[error(transparent)]
+    NotCaughtUp(NotCaughtUp),
+}
+
+impl ReconcileError {
+    #[must_use]
+    pub(crate) fn at(self, key: impl Into<String>) -> ReconcileError {
+        ReconcileError { key: Some(key.into()), ..self }
+    }
+
+    /// Whether the same work may succeed later, such as after an election or once a disk has room. Any other error is final.
+    pub fn is_transient(&self) -> bool {
+        match &*self.cause {
+            ReconcileFault::Admission(fault) => is_transient_fault(fault),
+            ReconcileFault::Tracking(TrackError::NotLogged(refusal)) => is_transient_refusal(refusal),
+            ReconcileFault::Tracking(TrackError::Lagging) | ReconcileFault::NotCaughtUp(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the files or the tracked item that were asked for do not exist.
+    pub fn is_missing(&self) -> bool {
+        matches!(
+            *self.cause,
+            ReconcileFault::NotFound(_)
+                | ReconcileFault::NoArtifacts(_)
+                | ReconcileFault::Tracking(TrackError::Refused(TrackingRefusal::Unknown(..)))
+        )
+    }
+
+    /// Whether the change may have been made.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        matches!(
+            *self.cause,
+            ReconcileFault::Admission(AdmissionFault::Refused(Refusal::Uncertain))
+                | ReconcileFault::Tracking(TrackError::NotLogged(Refusal::Uncertain))
+        )
+    }
+}
+
+fn is_transient_fault(fault: &AdmissionFault) -> bool {
+    match fault {
+        AdmissionFault::Refused(refusal) | AdmissionFault::Secret(SecretError::Refused(refusal)) => {
+            is_transient_refusal(refusal)
+        }
+        AdmissionFault::Store(error)
+        | AdmissionFault::Blob(BlobError::Store(error))
+        | AdmissionFault::History(HistoryError::Store(error)) => {
+            matches!(error, StoreError::DiskFull { .. } | StoreError::Stopped { .. })
+        }
+        AdmissionFault::NoShare(_)
+        | AdmissionFault::Stopping(_)
+        | AdmissionFault::Secret(SecretError::Stopping(_))
+        | AdmissionFault::Blob(BlobError::NoMajority { .. } | BlobError::NotCopied(_))
+        | AdmissionFault::History(HistoryError::Behind { .. })
+        | AdmissionFault::IncompleteHistory(_) => true,
+        _ => false,
+    }
+}
+
+fn is_transient_refusal(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::NotLeader | Refusal::Uncertain | Refusal::Unavailable(_))
+}
+
+impl fmt::Display for ReconcileError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match &*self.cause {
+            // A result is one line, so it names the first error.
+            ReconcileFault::Admission(AdmissionFault::Spec { errors, .. }) => {
+                errors.first().map(ToString::to_string).unwrap_or_default()
+            }
+            cause => cause.to_string(),
+        };
+        f.pad(&hide_passwords(&text))
+    }
+}
+
+impl From<ReconcileFault> for ReconcileError {
+    fn from(cause: ReconcileFault) -> ReconcileError {
+        ReconcileError { cause: Box::new(cause), key: None }
+    }
+}
+
+impl From<AdmissionError> for ReconcileError {
+    fn from(AdmissionError { cause, key }: AdmissionError) -> ReconcileError {
+        ReconcileError { cause: Box::new(ReconcileFault::Admission(*cause)), key }
+    }
+}
+
+impl From<TrackError> for ReconcileError {
+    fn from(error: TrackError) -> ReconcileError {
+        ReconcileFault::Tracking(error).into()
+    }
+}
+
+impl From<NotCaughtUp> for ReconcileError {
+    fn from(error: NotCaughtUp) -> ReconcileError {
+        ReconcileFault::NotCaughtUp(error).into()
+    }
+}
+
+macro_rules! from_admission_faults {
+    ($($error:ty),*) => {$(
+        impl From<$error> for ReconcileError {
+            fn from(error: $error) -> ReconcileError {
+                ReconcileFault::Admission(error.into()).into()
+            }
+        }
+    )*};
+}
+
+from_admission_faults!(
+    BlobError,
+    HistoryError,
+    IncompleteHistory,
+    Refusal,
+    SecretError,
+    ShareRefusal,
+    Stopping,
+    StoreError
+);
+
+pub(crate) fn invalid(why: impl Into<String>) -> ReconcileError {
+    ReconcileFault::Invalid(why.into()).into()
+}
+
+pub(crate) fn not_found(what: impl Into<String>) -> ReconcileError {
+    ReconcileFault::NotFound(what.into()).into()
+}
+
+/// A fault of the server, or of its stored data.
+pub(crate) fn internal(why: impl fmt::Display) -> ReconcileError {
+    ReconcileFault::Admission(AdmissionFault::Internal(why.to_string().into())).into()
+}

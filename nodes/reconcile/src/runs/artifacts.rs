@@ -1,0 +1,208 @@
+//! Finds the files that runs have logged with MLflow.
+//!
+//! A path `.../ID/artifacts/FILE` is a file of the run or logged model with this id, whatever comes before. So a run keeps its
+//! files when it moves to another experiment. All other paths are loose files of the workspace.
+
+use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
+use crate::runs::tracking::{self, is_id};
+use crate::runs::{history, outputs};
+use crate::services::Services;
+use std::collections::BTreeSet;
+use tidegate_scheduler::asset::{AssetKind, KeptBlob};
+use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, StoredFile, TrackedItem, ValueKind};
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+
+/// The files of registered models are below this folder. They never change.
+pub const VERSIONS: &str = "model-versions";
+
+/// Artifacts as a folder of the store, with where they come from.
+pub struct ArtifactFolder {
+    pub tree: Digest,
+    /// The URI is that of the folder's only file.
+    pub is_file: bool,
+    pub run_id: Option<String>,
+    pub model_id: Option<String>,
+    /// The name of the job that made them.
+    pub job: Option<String>,
+}
+
+/// Stores the files at a URI as a folder on a majority of the controllers. Later changes of the artifacts do not change it.
+pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<ArtifactFolder> {
+    let path = resolve(app, workspace, uri).await?;
+    let mut files = files_below(app, workspace, &path).await?;
+    let first = files.first_mut();
+    let first = first.ok_or_else(|| {
+        ReconcileFault::NoArtifacts(format!(
+            "There are no artifacts at '{uri}' in the workspace {workspace}."
+        ))
+    })?;
+    let is_file = first.path.is_empty();
+    if is_file {
+        first.path = path.rsplit('/').next().unwrap_or_default().to_owned();
+    }
+    let digest = app.admission.store_tree(workspace, &tree_of(files)?).await?;
+    let ((kind, key, _), workspace) = (owner(&path), workspace.to_owned());
+    history::query(app, move |history| {
+        let (item, values) = history
+            .with_values(history.tracked(&workspace, kind, &key)?.into_iter().collect())?
+            .pop()
+            .unzip();
+        let of_model =
+            values.and_then(|values| values.text(ValueKind::Attribute, "source_run_id").map(str::to_owned));
+        Ok(ArtifactFolder {
+            tree: digest,
+            is_file,
+            run_id: if kind == ItemKind::Run { Some(key.clone()) } else { of_model },
+            model_id: (kind == ItemKind::Model).then_some(key),
+            job: item.and_then(|item| Some(item.job?.name)),
+        })
+    })
+    .await
+}
+
+pub fn tree_of(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
+    let (mut folders, mut entries) = (BTreeSet::new(), Vec::new());
+    for StoredFile { path, digest, size } in files {
+        folders.extend(path.match_indices('/').map(|(at, _)| path[..at].to_owned()));
+        entries.push(TreeEntry { path, kind: TreeKind::File { digest, size, executable: false } });
+    }
+    entries.extend(folders.into_iter().map(|path| TreeEntry { path, kind: TreeKind::Dir }));
+    FolderTree::new(entries).map_err(|error| bad_artifact(error.to_string()))
+}
+
+/// The path in this server's store of `runs:/ID/PATH`, `models:/m-ID/PATH` or `mlflow-artifacts:/PATH`.
+async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<String> {
+    let Some((scheme @ ("runs" | "models"), rest)) = uri.split_once(':') else { return served_path(uri) };
+    let rest = checked_path(rest.trim_start_matches('/'))?;
+    let (id, path) = rest.split_once('/').unwrap_or((&rest, ""));
+    let (name, path) = match scheme {
+        "models" => (id.to_owned(), path),
+        _ => {
+            let run = tracking::find(app, workspace, id).await?;
+            let own = joined(&served_path(&run.location)?, path);
+            // Since MLflow 3 the path may also begin with the name of a model that the run has logged.
+            let (name, inner) = path.split_once('/').unwrap_or((path, ""));
+            match model_named(app, workspace, run, name.to_owned()).await? {
+                Some(model) if files_below(app, workspace, &own).await?.is_empty() => (model, inner),
+                _ => return Ok(own),
+            }
+        }
+    };
+    Ok(joined(&format!("{name}/artifacts"), path))
+}
+
+/// The id of the newest model of this name that a run has logged.
+async fn model_named(
+    app: &Services,
+    workspace: &str,
+    run: TrackedItem,
+    name: String,
+) -> ReconcileResult<Option<String>> {
+    let workspace = workspace.to_owned();
+    history::query(app, move |history| {
+        let mut models = history.tracked_items(&workspace, ItemKind::Model, Some(&run.experiment))?;
+        models.retain(|model| model.name == name && !model.is_deleted);
+        let mut models = history.with_values(models)?.into_iter();
+        let found =
+            models.find(|(_, values)| values.text(ValueKind::Attribute, "source_run_id") == Some(&run.key));
+        Ok(found.map(|(model, _)| model.key))
+    })
+    .await
+}
+
+/// The item that has the files of a checked path, and the path within it.
+pub fn owner(path: &str) -> (ItemKind, String, String) {
+    let parts: Vec<&str> = path.split('/').collect();
+    let named =
+        parts.windows(2).position(|pair| pair[1] == "artifacts" && is_id(pair[0].trim_start_matches("m-")));
+    match named {
+        Some(at) if parts[at].starts_with("m-") => {
+            (ItemKind::Model, parts[at].to_owned(), parts[at + 2..].join("/"))
+        }
+        Some(at) => (ItemKind::Run, parts[at].to_owned(), parts[at + 2..].join("/")),
+        None => (ItemKind::Experiment, DEFAULT_EXPERIMENT.to_owned(), path.to_owned()),
+    }
+}
+
+/// The files below a checked path, with paths relative to it. If it is a file, that one with an empty path.
+pub async fn files_below(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
+    if let Some((VERSIONS, rest)) = path.split_once('/') {
+        return files_of_version(app, workspace, rest).await;
+    }
+    let ((kind, key, path), workspace) = (owner(path), workspace.to_owned());
+    history::query(app, move |history| {
+        let Some(item) = history.tracked(&workspace, kind, &key)? else { return Ok(Vec::new()) };
+        let relative = |file: StoredFile| StoredFile {
+            path: file.path[path.len()..].trim_start_matches('/').to_owned(),
+            ..file
+        };
+        Ok(history.tracked_files(&item, &path)?.into_iter().map(relative).collect())
+    })
+    .await
+}
+
+pub fn joined(folder: &str, path: &str) -> String {
+    format!("{folder}/{path}").trim_matches('/').to_owned()
+}
+
+/// The path of a URI in this server's store.
+pub fn served_path(uri: &str) -> ReconcileResult<String> {
+    let Some(rest) = uri.strip_prefix("mlflow-artifacts:") else {
+        return Err(bad_artifact(format!(
+            "The artifacts at '{uri}' are not stored on this server; a client reads them itself."
+        )));
+    };
+    let path =
+        rest.strip_prefix("//").map_or(rest, |with_host| with_host.split_once('/').unwrap_or_default().1);
+    checked_path(path.trim_start_matches('/'))
+}
+
+/// The files below `DIGEST/PATH`, with relative paths. There are none unless a version in the workspace has this folder.
+async fn files_of_version(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
+    let (digest, path) = path.split_once('/').unwrap_or((path, ""));
+    let Ok(digest) = digest.parse::<Digest>() else { return Ok(Vec::new()) };
+    let (assets, folder) =
+        (app.read(|core| core.state().assets().clone()).await?, KeptBlob::Folder(digest.into()));
+    let mut versions = assets.of_kind(workspace, AssetKind::MODEL).flat_map(|(_, model)| model.versions());
+    if !versions.any(|version| version.blobs.contains(&folder)) {
+        return Ok(Vec::new());
+    }
+    let (tree, _memory) = outputs::tree(app, digest).await?;
+    let relative = |(file, digest, size): (&str, Digest, u64)| {
+        let rest = file.strip_prefix(path)?;
+        let rest = if path.is_empty() || rest.is_empty() { rest } else { rest.strip_prefix('/')? };
+        Some(StoredFile { path: rest.to_owned(), digest, size })
+    };
+    Ok(tree.files().filter_map(relative).collect())
+}
+
+/// The relative path of an artifact, without empty parts. Empty for the top folder.
+pub fn checked_path(path: &str) -> ReconcileResult<String> {
+    let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
+    let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
+    // A client may write the file to its disk, on any system, and may undo escapes before.
+    let leaves = || {
+        let plain = unescaped(path);
+        plain.starts_with('/')
+            || plain.starts_with("file:/")
+            || plain.get(1..3) == Some(":/")
+            || plain.split('/').any(|part| part == "..")
+    };
+    if path.len() > 4096 || parts.len() > 256 || parts.iter().any(is_wrong) || leaves() {
+        return Err(bad_artifact("Invalid path"));
+    }
+    Ok(parts.join("/"))
+}
+
+/// A text in lower case, with dots and slashes that are escaped once or several times written out.
+pub fn unescaped(text: &str) -> String {
+    let parts = text.split('%').zip(0..).map(|(part, at)| match (at, part.trim_start_matches("25")) {
+        (0, _) => part.to_owned(),
+        (_, rest) => format!("%{rest}"),
+    });
+    parts.collect::<String>().to_lowercase().replace("%2e", ".").replace("%2f", "/")
+}
+
+fn bad_artifact(why: impl Into<String>) -> ReconcileError {
+    ReconcileFault::BadArtifact(why.into()).into()
+}

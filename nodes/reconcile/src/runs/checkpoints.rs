@@ -1,0 +1,124 @@
+//! The checkpoint of a run as its next attempt would find it: for downloads, models and retries.
+
+use crate::assets::data::source;
+use crate::error::{ReconcileResult, internal};
+use crate::rights::require_role;
+use crate::runs::history;
+use crate::runs::live::LiveRun;
+use crate::services::{Services, blocking};
+use std::collections::BTreeMap;
+use tidegate_api::OutputView;
+use tidegate_remote::Remote;
+use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
+use tidegate_scheduler::ids::Slot;
+use tidegate_store::checkpoint::{CheckpointRecord, CheckpointSave, resumable};
+use tidegate_store::{Digest, FolderTree};
+
+/// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
+pub(crate) const NAME: &str = "checkpoint";
+
+/// What an element can resume from.
+#[derive(Default)]
+pub struct RunCheckpoints {
+    /// The latest and the previous one, as far as they exist.
+    pub saves: Vec<CheckpointSave>,
+    /// The address of the datastore with their contents.
+    store: Option<String>,
+}
+
+impl RunCheckpoints {
+    pub async fn of(app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<RunCheckpoints> {
+        let (elements, rank) =
+            if run.gang.is_some() { (0..run.count, element) } else { (element..element + 1, 0) };
+        let run = run.id;
+        let rows = history::query(app, move |history| {
+            Ok(elements
+                .map(|element| history.checkpoint(Slot { run, element }))
+                .collect::<Result<Vec<_>, _>>()?)
+        });
+        let mut records = BTreeMap::new();
+        for (rank, row) in (0..).zip(rows.await?) {
+            let Some(row) = row else { continue };
+            let Some(record) = read_record(app, row.tree, rank).await? else {
+                return Ok(RunCheckpoints::default());
+            };
+            records.insert(rank, record);
+        }
+        let store = records.values().find_map(|record| record.store.clone());
+        blocking(move || {
+            ReconcileResult::Ok(RunCheckpoints { saves: resumable(&records, rank).checkpoints, store })
+        })
+        .await
+    }
+
+    /// Stores the latest as a tree that clients can fetch.
+    pub async fn view(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
+        let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
+        let (directory, _) = save.directory().map_err(internal)?;
+        let (tree, mut blobs) = CheckpointRecord::export(save, self.store).map_err(internal)?;
+        blobs.push(tree.encode());
+        let store = async {
+            let digests = app.controller.blobs().put_many(blobs).await?;
+            ReconcileResult::Ok(
+                app.admission
+                    .note_upload(SERVER_USER, Some(workspace), [digests, tree.contents()].concat())
+                    .await?,
+            )
+        };
+        // With a full disk the other outputs can still be listed and fetched.
+        if let Err(error) = store.await {
+            tracing::warn!(%error, "the list of a checkpoint cannot be stored, so its download will fail");
+        }
+        let files = directory.files().count() as u64;
+        let bytes = directory.total_bytes();
+        Ok(Some(OutputView { name: NAME.to_owned(), tree: tree.digest().to_string(), files, bytes }))
+    }
+
+    /// Copies the files of a part of the latest from their datastore to the controllers, where registered assets are.
+    pub(crate) async fn import(
+        &self,
+        app: &Services,
+        caller: &Requester,
+        workspace: &str,
+        part: &FolderTree,
+    ) -> ReconcileResult<()> {
+        let objects = self.saves.first().map(CheckpointSave::objects).unwrap_or_default();
+        for digest in app.controller.blobs().hold(part.contents()).await? {
+            let missing = || internal(format!("blob {digest} is not stored"));
+            let (store, object) =
+                self.store.clone().zip(objects.get(&digest).cloned()).ok_or_else(missing)?;
+            require_role(&app.controller.users(), &caller.user, AccessRole::Contributor, Some(workspace))?;
+            let source::FoundFiles::Remote(path) =
+                Box::pin(source::find_below(app, caller, workspace, &store, Some(&object))).await?
+            else {
+                return Err(missing());
+            };
+            let (reader, mut writer) = std::io::pipe().map_err(internal)?;
+            let reading =
+                source::start(app, caller, workspace, *path, move |remote: &Remote| remote.read(&mut writer))
+                    .await?;
+            let stored = app.controller.blobs().put_stream(reader, Some(digest), part.total_bytes()).await;
+            if let Err(error) = reading.await.map_err(internal)? {
+                // A full disk ends the reading too.
+                app.controller.blobs().check_room_for(part.total_bytes())?;
+                return Err(source::problem(&error));
+            }
+            stored?;
+        }
+        Ok(())
+    }
+}
+
+/// `None` if it has expired with the run's outputs.
+async fn read_record(app: &Services, tree: Digest, rank: u32) -> ReconcileResult<Option<CheckpointRecord>> {
+    let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { return Ok(None) };
+    let mut description = None;
+    if let Some(digest) = CheckpointRecord::description(&tree).map_err(internal)? {
+        let Some(bytes) = app.controller.blobs().get(digest).await? else { return Ok(None) };
+        description = Some(bytes);
+    }
+    blocking(move || {
+        CheckpointRecord::decode(&tree, description.as_deref(), rank).map(Some).map_err(internal)
+    })
+    .await
+}

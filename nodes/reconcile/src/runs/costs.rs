@@ -1,0 +1,38 @@
+//! What runs have cost on rented VMs.
+
+use crate::error::ReconcileResult;
+use crate::services::Services;
+use tidegate_api::CostView;
+use tidegate_controller::wall;
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::state::costs::{CostLedger, CostParts};
+
+/// What each run and those below it have cost so far; `None` if none was on a rented VM.
+pub async fn of_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Option<CostView>>> {
+    let sums = move |state: &State, ledger: &CostLedger| {
+        let sum = |run| {
+            let parts = state.descendants(run).into_iter().chain([run]).filter_map(|run| ledger.run(run));
+            parts.reduce(|mut sum, parts| {
+                sum += parts;
+                sum
+            })
+        };
+        runs.into_iter().map(|run| sum(run).map(view)).collect()
+    };
+    if app.controller.accounts().is_empty() {
+        return app.read(move |core| sums(core.state(), core.state().rentals().ledger())).await;
+    }
+    let state = app.read(|core| core.state().fork()).await?;
+    Ok(sums(&state, &state.ledger_at(wall())))
+}
+
+pub async fn of_run(app: &Services, run: RunId) -> ReconcileResult<Option<CostView>> {
+    Ok(of_runs(app, vec![run]).await?.pop().flatten())
+}
+
+pub fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView {
+    let [total, work, lost, boot, idle] =
+        [work + lost + boot + idle, work, lost, boot, idle].map(|nanos| (nanos / 1000) as f64 / 1e6);
+    CostView { total, work, lost, boot, idle, vm_seconds: (vm_micros / 1000) as f64 / 1000.0 }
+}

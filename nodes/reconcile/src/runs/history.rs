@@ -1,0 +1,200 @@
+//! Reads runs and attempts from run history, on threads that may block.
+
+use crate::error::{ReconcileResult, internal, not_found};
+use crate::services::{Services, blocking};
+use std::io::{Read, Seek, SeekFrom};
+use tidegate_api::RunState;
+use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
+use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::{AttemptRow, Digest, RunHistory, RunRow};
+use tidegate_wire::artifacts::{Artifacts, StoredLog};
+use tidegate_wire::bulk::LogStream;
+use tidegate_wire::log_copy::LOG_MAY_LACK_END;
+
+/// The last line of a log is looked for in so many bytes.
+const LAST_LINE_BYTES: u64 = 1024;
+
+/// Queries history once it contains every change that the core has announced.
+pub(crate) async fn query<T: Send + 'static>(
+    app: &Services,
+    read: impl FnOnce(&RunHistory) -> ReconcileResult<T> + Send + 'static,
+) -> ReconcileResult<T> {
+    let history = app.controller.complete_history().await?;
+    blocking(move || read(&history)).await
+}
+
+/// The history row of a run, and its job as submitted.
+pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>)> {
+    let found = query(app, move |history| Ok(history.run(run)?.zip(history.body(run)?))).await?;
+    found.ok_or_else(|| {
+        not_found(
+            "run history has no record of this run: it was removed a moment ago, or given up with a lost `history.db`. In that \
+             case `tidegate run delete NAME` frees its name",
+        )
+    })
+}
+
+/// All attempts of an element, oldest first.
+pub async fn attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<HistoryAttempt>> {
+    let mut attempts = Vec::new();
+    for mut row in query(app, move |history| Ok(history.attempts(slot)?)).await? {
+        // History gets the logs of a lost attempt a moment after its end, and only once all controllers are upgraded.
+        if let (Some(ended), None) = (row.ended, &row.report) {
+            row.report = copied_logs(app, row.fence).await.map(|report| Report { ended, ..report });
+        }
+        attempts.push(HistoryAttempt::read(row)?);
+    }
+    Ok(attempts)
+}
+
+/// An attempt whose node is silent, with the logs that this controller has copied. `None` if it has no copy.
+pub async fn silent_attempt(app: &Services, fence: Fence) -> ReconcileResult<Option<HistoryAttempt>> {
+    let Some(report) = copied_logs(app, fence).await else { return Ok(None) };
+    let row = query(app, move |history| Ok(history.attempt(fence)?)).await?;
+    row.map(|row| HistoryAttempt::read(AttemptRow { report: Some(report), ..row })).transpose()
+}
+
+/// A full disk must not keep a client from all else that is known about a run.
+async fn copied_logs(app: &Services, fence: Fence) -> Option<Report> {
+    app.controller.copied_logs(fence).await.unwrap_or_else(|error| {
+        tracing::warn!(%fence, %error, "the copy of an attempt's logs cannot be read now");
+        None
+    })
+}
+
+/// An attempt as history records it.
+#[derive(Clone, Debug)]
+pub struct HistoryAttempt {
+    pub attempt: u32,
+    pub fence: Fence,
+    pub node: NodeId,
+    /// The element's result is that of this attempt.
+    pub accepted: bool,
+    pub started: Option<WallMicros>,
+    pub ended: Option<WallMicros>,
+    pub cpu_micros: Option<u64>,
+    pub max_rss_kib: Option<u64>,
+    /// Logs and outputs. `None` while the attempt runs, and if its node was lost before any log was copied.
+    pub artifacts: Option<Artifacts>,
+    pub notes: Vec<String>,
+    end: Option<End>,
+    reason: Option<String>,
+}
+
+impl HistoryAttempt {
+    pub fn read(row: AttemptRow) -> ReconcileResult<HistoryAttempt> {
+        let accepted = row.accepted();
+        let report = row.report;
+        // Of a lost attempt only the logs and the start time are known.
+        let measured = report.as_ref().filter(|report| !report.end.is_system() || report.max_rss_kib > 0);
+        let artifacts = report.as_ref().map(|report| Artifacts::decode(&report.artifacts)).transpose();
+        Ok(HistoryAttempt {
+            attempt: row.attempt,
+            fence: row.fence,
+            node: row.node,
+            accepted,
+            started: report.as_ref().map(|report| report.started),
+            ended: report.as_ref().map(|report| report.ended).or(row.ended),
+            cpu_micros: measured.map(|report| report.cpu_micros),
+            max_rss_kib: measured.map(|report| report.max_rss_kib),
+            artifacts: artifacts.map_err(|error| internal(format!("attempt {}: {error}", row.fence)))?,
+            notes: report.as_ref().map(|report| report.notes.clone()).unwrap_or_default(),
+            end: report.map(|report| report.end),
+            reason: row.reason,
+        })
+    }
+
+    pub fn exit_code(&self) -> Option<i32> {
+        self.end.as_ref().and_then(exit_code)
+    }
+
+    /// How the attempt ended, as text.
+    pub fn result(&self) -> Option<String> {
+        self.result_by(|end| tidegate_spec::hide_passwords(&end.to_string()).into_owned())
+    }
+
+    /// How the attempt ended. `in_words` knows the limits of its run.
+    pub fn result_by(&self, in_words: impl Fn(&End) -> String) -> Option<String> {
+        if self.node == NodeId::NONE {
+            return self.notes.first().cloned();
+        }
+        let result = self.reason.clone().or_else(|| self.end.as_ref().map(in_words))?;
+        let has_failed = matches!(self.end, Some(End::Exited { .. } | End::Signaled { .. }));
+        let was_full = self.artifacts.as_ref().is_some_and(|artifacts| artifacts.disk_was_full);
+        Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
+    }
+
+    /// The last line of its standard error, where Tidegate's own programs in a run say why they fail.
+    pub(crate) async fn last_error(&self, app: &Services) -> Option<String> {
+        let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
+        // The failure itself must be noted, also without its cause.
+        let end = end_of(app, &log).await.inspect_err(|error| {
+            tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
+        });
+        let end = String::from_utf8_lossy(&end.ok()?).into_owned();
+        let line = end.trim_end().lines().last()?.trim_start_matches("error: ");
+        Some(tidegate_spec::hide_passwords(line).chars().filter(|it| !it.is_control()).take(400).collect())
+    }
+
+    /// The state according to history. The core knows the exact state of an attempt that still runs.
+    pub fn state(&self) -> RunState {
+        match &self.end {
+            Some(End::Succeeded) => RunState::Completed,
+            Some(End::Stopped) => RunState::Canceled,
+            Some(_) => RunState::Failed,
+            None if self.ended.is_some() => RunState::Failed,
+            None => RunState::Preparing,
+        }
+    }
+
+    pub fn log_may_lack_end(&self) -> bool {
+        self.notes.iter().any(|note| note == LOG_MAY_LACK_END)
+    }
+
+    pub fn log(&self, stream: LogStream) -> Option<StoredLog> {
+        let artifacts = self.artifacts.as_ref()?;
+        match stream {
+            LogStream::Stdout => artifacts.stdout.clone(),
+            LogStream::Stderr => artifacts.stderr.clone(),
+            LogStream::Order => artifacts.order.clone(),
+        }
+    }
+
+    /// The attempt's outputs by name: those that the job names, and `default` with the folders `outputs/` and `logs/`.
+    pub fn outputs(&self) -> Vec<(String, Digest)> {
+        let Some(artifacts) = &self.artifacts else { return Vec::new() };
+        let default = artifacts.default.map(|tree| ("default".to_owned(), tree));
+        default.into_iter().chain(artifacts.named.iter().cloned()).collect()
+    }
+}
+
+async fn end_of(app: &Services, log: &StoredLog) -> ReconcileResult<Vec<u8>> {
+    let Some(mut reader) = app.controller.blobs().open_blob(log.digest).await? else { return Ok(Vec::new()) };
+    let from = log.kept.saturating_sub(LAST_LINE_BYTES);
+    blocking(move || {
+        let mut end = Vec::new();
+        reader.seek(SeekFrom::Start(from)).and_then(|_| reader.read_to_end(&mut end)).map_err(internal)?;
+        Ok(end)
+    })
+    .await
+}
+
+/// The exit code. A command that was ended by a signal gets 128 plus the signal's number, as in a shell.
+pub fn exit_code(end: &End) -> Option<i32> {
+    match end {
+        End::Succeeded => Some(0),
+        End::Exited { code } => Some(*code),
+        End::Signaled { signal, .. } => Some(128 + signal),
+        End::TimedOut
+        | End::Stopped
+        | End::CannotStart { .. }
+        | End::System { .. }
+        | End::GivenBack { .. } => None,
+    }
+}
+
+/// The attempt that was accepted as its element's result.
+pub fn accepted(attempts: &[HistoryAttempt]) -> Option<&HistoryAttempt> {
+    attempts.iter().rev().find(|attempt| attempt.accepted)
+}

@@ -1,0 +1,166 @@
+//! Reads a run from the core's current state. Data is copied, so that the core's thread is not blocked.
+
+use crate::error::ReconcileResult;
+use crate::runs::states;
+use crate::services::Services;
+use crate::trees::explain::UnknownName;
+use tidegate_api::{BandName, ElementCounts, RunState};
+use tidegate_scheduler::ids::{Fence, RunId, Slot};
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::message::{End, Phase, Progress};
+use tidegate_scheduler::policy::Topology;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::state::pools::plain_share;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Core, Refusal};
+
+/// A run in the core's current state.
+#[derive(Clone, Debug)]
+pub struct LiveRun {
+    pub id: RunId,
+    pub name: String,
+    pub workspace: String,
+    pub pool: String,
+    pub owner: String,
+    pub parent: Option<String>,
+    pub state: RunState,
+    pub held: bool,
+    pub count: u32,
+    pub elements: ElementCounts,
+    pub need: Need,
+    /// Memory that each element may use. 0: there is no limit.
+    pub memory_mib: u64,
+    /// Thousandths of a GPU that each element has.
+    pub gpu_milli: u32,
+    pub priority: u8,
+    pub band: BandName,
+    pub team: Option<String>,
+    pub max_concurrent: Option<u32>,
+    pub retries: u16,
+    pub grace: Millis,
+    /// How close the nodes of a distributed run must be. `None` for other runs.
+    pub gang: Option<Topology>,
+    pub expected: Option<Millis>,
+    pub protected: bool,
+    pub dedicated_after: Option<u16>,
+    /// Deadline, counted from the submission.
+    pub deadline: Option<Millis>,
+    pub settings: JobSettings,
+    /// How long ended runs are kept.
+    pub retention: Millis,
+    pub progress: Option<Progress>,
+    pub submitted: WallMicros,
+    /// Start of the earliest command that still runs, if its agent has reported it. For a pipeline, of its first step.
+    pub started: Option<WallMicros>,
+}
+
+impl LiveRun {
+    pub fn of(core: &Core, id: RunId, run: &Run) -> LiveRun {
+        let state = core.state();
+        let terms = run.terms.as_ref();
+        // What a whole one of unequal machines offers is known only while the run is there.
+        let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.resources);
+        let takes = state
+            .pool(run.pool)
+            .and_then(|pool| match run.need {
+                Need::WholeNode if pool.is_unequal() => placed(),
+                Need::Part(part) if pool.is_this_machine() && part == plain_share(pool.capacity()) => {
+                    Some(Resources { gpu_milli: 0, ..*pool.capacity() })
+                }
+                need => Some(need.on(pool.capacity())),
+            })
+            .unwrap_or_default();
+        let (run_state, mut elements) = (states::run_state(core, run), run.elements.counts());
+        // The one element of a pipeline waits in the core until its steps have ended.
+        if !run.has_pool() && run_state != RunState::Queued {
+            elements.placed += std::mem::take(&mut elements.waiting);
+        }
+        let first_step =
+            state.trees().children(id).next().filter(|_| !run.has_pool() && run_state != RunState::Queued);
+        LiveRun {
+            id,
+            name: run.name.to_string(),
+            workspace: state.workspace_name(run.workspace).to_owned(),
+            pool: match state.pool(run.pool) {
+                Some(pool) => pool.settings.name.clone(),
+                None if run.has_pool() => "(deleted)".to_owned(),
+                None => String::new(),
+            },
+            owner: state.owner(id).to_owned(),
+            parent: state.trees().parent(id).and_then(|parent| Some(state.run(parent)?.name.to_string())),
+            state: run_state,
+            held: run.elements.is_held() && run.ended.is_none(),
+            count: run.elements.count(),
+            elements: states::counts(elements),
+            need: run.need,
+            memory_mib: takes.memory_mib,
+            gpu_milli: takes.gpu_milli,
+            priority: run.priority,
+            band: states::band(run.band),
+            team: Some(run.team()).filter(|team| !team.is_empty()).map(str::to_owned),
+            max_concurrent: terms.and_then(|terms| terms.max_concurrent),
+            retries: run.retries,
+            grace: run.grace,
+            gang: run.gang().map(|gang| gang.topology),
+            expected: terms.and_then(|terms| terms.expected_time),
+            protected: run.is_protected(),
+            dedicated_after: terms.and_then(|terms| terms.dedicated_after),
+            deadline: terms.and_then(|terms| terms.deadline),
+            settings: state.settings(id).cloned().unwrap_or_default(),
+            retention: core.limits().retention,
+            progress: progress(core, run),
+            submitted: run.submitted,
+            started: started(core, run).or_else(|| Some(state.run(first_step?)?.submitted)),
+        }
+    }
+
+    /// How an attempt of the run ended, as text.
+    pub fn result(&self, end: &End) -> String {
+        match end {
+            End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
+                format!("{end}: it may use {} MiB (pool {})", self.memory_mib, self.pool)
+            }
+            _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),
+        }
+    }
+}
+
+/// Progress of a single or distributed run. Arrays have no overall progress.
+fn progress(core: &Core, run: &Run) -> Option<Progress> {
+    let one = run.elements.count() == 1 || run.gang().is_some();
+    let (_, fence) = run.elements.placed().next().filter(|_| one)?;
+    core.watch().progress(fence).cloned()
+}
+
+fn started(core: &Core, run: &Run) -> Option<WallMicros> {
+    run.elements.placed().take(100).filter_map(|(_, fence)| running_since(core, fence)).min()
+}
+
+pub fn running_since(core: &Core, fence: Fence) -> Option<WallMicros> {
+    core.watch().seen(fence).filter(|seen| seen.phase == Phase::Running).map(|seen| seen.at)
+}
+
+/// Finds a run by name.
+pub async fn run(app: &Services, workspace: String, name: String) -> ReconcileResult<LiveRun> {
+    let found = app
+        .read(move |core| match core.state().find_run(&workspace, &name) {
+            Some((id, run)) => Ok(LiveRun::of(core, id, run)),
+            None => Err(UnknownName::of(core, &workspace, name)),
+        })
+        .await?;
+    match found {
+        Ok(run) => Ok(run),
+        Err(unknown) => Err(Box::pin(unknown.problem(app)).await),
+    }
+}
+
+/// Checks the index of an element; `None` means element 0.
+pub fn element(run: &LiveRun, element: Option<u32>) -> ReconcileResult<Slot> {
+    let element = element.unwrap_or(0);
+    if element < run.count {
+        Ok(Slot { run: run.id, element })
+    } else {
+        Err(Refusal::UnknownElement { name: run.name.clone(), element, count: run.count }.into())
+    }
+}

@@ -1,0 +1,161 @@
+//! Takes samples of queues, nodes and attempts. Each controller does so for itself, outside the log.
+
+use crate::error::ReconcileResult;
+use crate::services::{Services, blocking};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tidegate_controller::{Controller, wall};
+use tidegate_scheduler::ids::{Fence, PoolId};
+use tidegate_scheduler::{Core, State};
+use tidegate_store::SampleValues;
+use tidegate_wire::usage::{AttemptUsage, GpuUsage};
+use tokio::time::sleep;
+
+pub const OF_POOLS: [&str; 4] = ["queued", "running", "nodes", "vcpu"];
+pub const OF_ATTEMPTS: [&str; 4] = ["vcpu", "memory_mib", "gpu_percent", "gpu_memory_mib"];
+/// The most seconds between two samples of a pool, and of an attempt.
+pub const POOL_PAUSE: u64 = 60;
+pub const ATTEMPT_PAUSE: u64 = 300;
+
+const TICK: Duration = Duration::from_secs(2);
+/// A pool that changes is sampled after this many seconds.
+const BUSY_POOL_PAUSE: u64 = 10;
+/// With many attempts each is sampled less often, to stay at this many rows a second.
+const ROWS_A_SECOND: u64 = 200;
+const KEPT_SECONDS: u64 = 30 * 86_400;
+
+pub fn pool_series(workspace: Option<&str>, pool: Option<&str>) -> String {
+    format!("pools/{}/{}", workspace.unwrap_or_default(), pool.unwrap_or_default().to_ascii_lowercase())
+}
+
+pub fn attempt_series(fence: Fence) -> String {
+    format!("attempt/{}", fence.0)
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn keep_sampling(app: &Services) {
+    let (mut last, mut has_failed) = (LastSamples::default(), false);
+    loop {
+        sleep(TICK).await;
+        let taken = sample(app, &mut last).await;
+        if let (Err(problem), false) = (&taken, has_failed) {
+            tracing::debug!(%problem, "no samples for charts are kept for now");
+        }
+        has_failed = taken.is_err();
+    }
+}
+
+/// When each series had its last sample.
+#[derive(Default)]
+struct LastSamples {
+    pools: BTreeMap<String, (u64, SampleValues)>,
+    attempts: BTreeMap<Fence, u64>,
+    /// The day on which old samples were removed.
+    cleared: u64,
+}
+
+async fn sample(app: &Services, kept: &mut LastSamples) -> ReconcileResult<()> {
+    let (state, queues) = app.read(|core| (core.state().fork(), queues(core))).await?;
+    let (controller, store, mut last) = (app.controller.clone(), app.series.clone(), std::mem::take(kept));
+    let work = move || {
+        let now = wall().0 / 1_000_000;
+        let mut samples = last.of_pools(&state, &queues, now);
+        samples.extend(last.of_attempts(&state, &controller, now));
+        if !samples.is_empty() {
+            store.add(now, &samples)?;
+        }
+        if std::mem::replace(&mut last.cleared, now / 86_400) != now / 86_400 {
+            store.forget_before(now.saturating_sub(KEPT_SECONDS))?;
+        }
+        ReconcileResult::Ok(last)
+    };
+    *kept = blocking(work).await?;
+    Ok(())
+}
+
+fn queues(core: &Core) -> BTreeMap<PoolId, u64> {
+    core.state()
+        .pools()
+        .map(|(id, _)| (id, core.index().queue(id).map_or(0, |queue| queue.waiting())))
+        .collect()
+}
+
+impl LastSamples {
+    /// Of each pool, each workspace and the whole cluster.
+    fn of_pools(
+        &mut self,
+        state: &State,
+        queues: &BTreeMap<PoolId, u64>,
+        now: u64,
+    ) -> Vec<(String, SampleValues)> {
+        let mut pools: BTreeMap<PoolId, [u64; 4]> =
+            queues.iter().map(|(id, queued)| (*id, [*queued, 0, 0, 0])).collect();
+        for (_, node) in state.nodes() {
+            if let Some(([_, running, nodes, vcpu], pool)) =
+                pools.get_mut(&node.pool).zip(state.pool(node.pool))
+            {
+                *running += node.attempts.len() as u64;
+                *nodes += 1;
+                *vcpu += u64::from(node.capacity(pool).vcpu);
+            }
+        }
+        let mut sums: BTreeMap<String, [u64; 4]> = BTreeMap::new();
+        for (pool, counts) in
+            pools.iter().filter_map(|(id, counts)| Some((&state.pool(*id)?.settings, counts)))
+        {
+            let (workspace, name) = (Some(pool.workspace.as_str()), Some(pool.name.as_str()));
+            for series in
+                [pool_series(workspace, name), pool_series(workspace, None), pool_series(None, None)]
+            {
+                sums.entry(series).or_default().iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+            }
+        }
+        self.pools.retain(|series, _| sums.contains_key(series));
+        let mut samples: Vec<_> =
+            sums.into_iter().map(|(series, sums)| (series, sums.map(|sum| Some(sum as f64)))).collect();
+        samples.retain(|(series, values)| {
+            self.pools.get(series).is_none_or(|(at, before)| {
+                now.abs_diff(*at) >= if before == values { POOL_PAUSE } else { BUSY_POOL_PAUSE }
+            })
+        });
+        self.pools.extend(samples.iter().map(|(series, values)| (series.clone(), (now, *values))));
+        samples
+    }
+
+    /// The pause grows with an attempt's age, so that short and long attempts both have a few hundred samples.
+    fn of_attempts(
+        &mut self,
+        state: &State,
+        controller: &Controller,
+        now: u64,
+    ) -> Vec<(String, SampleValues)> {
+        self.attempts.retain(|fence, _| state.attempt(*fence).is_some());
+        let (least, mut samples) = (self.attempts.len() as u64 / ROWS_A_SECOND, Vec::new());
+        for (id, node) in state.nodes().filter(|(_, node)| !node.attempts.is_empty()) {
+            let Some(sample) = controller.node_sample(id) else { continue };
+            for fence in &node.attempts {
+                let Some(usage) = sample.attempts.get(&fence.0) else { continue };
+                let pause = (usage.cpu_milli.millis / 200_000).max(least).min(ATTEMPT_PAUSE);
+                if self.attempts.get(fence).is_none_or(|at| now.abs_diff(*at) >= pause) {
+                    self.attempts.insert(*fence, now);
+                    samples.push((attempt_series(*fence), readings(usage)));
+                }
+            }
+        }
+        samples
+    }
+}
+
+fn readings(usage: &AttemptUsage) -> SampleValues {
+    let of_gpus = |reading: fn(&GpuUsage) -> Option<u64>| {
+        let readings: Vec<u64> = usage.gpus.iter().filter_map(reading).collect();
+        (!readings.is_empty())
+            .then(|| (readings.iter().map(|it| *it as f64).sum::<f64>(), readings.len() as f64))
+    };
+    [
+        usage.cpu_milli.latest.map(|milli| milli as f64 / 1000.0),
+        usage.memory_mib.latest.map(|mib| mib as f64),
+        of_gpus(|gpu| gpu.load_percent.latest).map(|(sum, count)| sum / count),
+        of_gpus(|gpu| gpu.memory_mib.latest).map(|(sum, _)| sum),
+    ]
+}

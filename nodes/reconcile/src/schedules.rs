@@ -1,0 +1,170 @@
+//! Submits the runs of schedules while this controller leads.
+//!
+//! A time is first claimed in the schedule's labels, at the revision that was read, so a schedule that was changed, paused or
+//! deleted meanwhile submits nothing. Then its run is submitted, and the claim becomes a record. A leader that finds a claim
+//! looks whether the run exists, whose name the time gives.
+
+pub mod stored;
+
+use crate::assets::models::inputs::pin_logged;
+use crate::error::{ReconcileResult, internal, invalid};
+use crate::services::Services;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use stored::{StoredSchedule, TIMES, TimeRecord, now};
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::{Core, Refusal};
+use tidegate_spec::ScheduleAction;
+
+/// How often the leader looks at its wall clock, which may jump.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// So many times of a schedule are remembered, with so many characters of each reason. Together they fit into a label.
+const KEPT_TIMES: usize = 10;
+const REASON_LENGTH: usize = 300;
+
+/// A slow admission delays no other schedule. Returns when the controller stops.
+pub(crate) async fn lead(app: &Services) {
+    // For each schedule, the revision that has nothing to do before a time.
+    let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
+    let (mut busy, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = looks.tick() => {
+                let Ok(all) = app.controller.read(revisions).await else { return };
+                waits.retain(|key, (revision, until)| all.get(key) == Some(revision) && now() < *until);
+                for (key, revision) in all {
+                    if !waits.contains_key(&key) && busy.insert(key.clone()) {
+                        tasks.push(async move { (advance(app, &key).await, key, revision) });
+                    }
+                }
+            }
+            Some((done, key, revision)) = tasks.next() => {
+                busy.remove(&key);
+                let until = done.unwrap_or_else(|problem| {
+                    tracing::warn!(schedule = key.name, reason = %problem, "a schedule cannot make progress now");
+                    now() + 5
+                });
+                waits.insert(key, (revision, until));
+            }
+        }
+    }
+}
+
+/// A restored cluster submits nothing until it takes over.
+fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
+    let (state, mut all) = (core.state(), BTreeMap::new());
+    for workspace in state.workspaces().filter(|_| !state.is_standby()) {
+        for (name, asset) in state.assets().of_kind(&workspace.name, AssetKind::SCHEDULE) {
+            all.insert(AssetKey::new(&workspace.name, AssetKind::SCHEDULE, name), asset.revision());
+        }
+    }
+    all
+}
+
+/// Does what is due. Returns when to look again.
+async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
+    let schedule = StoredSchedule::load(&app.controller, key).await?;
+    let Some(schedule) = schedule.filter(|it| !it.is_paused()) else { return Ok(i64::MAX) };
+    let time = |due, missed| TimeRecord { due, missed, ..TimeRecord::default() };
+    let record = match schedule.trigger.decide(schedule.facts()) {
+        ScheduleAction::Wait(until) => return Ok(until.unwrap_or(i64::MAX)),
+        ScheduleAction::Skip { due, missed } => {
+            let reason =
+                format!("skipped, since run {} had not ended", schedule.open_run().unwrap_or_default());
+            TimeRecord { reason: Some(reason), ..time(due, missed) }
+        }
+        ScheduleAction::Submit { due, missed } => match submit(app, &schedule, time(due, missed)).await {
+            Ok(Some(run)) => TimeRecord { run: Some(run), ..time(due, missed) },
+            Ok(None) => return Ok(0),
+            Err(problem) if problem.is_transient() => return Err(problem),
+            Err(problem) => {
+                tracing::warn!(
+                    schedule = key.name,
+                    reason = %problem,
+                    "the run of a schedule was refused"
+                );
+                let why = problem.to_string().replace(char::is_control, " ");
+                TimeRecord {
+                    reason: Some(format!("refused: {why}").chars().take(REASON_LENGTH).collect()),
+                    ..time(due, missed)
+                }
+            }
+        },
+    };
+    write(app, &schedule, record).await.map(|_| 0)
+}
+
+/// Returns the name of the run, or `None` if the schedule has changed.
+async fn submit(
+    app: &Services,
+    schedule: &StoredSchedule,
+    time: TimeRecord,
+) -> ReconcileResult<Option<String>> {
+    let job = admit(app, schedule, time.due).await?;
+    let name = job.submit.name.clone();
+    if !write(app, schedule, TimeRecord { run: Some(name.clone()), is_claim: true, ..time }).await? {
+        return Ok(None);
+    }
+    let by = Requester {
+        user: schedule.definition.owner.clone(),
+        from: format!("schedule {}", schedule.key.name),
+    };
+    match app.controller.ask(None, ClientCommand::SubmitJob(job).requested_by(Some(by))).await {
+        Ok(_) | Err(Refusal::NameConflict { .. }) => Ok(Some(name)),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> ReconcileResult<Box<Job>> {
+    if let Some(why) = schedule.unusable(&app.controller) {
+        return Err(invalid(why));
+    }
+    let request = stored::request(&schedule.key, &schedule.definition.create_job, due, None);
+    let (workspace, name) = (schedule.key.workspace.clone(), request.name.clone().unwrap_or_default());
+    if let Some(name) =
+        app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await?
+    {
+        return Err(invalid(format!("another run has the name {name}")));
+    }
+    let by = Requester {
+        user: schedule.definition.owner.clone(),
+        from: format!("schedule {}", schedule.key.name),
+    };
+    let request = pin_logged(app, &by, request).await?;
+    let submissions = Submissions::new(&app.admission, &schedule.definition.owner, SubmitPurpose::Run);
+    Ok(submissions.admit(request, String::new).await?.job)
+}
+
+/// Puts a record before those that were read. Returns `false` if the schedule is gone, or has changed before a claim.
+async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) -> ReconcileResult<bool> {
+    let expected = record.is_claim.then_some(ExpectedAsset::Revision(schedule.asset.revision()));
+    // The last run stays known, however many times it has blocked.
+    let last_run = schedule
+        .records
+        .iter()
+        .position(|it| it.run.is_some())
+        .filter(|_| record.run.is_none() || record.is_claim);
+    let kept =
+        schedule.records.iter().enumerate().filter(|(at, _)| at + 1 < KEPT_TIMES || Some(*at) == last_run);
+    let records: Vec<&TimeRecord> = [&record].into_iter().chain(kept.map(|(_, it)| it)).collect();
+    let labels = [(TIMES.to_owned(), Some(serde_json::to_string(&records).map_err(internal)?))].into();
+    let command = AssetCommand {
+        key: schedule.key.clone(),
+        expected,
+        change: AssetChange::Label { version: None, labels },
+    };
+    match app.controller.ask(None, ClientCommand::Asset(Box::new(command))).await {
+        Ok(_) => Ok(true),
+        Err(Refusal::AssetChanged { .. } | Refusal::UnknownAsset { .. }) => Ok(false),
+        Err(refusal) => Err(refusal.into()),
+    }
+}

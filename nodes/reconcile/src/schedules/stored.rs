@@ -1,0 +1,182 @@
+//! A schedule as the state has it: an asset, whose labels say whether it is paused and what it did at its last times.
+
+use crate::error::{ReconcileResult, internal};
+use crate::runs::states::run_state;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tidegate_api::{RunState, ScheduleDefinition, ScheduleStatus, ScheduledTime, SubmitRequest, format_wall};
+use tidegate_controller::Controller;
+use tidegate_scheduler::asset::{AssetKey, LATEST, PAUSED};
+use tidegate_scheduler::state::assets::Asset;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_scheduler::{Core, Refusal};
+use tidegate_spec::{ScheduleFacts, Trigger};
+
+/// The label with the last times. Its dot leaves the time of the asset's last change as it is.
+pub(super) const TIMES: &str = "times.last";
+
+/// The tag by which the runs of a schedule are found.
+const TAG: &str = "tidegate.schedule";
+
+/// What was done at one time. Times are seconds since 1970.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct TimeRecord {
+    pub(super) due: i64,
+    pub(super) missed: u64,
+    pub(super) run: Option<String>,
+    pub(super) reason: Option<String>,
+    /// The run was about to be submitted. The record counts only if the run exists.
+    pub(super) is_claim: bool,
+    #[serde(skip)]
+    pub(super) state: Option<RunState>,
+    #[serde(skip)]
+    pub(super) is_open: bool,
+    #[serde(skip)]
+    pub(super) reused: bool,
+}
+
+pub struct StoredSchedule {
+    pub(super) key: AssetKey,
+    pub(super) asset: Asset,
+    pub definition: ScheduleDefinition,
+    pub(super) trigger: Trigger,
+    /// The newest first.
+    pub(super) records: Vec<TimeRecord>,
+}
+
+impl StoredSchedule {
+    /// `None` if there is no such schedule.
+    pub async fn load(controller: &Controller, key: &AssetKey) -> ReconcileResult<Option<StoredSchedule>> {
+        let (key, wanted) = (key.clone(), key.clone());
+        let read = move |core: &Core| {
+            let asset = core.state().assets().find(&wanted)?;
+            Some((asset.clone(), records(core, &wanted.workspace, asset)))
+        };
+        let found = controller.read(read).await?;
+        let Some((asset, records)) = found else { return Ok(None) };
+        let version = asset.version(LATEST).ok_or_else(|| Refusal::unknown_asset(&key, None))?;
+        let definition: ScheduleDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
+        let trigger = Trigger::from_json(&definition.trigger).map_err(internal)?;
+        Ok(Some(StoredSchedule { key, asset, definition, trigger, records: records.map_err(internal)? }))
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.asset.labels().contains_key(PAUSED)
+    }
+
+    /// Its last run, if that has not ended.
+    pub(super) fn open_run(&self) -> Option<&str> {
+        self.records.iter().find(|it| it.run.is_some()).filter(|it| it.is_open)?.run.as_deref()
+    }
+
+    pub(super) fn facts(&self) -> ScheduleFacts {
+        ScheduleFacts {
+            created: seconds(self.asset.created()),
+            since: seconds(self.asset.changed()).max(self.records.first().map_or(0, |last| last.due)),
+            now: now(),
+            is_blocked: !self.definition.tidegate.overlap && self.open_run().is_some(),
+        }
+    }
+
+    /// Why its owner cannot submit runs.
+    pub(super) fn unusable(&self, controller: &Controller) -> Option<String> {
+        use tidegate_scheduler::access::AccessRole::Contributor;
+        let (users, ScheduleDefinition { owner, owner_created, .. }) = (controller.users(), &self.definition);
+        let why = if user_created(controller, owner) != Some(*owner_created) {
+            "was deleted"
+        } else if users.role(owner, Some(&self.key.workspace)) < Some(Contributor) {
+            "is no contributor of the workspace"
+        } else {
+            return None;
+        };
+        Some(format!("its owner {owner} {why}; the user who applies the schedule again becomes its owner"))
+    }
+
+    pub fn status(&self, controller: &Controller) -> ScheduleStatus {
+        let ScheduleFacts { created, since, now, .. } = self.facts();
+        let next =
+            self.trigger.times_after(since.max(now), created).take(if self.is_paused() { 0 } else { 5 });
+        let view = |TimeRecord { due, missed, run, reason, state, reused, .. }| ScheduledTime {
+            reused,
+            due: self.trigger.local_text(due),
+            run,
+            state,
+            reason,
+            missed,
+        };
+        ScheduleStatus {
+            name: self.key.name.clone(),
+            workspace: self.key.workspace.clone(),
+            owner: self.asset.owner(self.key.kind).unwrap_or_default().to_owned(),
+            paused: self.is_paused(),
+            unusable: self.unusable(controller),
+            next_times: next.map(|time| self.trigger.local_text(time)).collect(),
+            last_times: self.records.iter().cloned().map(view).collect(),
+        }
+    }
+}
+
+fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Vec<TimeRecord>> {
+    let mut records: Vec<TimeRecord> =
+        serde_json::from_str(asset.labels().get(TIMES).map_or("[]", String::as_str))?;
+    records.retain_mut(|record| {
+        let run = record.run.as_ref().and_then(|name| core.state().find_run(workspace, name));
+        record.state = run.map(|(_, run)| run_state(core, run));
+        record.is_open = run.is_some_and(|(_, run)| run.ending().is_none());
+        let trees = core.state().trees();
+        let is_reused = |step| trees.step(step).is_some_and(|it| it.reused_from.is_some());
+        record.reused = record.state == Some(RunState::Completed)
+            && run.is_some_and(|(id, _)| core.state().has_steps(id) && trees.children(id).all(is_reused));
+        !std::mem::take(&mut record.is_claim) || run.is_some()
+    });
+    Ok(records)
+}
+
+/// `None` for a user who does not exist. The server's own user always does.
+pub fn user_created(controller: &Controller, user: &str) -> Option<u64> {
+    if user == tidegate_scheduler::access::SERVER_USER {
+        return Some(0);
+    }
+    controller.users().get(user).map(|user| user.created.0)
+}
+
+fn seconds(wall: WallMicros) -> i64 {
+    (wall.0 / 1_000_000) as i64
+}
+
+pub fn now() -> i64 {
+    seconds(tidegate_controller::wall())
+}
+
+/// The run of a time, which its name tells in UTC unless `name` takes that place. Azure ML's macros are filled in.
+pub fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
+    let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
+    // A name that is cut here is still refused as too long, but without a whole copy for each macro.
+    let (name, mut job) =
+        (format!("{:.300}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], ""))), job.clone());
+    let fill = |value: &mut Value| {
+        if let Value::String(text) = value {
+            *text = text.replace("${{name}}", &name).replace("${{creation_context.trigger_time}}", &time);
+        }
+    };
+    for (key, value) in job.as_object_mut().into_iter().flatten() {
+        match (key.as_str(), value) {
+            ("display_name", text) => fill(text),
+            ("inputs" | "tags" | "environment_variables", Value::Object(map)) => {
+                map.values_mut().for_each(fill)
+            }
+            _ => {}
+        }
+    }
+    // Admission refuses a job of any other form.
+    if job.is_object() && (job["tags"].is_object() || job["tags"].is_null()) {
+        job["tags"][TAG] = key.name.as_str().into();
+    }
+    SubmitRequest {
+        name: Some(name),
+        job,
+        count: None,
+        experiment: None,
+        workspace: Some(key.workspace.clone()),
+    }
+}

@@ -1,0 +1,75 @@
+//! What the loops of one controller work with. The gateway's routes share it.
+
+use crate::error::{ReconcileResult, internal};
+use crate::serving::table::Serving;
+use std::sync::Arc;
+use tidegate_admission::shares::{budgets, on_thread};
+use tidegate_admission::{Admission, AdmissionConfig};
+use tidegate_controller::Controller;
+use tidegate_os::erased::erase;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::command::{ClientCommand, Command, Entry};
+use tidegate_scheduler::{Core, Outcome};
+use tidegate_spec::OutsideAccess;
+use tidegate_store::SeriesStore;
+
+/// A controller, with what this process keeps beside its state.
+pub struct Services {
+    pub controller: Controller,
+    pub admission: Admission,
+    pub serving: Serving,
+    /// This controller's samples for charts.
+    pub series: Arc<SeriesStore>,
+    /// The addresses for which this server has local content.
+    pub(crate) outside: OutsideAccess,
+}
+
+impl Services {
+    pub fn new(controller: Controller, config: AdmissionConfig) -> Services {
+        Services {
+            outside: config.outside.clone(),
+            admission: Admission::new(controller.clone(), config),
+            serving: Serving::default(),
+            series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
+            controller,
+        }
+    }
+
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Core) -> T + Send + 'static,
+    ) -> ReconcileResult<T> {
+        Ok(self.controller.read(read).await?)
+    }
+
+    /// Has this controller know what the leader knows now.
+    pub async fn catch_up(&self) -> ReconcileResult<()> {
+        Ok(self.controller.catch_up().await?)
+    }
+
+    /// Applies a command to a fork of the state, which refuses what the cluster would refuse now.
+    pub async fn try_out(&self, caller: &Requester, command: ClientCommand) -> ReconcileResult<Trial> {
+        let before = self.read(|core| core.state().fork()).await?;
+        let commands =
+            vec![Command::Client { key: None, command: command.requested_by(Some(caller.clone())) }];
+        let mut after = before.fork();
+        let mut changes =
+            after.apply(before.applied() + 1, &Entry { now: before.now(), wall: before.wall(), commands });
+        let (_, reply) = changes.replies.pop().ok_or_else(|| internal("the core gave no reply"))?;
+        Ok(Trial { outcome: reply?, before, after })
+    }
+}
+
+/// What a command would do.
+pub struct Trial {
+    pub outcome: Outcome,
+    pub before: tidegate_scheduler::State,
+    pub after: tidegate_scheduler::State,
+}
+
+/// Runs work that computes or waits for a disk on another thread. Within a request, it counts against the user's share.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> ReconcileResult<T> + Send + 'static,
+) -> ReconcileResult<T> {
+    on_thread(&budgets::THREADS, erase(work)).await?.restore()
+}

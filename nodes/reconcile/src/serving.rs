@@ -1,0 +1,9 @@
+//! Online endpoints. Every controller keeps a table of their instances, and the leader starts and stops those.
+
+pub(crate) mod collector;
+pub mod instance;
+pub(crate) mod lead;
+pub mod meters;
+pub mod samples;
+pub mod stored;
+pub mod table;

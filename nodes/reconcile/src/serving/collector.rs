@@ -1,0 +1,119 @@
+//! Stores the sampled requests of this controller as files of data assets.
+//!
+//! Each file makes a version with all earlier files, which replaces the one before. A version that is full stays.
+
+use super::samples::FILE_BYTES;
+use crate::assets::{added, command, owners};
+use crate::error::{ReconcileResult, internal};
+use crate::runs::artifacts::tree_of;
+use crate::services::Services;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tidegate_admission::{KINDS, SubmitPurpose};
+use tidegate_api::{AssetPut, format_wall};
+use tidegate_scheduler::access::SERVER_USER;
+use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
+use tidegate_store::tracking::StoredFile;
+use tokio::time::{Instant, sleep};
+
+const FILES_OF_VERSION: usize = 1000;
+/// Tells the versions that are made here from those of users, which are never deleted.
+const DESCRIPTION: &str = "Requests and answers of an online endpoint, one line of JSON each";
+
+/// Runs until it is dropped.
+pub(crate) async fn keep_storing(app: &Services) {
+    let buffers = &app.serving.samples;
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let due: Vec<_> = (buffers.all().iter())
+            .filter(|(_, it)| it.due <= Instant::now() || it.lines.len() >= FILE_BYTES)
+            .map(|(key, it)| (key.clone(), it.lines.clone(), it.folder_depth))
+            .collect();
+        for (key, lines, depth) in due {
+            let length = lines.len();
+            // The lines stay in the buffer until they are stored.
+            if let Err(problem) = store(app, &key, lines, depth).await {
+                tracing::warn!(
+                    data = key.name,
+                    reason = %problem,
+                    "collected requests are not stored yet"
+                );
+                sleep(Duration::from_millis(rand::random_range(0..3000))).await;
+                continue;
+            }
+            let mut all = buffers.all();
+            if let Some(buffer) = all.get_mut(&key) {
+                buffer.lines.drain(..length);
+            }
+            all.retain(|_, buffer| !buffer.lines.is_empty());
+        }
+    }
+}
+
+async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ReconcileResult<()> {
+    app.catch_up().await?;
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let (asset, mut files, mut replaced) = (assets.find(key), Vec::new(), None);
+    if let Some(latest) = asset.and_then(|it| it.version(LATEST)) {
+        let keys: Value = serde_json::from_slice(&latest.definition).map_err(internal)?;
+        let tree = keys["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok());
+        if let Some(tree) = tree.filter(|_| keys["description"] == DESCRIPTION)
+            && let Some((tree, _)) = app.admission.read_tree(tree).await?
+            && tree.files().count() < FILES_OF_VERSION
+        {
+            files.extend(tree.files().map(|(path, digest, size)| StoredFile {
+                path: path.to_owned(),
+                digest,
+                size,
+            }));
+            replaced = Some(latest.version.clone());
+        }
+    }
+    let (size, time) = (lines.len() as u64, format_wall(tidegate_controller::wall()));
+    let folder: Vec<&str> = time.split(['-', 'T', ':']).take(depth).collect();
+    let own = app.controller.leadership().borrow().own;
+    let path = format!("{}/{}-c{}.jsonl", folder.join("/"), time.replace(['-', ':'], ""), own.0);
+    let stored = app.controller.blobs().put_many(vec![lines]).await?;
+    files.extend(stored.into_iter().map(|digest| StoredFile { path: path.clone(), digest, size }));
+    let tree = app.admission.store_tree(&key.workspace, &tree_of(files)?).await?;
+    let definition =
+        json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
+    let kind =
+        KINDS.iter().find(|it| it.rules == key.kind).ok_or_else(|| internal("there is no kind for data"))?;
+    let wanted = AssetPut { version: None, definition };
+    let change = app.admission.admit_asset(SERVER_USER, kind, wanted, SubmitPurpose::Run).await?;
+    // Another controller may add its file at the same time.
+    let expected = Some(asset.map_or(ExpectedAsset::Absent, |it| ExpectedAsset::Revision(it.revision())));
+    let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
+    let (version, _) = added(app.controller.ask_leader(None, put).await?)?;
+    // An error would store the same lines again.
+    if let Err(problem) = sign(app, key, version).await {
+        tracing::warn!(
+            data = key.name,
+            reason = %problem,
+            "a version of collected requests has no author"
+        );
+    }
+    if replaced.is_some()
+        && let Err(refusal) = app
+            .controller
+            .ask_leader(None, command(key.clone(), AssetChange::Delete { version: replaced }))
+            .await
+    {
+        tracing::warn!(data = key.name, %refusal, "an earlier version of collected requests stays");
+    }
+    Ok(())
+}
+
+/// Gives a version to the owner of the endpoint that has collected it, or to the server's user if the endpoint is gone.
+async fn sign(app: &Services, key: &AssetKey, version: String) -> ReconcileResult<()> {
+    let table = app.serving.table();
+    let mut deployments = table.deployments.values().map(|deployment| &deployment.stored);
+    let collecting = deployments.find(|stored| {
+        stored.key.workspace == key.workspace && stored.collected_data().as_ref() == Some(&key.name)
+    });
+    let endpoint = collecting.and_then(|deployment| table.endpoints.get(&deployment.endpoint));
+    let owner = endpoint.map_or(SERVER_USER, |endpoint| endpoint.stored.owner.as_str());
+    owners::label(app, key, Some(version), (AUTHOR, owner)).await
+}

@@ -1,0 +1,123 @@
+//! What this controller knows of a placed instance, from a stream on which the instance reports.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tidegate_controller::Controller;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_transport::bulk::BulkStream;
+use tidegate_wire::serve::{FromInstance, InstanceReport, ToInstance};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// An instance whose node has had no link for this time is replaced, long before the node counts as lost.
+const LOST_AFTER: Duration = Duration::from_secs(10);
+
+/// An instance reports every 250 ms.
+const SILENT_AFTER: Duration = Duration::from_millis(300);
+
+pub struct WatchedInstance {
+    pub node: NodeId,
+    pub fence: Fence,
+    /// The requests of this controller that it computes, or that wait for it.
+    pub own: AtomicU32,
+    heard: Mutex<HeardOfInstance>,
+    retire: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct HeardOfInstance {
+    report: InstanceReport,
+    /// The open requests of other controllers at that time.
+    others: u32,
+    unlinked_since: Option<Instant>,
+    was_ready: bool,
+    at: Option<Instant>,
+}
+
+impl WatchedInstance {
+    /// Watches the instance until the result is dropped.
+    pub(super) fn open(controller: &Controller, node: NodeId, fence: Fence) -> Arc<WatchedInstance> {
+        let (own, heard, retire) = Default::default();
+        let link = Arc::new(WatchedInstance { node, fence, own, heard, retire });
+        tokio::spawn(keep_watching(controller.clone(), Arc::downgrade(&link)));
+        link
+    }
+
+    fn heard(&self) -> MutexGuard<'_, HeardOfInstance> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn report(&self) -> InstanceReport {
+        let report = self.heard().report;
+        InstanceReport { is_stopping: report.is_stopping || *self.retire.borrow(), ..report }
+    }
+
+    /// The open requests of all controllers, as far as they are known.
+    pub fn pressure(&self) -> u32 {
+        self.heard().others.saturating_add(self.own.load(Ordering::Relaxed))
+    }
+
+    pub fn was_ready(&self) -> bool {
+        self.heard().was_ready
+    }
+
+    /// Its last report is overdue, so a request that is sent to it may be lost.
+    pub fn is_silent(&self) -> bool {
+        self.heard().at.is_none_or(|at| at.elapsed() > SILENT_AFTER)
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.heard().unlinked_since.is_some_and(|since| since.elapsed() > LOST_AFTER)
+    }
+
+    /// Tells the instance to end after its open requests, now or as soon as it is reached.
+    pub(super) fn retire(&self) {
+        self.retire.send_replace(true);
+    }
+}
+
+async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
+    let began = Instant::now();
+    while let Some((node, fence, retire)) =
+        weak.upgrade().map(|it| (it.node, it.fence, it.retire.subscribe()))
+    {
+        let stream = controller.reach_instance(node, fence).await;
+        let is_linked = stream.is_ok();
+        if let Ok(stream) = stream {
+            watch(stream, &weak, retire).await;
+        }
+        if let Some(link) = weak.upgrade() {
+            let mut heard = link.heard();
+            heard.report =
+                InstanceReport { is_stopping: heard.report.is_stopping, ..InstanceReport::default() };
+            heard.unlinked_since = heard.unlinked_since.or(Some(Instant::now())).filter(|_| !is_linked);
+        }
+        // Its socket appears when the node has prepared the run, which takes a moment or many minutes.
+        sleep((began.elapsed() / 20).clamp(Duration::from_millis(15), Duration::from_millis(250))).await;
+    }
+}
+
+/// Returns when the stream or the link has ended.
+async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: watch::Receiver<bool>) {
+    let BulkStream { mut send, mut recv } = stream;
+    let ordering = async {
+        send.message(&ToInstance::Watch).await.ok()?;
+        retire.wait_for(|retires| *retires).await.ok()?;
+        send.message(&ToInstance::Retire).await.ok()?;
+        std::future::pending::<Option<()>>().await
+    };
+    let hearing = async {
+        while let (Ok(FromInstance::Status(report)), Some(link)) = (recv.message().await, weak.upgrade()) {
+            let others = report.open.saturating_sub(link.own.load(Ordering::Relaxed));
+            let mut heard = link.heard();
+            let was_ready = heard.was_ready || report.is_ready;
+            *heard =
+                HeardOfInstance { report, others, unlinked_since: None, was_ready, at: Some(Instant::now()) };
+        }
+    };
+    tokio::select! {
+        _ = ordering => {}
+        () = hearing => {}
+    }
+}

@@ -1,0 +1,228 @@
+//! Starts and stops the instances of deployments while this controller leads, as [`tidegate_scheduler::serving`] decides.
+//!
+//! An instance is entered in the deployment's ledger first, at the revision that was read, and then submitted. An entry without a
+//! run is dropped, so a leader may end between the two.
+
+use super::stored::{DeploymentVersion, InstanceLedger, LEDGER, StoredDeployment};
+use super::table::{LOOK_EVERY, RoutedDeployment, RoutedInstance, RoutingTable};
+use crate::error::{ReconcileError, ReconcileResult, internal, invalid};
+use crate::runs::history;
+use crate::schedules::stored::user_created;
+use crate::services::Services;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_api::{DeploymentFailure, SubmitRequest, Timestamp};
+use tidegate_controller::wall;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::AssetKey;
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset, RunSelector};
+use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::serving::{DeploymentFacts, InstanceFacts, InstancePhase, RecentNeed};
+use tidegate_scheduler::time::Millis;
+use tokio::time::Instant;
+
+/// A request that waits says so every second. In microseconds.
+const WOKEN_FOR: u64 = 2_000_000;
+/// A failure after so long a time is the first of a new row.
+const FORGIVEN_AFTER: u64 = 1_200_000_000;
+
+/// Returns when the controller stops.
+pub(crate) async fn lead(app: &Services) {
+    let (began, mut tables) = (Instant::now(), app.serving.table.subscribe());
+    let mut needs: BTreeMap<AssetKey, RecentNeed> = BTreeMap::new();
+    while tables.wait_for(|table| !table.deployments.is_empty()).await.is_ok() {
+        // Each round begins with a table that shows all that the round before has done.
+        let Ok(table) = app.serving.refresh(&app.controller).await else { return };
+        needs = table
+            .deployments
+            .keys()
+            .map(|key| (key.clone(), needs.remove(key).unwrap_or_default()))
+            .collect();
+        let now = Millis(began.elapsed().as_millis() as u64);
+        let all = table.deployments.values().zip(needs.values_mut()).filter(|_| !table.is_standby);
+        for (done, key) in join_all(all.map(|(it, need)| advance(app, &table, it, (now, need))))
+            .await
+            .iter()
+            .zip(needs.keys())
+        {
+            if let Err(problem) = done {
+                tracing::debug!(
+                    deployment = key.name,
+                    reason = %problem,
+                    "a deployment cannot make progress now"
+                );
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn advance(
+    app: &Services,
+    table: &RoutingTable,
+    deployment: &RoutedDeployment,
+    (now, need): (Millis, &mut RecentNeed),
+) -> ReconcileResult<()> {
+    let stored = &*deployment.stored;
+    let mut ledger = settle(app, deployment).await?;
+    let open: Vec<(&RoutedInstance, InstancePhase)> =
+        deployment.instances.iter().filter_map(|it| Some((it, it.phase()?))).collect();
+    let is_deleted = stored.is_deleted() || !table.endpoints.contains_key(&stored.endpoint);
+    if is_deleted && open.is_empty() {
+        return change(app, stored, AssetChange::Delete { version: None }).await;
+    }
+    let facts = DeploymentFacts {
+        rules: stored.serving().spec.scale,
+        latest: stored.latest().build,
+        proven: ledger.proven,
+        is_rejected: ledger.rejected == Some(stored.latest().build),
+        failures: (ledger.failures, Millis(wall().0.saturating_sub(ledger.failed_at) / 1000)),
+        is_woken: wall().0.saturating_sub(stored.asset.changed().0) < WOKEN_FOR,
+        must_end: is_deleted || table.is_draining,
+        instances: open.iter().map(|(it, phase)| facts_of(it, *phase)).collect(),
+    };
+    let decision = facts.decide(now, need);
+    for (instance, phase) in decision.stop.iter().map(|at| open[*at]) {
+        match &instance.link {
+            Some(link) if phase == InstancePhase::Ready => link.retire(),
+            _ => {
+                let run = RunSelector {
+                    workspace: stored.key.workspace.clone(),
+                    run: instance.name.clone(),
+                    element: None,
+                };
+                app.controller.ask(None, ClientCommand::Cancel(run)).await?;
+            }
+        }
+    }
+    let mut jobs = Vec::new();
+    for _ in 0..decision.start {
+        let (suffix, version) =
+            (format!("{:08x}", rand::random::<u32>()), stored.version_of(Some(decision.build)));
+        match admit(app, stored, version.unwrap_or(stored.latest()), stored.run_name(&suffix)).await {
+            Ok(job) => jobs.push(job),
+            Err(problem) if problem.is_transient() => return Err(problem),
+            Err(problem) => {
+                note_failure(
+                    &mut ledger,
+                    stored,
+                    decision.build,
+                    None,
+                    &format!("an instance was refused: {problem}"),
+                );
+                break;
+            }
+        }
+        ledger.instances.push((suffix, decision.build));
+    }
+    if ledger != stored.ledger {
+        let labels = [(LEDGER.to_owned(), Some(serde_json::to_string(&ledger).map_err(internal)?))].into();
+        change(app, stored, AssetChange::Label { version: None, labels }).await?;
+    }
+    join_all(jobs.into_iter().map(|job| app.controller.ask(None, job)))
+        .await
+        .into_iter()
+        .try_for_each(|done| done.map(drop))?;
+    Ok(())
+}
+
+fn facts_of(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
+    let link = instance.link.as_ref();
+    let must_move =
+        instance.run.is_some_and(|run| run.is_on_drained_node) || link.is_some_and(|link| link.is_lost());
+    InstanceFacts { build: instance.build, phase, must_move, load: link.map_or(0, |link| link.report().load) }
+}
+
+/// The ledger with what has become of its instances.
+async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResult<InstanceLedger> {
+    let (stored, latest) = (&deployment.stored, deployment.stored.latest().build);
+    let mut ledger = InstanceLedger { instances: Vec::new(), ..stored.ledger.clone() };
+    let is_ready = |it: &RoutedInstance| it.build == latest && it.phase() == Some(InstancePhase::Ready);
+    if deployment.instances.iter().any(is_ready) {
+        (ledger.proven, ledger.rejected) = (Some(latest), None);
+    }
+    for (instance, entry) in deployment.instances.iter().zip(&stored.ledger.instances) {
+        let Some(run) = instance.run else { continue };
+        match run.ending {
+            None => ledger.instances.push(entry.clone()),
+            Some(Ending::Failed) => {
+                let why = why_failed(app, Slot { run: run.id, element: 0 }).await?;
+                note_failure(
+                    &mut ledger,
+                    stored,
+                    instance.build,
+                    Some(&instance.name),
+                    &format!("an instance has failed: {why}"),
+                );
+            }
+            Some(_) => {}
+        }
+        if run.ending.is_some() {
+            ledger.last_run = Some(instance.name.clone());
+        }
+    }
+    Ok(ledger)
+}
+
+/// The exit code of an instance is that of its supervisor, and says nothing.
+async fn why_failed(app: &Services, slot: Slot) -> ReconcileResult<String> {
+    let Some(last) = history::attempts(app, slot).await?.pop() else { return Ok(String::new()) };
+    let said = last
+        .last_error(app)
+        .await
+        .map(|line| line.trim_start_matches("the instance has failed: ").to_owned());
+    Ok(said.or_else(|| last.result()).unwrap_or_default())
+}
+
+fn note_failure(
+    ledger: &mut InstanceLedger,
+    stored: &StoredDeployment,
+    build: u64,
+    run: Option<&str>,
+    why: &str,
+) {
+    let (now, reason) = (wall(), format!("{why:.500}"));
+    tracing::warn!(deployment = stored.key.name, run, reason, "an instance of a deployment has failed");
+    if build == stored.latest().build && ledger.proven != Some(build) {
+        ledger.rejected = Some(build);
+    }
+    let earlier = if now.0.saturating_sub(ledger.failed_at) < FORGIVEN_AFTER { ledger.failures } else { 0 };
+    (ledger.failures, ledger.failed_at) = (earlier + 1, now.0);
+    ledger.failure = Some(DeploymentFailure { run: run.map(str::to_owned), reason, at: Timestamp::of(now) });
+}
+
+/// The command that submits an instance. It is tried out, so that a refusal gets into the ledger with its reason.
+async fn admit(
+    app: &Services,
+    stored: &StoredDeployment,
+    version: &DeploymentVersion,
+    name: String,
+) -> ReconcileResult<ClientCommand> {
+    let owner = &version.pinned.owner;
+    if user_created(&app.controller, owner) != version.pinned.owner_created {
+        let why = format!(
+            "its owner {owner} was deleted; the user who applies the deployment again becomes its owner"
+        );
+        return Err(invalid(why));
+    }
+    let mut job = version.pinned.job.clone();
+    job["tidegate"]["on_disconnect"] = "continue".into();
+    job["tags"]["tidegate.endpoint"] = stored.endpoint.name.as_str().into();
+    job["tags"][tidegate_api::DEPLOYMENT_TAG] = stored.name.as_str().into();
+    let (experiment, workspace) = (Some(stored.endpoint.name.clone()), Some(stored.key.workspace.clone()));
+    let request = SubmitRequest { name: Some(name), job, count: None, experiment, workspace };
+    let job =
+        Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit(request, String::new).await?.job;
+    let by = Requester { user: owner.clone(), from: format!("deployment {}", stored.key.name) };
+    app.try_out(&by, ClientCommand::SubmitJob(job.clone())).await?;
+    Ok(ClientCommand::SubmitJob(job).requested_by(Some(by)))
+}
+
+/// Changes the deployment, unless it has changed since it was read.
+async fn change(app: &Services, stored: &StoredDeployment, change: AssetChange) -> ReconcileResult<()> {
+    let expected = Some(ExpectedAsset::Revision(stored.asset.revision()));
+    let command = ClientCommand::Asset(Box::new(AssetCommand { key: stored.key.clone(), expected, change }));
+    app.controller.ask(None, command).await.map(drop).map_err(ReconcileError::from)
+}

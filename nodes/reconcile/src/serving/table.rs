@@ -1,0 +1,227 @@
+//! The routing table: endpoints, deployments and instances, as of this controller's own state. Requests read nothing else, so they
+//! need neither a leader nor the core's thread.
+
+use super::instance::WatchedInstance;
+use super::meters::RequestMeter;
+use super::samples::SampleBuffers;
+use super::stored::{StoredDeployment, StoredEndpoint};
+use crate::error::ReconcileResult;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::Controller;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::ids::{Fence, NodeId, RunId};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::serving::InstancePhase;
+use tidegate_scheduler::state::nodes::NodePhase;
+use tokio::sync::{Mutex, watch};
+
+/// How often the state is read while there are endpoints.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Serving {
+    pub(super) table: watch::Sender<Arc<RoutingTable>>,
+    /// Keeps an older table from replacing a newer one.
+    refreshing: Mutex<()>,
+    pub samples: SampleBuffers,
+}
+
+#[derive(Default)]
+pub struct RoutingTable {
+    pub endpoints: BTreeMap<AssetKey, RoutedEndpoint>,
+    pub deployments: BTreeMap<AssetKey, Arc<RoutedDeployment>>,
+    /// The whole cluster is drained; or it is restored, and has not taken over.
+    pub(super) is_draining: bool,
+    pub(super) is_standby: bool,
+}
+
+pub struct RoutedEndpoint {
+    pub stored: Arc<StoredEndpoint>,
+    /// Counts the requests that reach no deployment.
+    pub meter: Arc<RequestMeter>,
+}
+
+pub struct RoutedDeployment {
+    pub stored: Arc<StoredDeployment>,
+    pub meter: Arc<RequestMeter>,
+    /// One for each entry of the ledger.
+    pub instances: Vec<RoutedInstance>,
+}
+
+pub struct RoutedInstance {
+    pub name: String,
+    pub build: u64,
+    /// `None` if there is no such run.
+    pub(super) run: Option<InstanceRun>,
+    pub link: Option<Arc<WatchedInstance>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct InstanceRun {
+    pub(super) id: RunId,
+    pub(super) ending: Option<Ending>,
+    place: Option<(NodeId, Fence)>,
+    is_stopping: bool,
+    pub(super) is_on_drained_node: bool,
+}
+
+impl InstanceRun {
+    fn find(core: &Core, workspace: &str, name: &str) -> Option<InstanceRun> {
+        let (state, (id, run)) = (core.state(), core.state().find_run(workspace, name)?);
+        let placed = run.elements.placed().next().and_then(|(_, fence)| Some((fence, state.attempt(fence)?)));
+        let node = placed.and_then(|(_, attempt)| state.node(attempt.node));
+        Some(InstanceRun {
+            id,
+            ending: run.ending(),
+            place: placed.map(|(fence, attempt)| (attempt.node, fence)),
+            is_stopping: run.cancel_requested
+                || placed.is_some_and(|(_, attempt)| attempt.stopping.is_some()),
+            is_on_drained_node: node.is_some_and(|node| node.phase != NodePhase::Ready),
+        })
+    }
+}
+
+impl RoutedInstance {
+    /// `None` if its run has ended, or does not exist.
+    pub fn phase(&self) -> Option<InstancePhase> {
+        let run = self.run.filter(|run| run.ending.is_none())?;
+        Some(match self.link.as_ref().map(|link| link.report()) {
+            _ if run.is_stopping => InstancePhase::Stopping,
+            None => InstancePhase::Queued,
+            Some(report) if report.is_stopping => InstancePhase::Stopping,
+            Some(report) if report.is_ready => InstancePhase::Ready,
+            Some(_) => InstancePhase::Starting,
+        })
+    }
+}
+
+impl RoutedDeployment {
+    pub fn ready(&self) -> impl Iterator<Item = &Arc<WatchedInstance>> {
+        self.instances.iter().filter(|it| it.phase() == Some(InstancePhase::Ready)).flat_map(|it| &it.link)
+    }
+}
+
+impl RoutingTable {
+    pub fn deployments_of<'a>(
+        &'a self,
+        endpoint: &'a StoredEndpoint,
+    ) -> impl Iterator<Item = &'a Arc<RoutedDeployment>> {
+        let from_first = self.deployments.range(endpoint.deployment_key("")..).map(|(_, it)| it);
+        from_first.take_while(|it| it.stored.endpoint == endpoint.key)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.endpoints.is_empty() && self.deployments.is_empty()
+    }
+}
+
+impl Serving {
+    pub fn table(&self) -> Arc<RoutingTable> {
+        self.table.borrow().clone()
+    }
+
+    /// Makes the table show the state as it is now.
+    pub async fn refresh(&self, controller: &Controller) -> ReconcileResult<Arc<RoutingTable>> {
+        let (_alone, earlier) = (self.refreshing.lock().await, self.table());
+        let look = |core: &Core| {
+            let state = core.state();
+            let workspaces: Vec<String> = state.workspaces().map(|it| it.name.to_string()).collect();
+            (state.assets().clone(), workspaces, core.is_draining(), state.is_standby())
+        };
+        let (assets, workspaces, is_draining, is_standby) = controller.read(look).await?;
+        let all = |kind| {
+            let (assets, workspaces) = (&assets, workspaces.iter());
+            workspaces.flat_map(move |of| {
+                assets.of_kind(of, kind).map(move |(name, it)| (AssetKey::new(of, kind, name), it))
+            })
+        };
+        let mut table = RoutingTable { is_draining, is_standby, ..RoutingTable::default() };
+        for (key, asset) in all(AssetKind::ENDPOINT) {
+            let known = earlier.endpoints.get(&key);
+            let same = known.map(|it| it.stored.clone()).filter(|it| it.asset.revision() == asset.revision());
+            let Some(stored) = same.or_else(|| readable(&key, StoredEndpoint::read(&key, asset))) else {
+                continue;
+            };
+            table.endpoints.insert(
+                key,
+                RoutedEndpoint { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default() },
+            );
+        }
+        let stored: Vec<Arc<StoredDeployment>> = all(AssetKind::DEPLOYMENT)
+            .filter_map(|(key, asset)| {
+                let known = earlier.deployments.get(&key).map(|it| it.stored.clone());
+                let same = known.filter(|it| it.asset.revision() == asset.revision());
+                same.or_else(|| readable(&key, StoredDeployment::read(&key, asset)))
+            })
+            .collect();
+        if !stored.is_empty() {
+            for (stored, instances) in controller.read(|core| with_runs(core, stored)).await? {
+                let known = earlier.deployments.get(&stored.key).map(Arc::as_ref);
+                table
+                    .deployments
+                    .insert(stored.key.clone(), Arc::new(linked(controller, stored, instances, known)));
+            }
+        }
+        let table = Arc::new(table);
+        self.table.send_replace(table.clone());
+        Ok(table)
+    }
+
+    /// Returns when the controller stops.
+    async fn keep_fresh(&self, controller: &Controller) {
+        while let Ok(table) = self.refresh(controller).await {
+            tokio::time::sleep(if table.is_empty() { LOOK_EVERY * 10 } else { LOOK_EVERY }).await;
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn follow_state(&self, controller: &Controller) {
+        self.keep_fresh(controller).await;
+        // The server answers its last requests.
+        std::future::pending::<()>().await;
+    }
+}
+
+/// One that a later release has written must not take the others down.
+fn readable<T>(key: &AssetKey, read: ReconcileResult<T>) -> Option<Arc<T>> {
+    read.inspect_err(|problem| tracing::debug!(name = key.name, reason = %problem, "it is not served"))
+        .ok()
+        .map(Arc::new)
+}
+
+fn with_runs(
+    core: &Core,
+    all: Vec<Arc<StoredDeployment>>,
+) -> Vec<(Arc<StoredDeployment>, Vec<RoutedInstance>)> {
+    let instances = |stored: &StoredDeployment| {
+        let instance = |(suffix, build): &(String, u64)| {
+            let name = stored.run_name(suffix);
+            RoutedInstance {
+                run: InstanceRun::find(core, &stored.key.workspace, &name),
+                name,
+                build: *build,
+                link: None,
+            }
+        };
+        stored.ledger.instances.iter().map(instance).collect()
+    };
+    all.into_iter().map(|stored| (stored.clone(), instances(&stored))).collect()
+}
+
+fn linked(
+    controller: &Controller,
+    stored: Arc<StoredDeployment>,
+    mut instances: Vec<RoutedInstance>,
+    known: Option<&RoutedDeployment>,
+) -> RoutedDeployment {
+    for instance in &mut instances {
+        let Some((node, fence)) = instance.run.and_then(|run| run.place) else { continue };
+        let mut links = known.iter().flat_map(|it| &it.instances).flat_map(|it| &it.link);
+        let link = links.find(|link| link.fence == fence).cloned();
+        instance.link = Some(link.unwrap_or_else(|| WatchedInstance::open(controller, node, fence)));
+    }
+    RoutedDeployment { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default(), instances }
+}

@@ -1,0 +1,95 @@
+//! Runs the steps of pipelines and the trials of sweeps while this controller leads.
+//!
+//! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
+
+pub mod explain;
+mod item_counts;
+mod models;
+pub mod pipeline;
+pub mod preview;
+pub(crate) mod publishable;
+pub(crate) mod published;
+mod results;
+pub mod reuse;
+mod step;
+pub mod sweep;
+
+use crate::services::Services;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::{Core, State};
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::watch;
+
+/// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
+pub(crate) async fn lead(app: &Services) {
+    let mut events = app.controller.watch_events();
+    let mut revisions: BTreeMap<RunId, watch::Sender<Option<u64>>> = BTreeMap::new();
+    let mut tasks = FuturesUnordered::new();
+    loop {
+        let look = |core: &Core| {
+            let state = core.state();
+            // A held parent has no revision to decide by, but a sweep still stops its trials.
+            let held = state.trees().open_parents().filter(|run| is_held(state, *run)).map(|run| (run, None));
+            let steered = state.steered_parents().map(|(run, revision)| (run, Some(revision)));
+            let parents: BTreeMap<_, _> = held.chain(steered).filter(|_| !state.is_standby()).collect();
+            (parents, state.trees().has_open_parents())
+        };
+        let Ok((parents, has_parents)) = app.controller.read(look).await else { return };
+        revisions.retain(|parent, _| parents.contains_key(parent));
+        for (parent, revision) in parents {
+            let known = revisions.entry(parent).or_insert_with(|| {
+                let (sender, changes) = watch::channel(revision);
+                tasks.push(pipeline::follow(app, parent, changes));
+                sender
+            });
+            known.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+        }
+        let mut changed = std::pin::pin!(next_change(&mut events, has_parents));
+        loop {
+            tokio::select! {
+                is_alive = &mut changed => if is_alive { break } else { return },
+                Some(()) = tasks.next() => {}
+            }
+        }
+    }
+}
+
+fn is_held(state: &State, parent: RunId) -> bool {
+    state.has_steps(parent)
+        && state.run(parent).is_some_and(|run| run.elements.is_held() && run.takes_children())
+}
+
+/// Waits for an event that may concern a parent. Returns `false` when the controller stops.
+async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: bool) -> bool {
+    let concerns = |what: &What| match what {
+        What::Submitted { pool, .. } => has_parents || pool.is_empty(),
+        What::Retried { .. } => true,
+        // A restored cluster takes over at a user's request.
+        What::RunEnded { .. }
+        | What::CancelRequested { .. }
+        | What::Held { .. }
+        | What::Forgotten { .. }
+        | What::Requested { .. } => has_parents,
+        _ => false,
+    };
+    loop {
+        match events.recv().await {
+            Ok(event) if !concerns(&event.what) => {
+                // Otherwise each short run of a busy cluster would wake this thread.
+                if !has_parents && events.is_empty() {
+                    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                }
+            }
+            Ok(_) | Err(RecvError::Lagged(_)) => break,
+            Err(RecvError::Closed) => return false,
+        }
+    }
+    // The next look at the state covers all events so far.
+    *events = events.resubscribe();
+    true
+}

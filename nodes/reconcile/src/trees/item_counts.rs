@@ -1,0 +1,63 @@
+//! Lets the end of a pipeline say how many items its parallel steps have read, scored and failed, or why a shard has failed.
+
+use super::pipeline::OpenPipeline;
+use crate::error::ReconcileResult;
+use crate::runs::history;
+use serde_json::Value;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::job::Ending;
+use tidegate_spec::SHARDS;
+
+/// The step that merges the shards writes it.
+const SUMMARY: &str = "outputs/summary.json";
+const SUMMARY_BYTES: u64 = 4096;
+/// The sentence stays short, and each step's log has its own numbers.
+const MOST_STEPS: usize = 5;
+
+pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<String>> {
+    let (app, steps) = (pipeline.app, &pipeline.plan.steps);
+    let merging = (0..steps.len()).filter(|step| steps[*step].holes.contains_key(SHARDS)).take(MOST_STEPS);
+    let mut said = Vec::new();
+    for step in merging.clone() {
+        // The shards are planned just before the step that merges them.
+        said.extend(failed_shard(pipeline, step.saturating_sub(1)).await?);
+    }
+    for (step, result) in pipeline.results(merging.collect()).await? {
+        let Some(tree) = result.default else { continue };
+        let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { continue };
+        let found = tree.files().find(|(path, _, size)| *path == SUMMARY && *size <= SUMMARY_BYTES);
+        let Some((_, digest, _)) = found else { continue };
+        let summary = app.controller.blobs().get(digest).await?.unwrap_or_default();
+        if let Some(text) = serde_json::from_slice::<Value>(&summary).unwrap_or_default()["text"].as_str() {
+            said.push(if steps.len() == 2 {
+                text.to_owned()
+            } else {
+                format!("step {}: {text}", steps[step].name)
+            });
+        }
+    }
+    Ok(said)
+}
+
+/// Why the first failed shard of this step has failed.
+async fn failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResult<Option<String>> {
+    let (app, id) = (pipeline.app, pipeline.id);
+    let find = move |core: &Core| {
+        let shards = core.state().trees().step_at(id, step as u32)?;
+        let run = core.state().run(shards).filter(|run| run.ending() == Some(Ending::Failed))?;
+        Some((shards, run.elements.count()))
+    };
+    let Some((run, count)) = app.read(find).await? else { return Ok(None) };
+    for element in 0..count {
+        let last = history::attempts(app, Slot { run, element }).await?.pop();
+        if let Some(last) = last.filter(|last| last.exit_code().is_some_and(|code| code != 0)) {
+            return Ok(last
+                .last_error(app)
+                .await
+                .or_else(|| last.result())
+                .map(|why| format!("shard {element}: {why}")));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,79 @@
+//! Registers the output of a step as a version of a model or of a data asset, once.
+
+use super::pipeline::OpenPipeline;
+use super::results::output_of;
+use super::sweep::best_trial;
+use crate::assets::{added, command, data, models, owners};
+use crate::error::{ReconcileResult, internal};
+use serde_json::json;
+use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
+use tidegate_api::AssetPut;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_spec::ModelToRegister;
+
+/// Says which version stands for the output.
+pub(super) async fn register(
+    pipeline: &OpenPipeline<'_>,
+    position: u32,
+    wanted: &ModelToRegister,
+) -> ReconcileResult<String> {
+    let (app, parent) = (pipeline.app, pipeline.id);
+    let step = app.read(move |core| core.state().trees().step_at(parent, position)).await?;
+    let step = step.ok_or_else(|| internal("the step is gone"))?;
+    // The lineage needs the run that has made the files.
+    let step = best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
+    let look = move |core: &Core| {
+        let is_reused = core.state().trees().step(step)?.reused_from.is_some();
+        Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
+    };
+    let (run, is_reused, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
+    let key = AssetKey::new(&pipeline.submit.workspace, wanted.asset_kind(), &wanted.name);
+    let caller = Requester { user: pipeline.owner.clone(), from: format!("run {run}") };
+    let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
+    let definition = json!({"type": wanted.kind, "path": path});
+    let mut put = AssetPut { version: wanted.version.clone(), definition };
+    let result = pipeline.results([position as usize].into()).await?.into_values().next();
+    let tree = result.and_then(|result| output_of(&result, wanted.output.as_deref()));
+    if key.kind == AssetKind::DATA {
+        let version = data::register_output(app, &caller, &key, put, tree).await?;
+        return Ok(format!("registered as data {}:{version}", wanted.name));
+    }
+    models::complete(app, &caller, &key, &mut put, SubmitPurpose::Run).await?;
+    // That is the folder of the first instance alone.
+    if let Some(tree) = tree {
+        put.definition["path"] = format!("tree:{tree}").into();
+    }
+    put.definition["is_file"] = wanted.is_file.into();
+
+    // An earlier leader may have registered it, and a reused step brings no new files.
+    let known = assets.find(&key);
+    let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
+    let stands_for_it = |version: &AssetVersion| {
+        let stored = model::stored(version).ok()?;
+        let is_meant = meant.is_some_and(|meant| meant.version == version.version);
+        let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
+        let stands = stored.path.as_deref() == put.definition["path"].as_str()
+            && (is_meant || (is_own || is_reused) && wanted.version.is_none());
+        let model = format!("model {}:{}", wanted.name, version.version);
+        stands.then(|| {
+            if is_own {
+                format!("registered as {model}")
+            } else {
+                format!("{model} has these files, so no version was added")
+            }
+        })
+    };
+    if let Some(found) = known.and_then(|known| known.versions().iter().rev().find_map(stands_for_it)) {
+        return Ok(found);
+    }
+    let change =
+        app.admission.admit_asset(&caller.user, &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
+    let outcome =
+        app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;
+    let (version, _) = added(outcome)?;
+    owners::sign(app, &caller, &key, &version).await?;
+    Ok(format!("registered as model {}:{version}", wanted.name))
+}

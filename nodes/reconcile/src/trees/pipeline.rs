@@ -1,0 +1,257 @@
+//! Carries out what the core's graph decides for one pipeline.
+
+use super::results::{output_of, results_of};
+use super::sweep::{self, SweepMemory};
+use super::{models, step};
+use crate::error::{ReconcileResult, internal};
+use crate::runs::history;
+use crate::services::Services;
+use futures_util::{StreamExt, stream};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
+use tidegate_scheduler::{Core, Refusal, State};
+use tidegate_spec::{ModelToRegister, PipelinePlan};
+use tidegate_wire::artifacts::Artifacts;
+use tokio::sync::watch;
+
+/// The pause after an error that will pass, such as a full disk.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// So many steps are submitted at once, and share entries of the log.
+const AT_ONCE: usize = 32;
+/// A sentence names at most so many steps.
+const NAMED_STEPS: usize = 5;
+
+/// A pipeline or a sweep that has not ended.
+pub(super) struct OpenPipeline<'a> {
+    pub(super) app: &'a Services,
+    pub(super) id: RunId,
+    pub(super) submit: Submit,
+    pub(super) owner: String,
+    pub(super) plan: PipelinePlan,
+    graph: StepGraph,
+    /// The `outputs` of its file.
+    outputs: Value,
+    /// What is said of each model that is known to be registered, by its step and its position there.
+    registered: BTreeMap<(usize, usize), String>,
+}
+
+/// Acts after each change of the pipeline, until no more changes are sent.
+pub(super) async fn follow(app: &Services, id: RunId, mut changes: watch::Receiver<Option<u64>>) {
+    let (mut pipeline, mut memory, mut last_problem) = (None, SweepMemory::default(), None);
+    while changes.has_changed().is_ok() {
+        let revision = *changes.borrow_and_update();
+        let done = match (advance(app, id, &mut pipeline, &mut memory).await, revision) {
+            // An accepted pipeline always ends.
+            (Err(problem), Some(revision)) if !problem.is_transient() => {
+                let result = RunResult::new(Ending::Failed, problem.to_string());
+                send(app, TreeCommand::End { parent: id, revision, result }).await
+            }
+            (done, _) => done,
+        };
+        if let Err(problem) = done {
+            if last_problem != Some(problem.to_string()) {
+                tracing::warn!(run = %id, reason = %problem, "a pipeline cannot make progress now");
+            }
+            last_problem = Some(problem.to_string());
+            tokio::time::sleep(RETRY_AFTER).await;
+        } else {
+            let ticks =
+                pipeline.as_ref().and_then(|it| it.plan.sweep()).is_some_and(|(it, _)| sweep::ticks(it));
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(sweep::TICK), if ticks => {}
+            }
+        }
+    }
+}
+
+async fn advance<'a>(
+    app: &'a Services,
+    id: RunId,
+    known: &mut Option<OpenPipeline<'a>>,
+    memory: &mut SweepMemory,
+) -> ReconcileResult<()> {
+    let pipeline = match known {
+        Some(pipeline) => pipeline,
+        None => known.insert(OpenPipeline::load(app, id).await?),
+    };
+    if pipeline.plan.is_sweep {
+        return sweep::advance(pipeline, memory).await;
+    }
+    let steps = pipeline.plan.steps.len();
+    let look =
+        move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
+    let Some((revision, children)) = app.read(look).await? else { return Ok(()) };
+    let mut unregistered = pipeline.register_models(&children, false).await?;
+    match pipeline.graph.next(&children) {
+        None => Ok(()),
+        Some(TreeAction::Submit(positions)) => {
+            let submitted = stream::iter(positions).map(|position| step::submit(pipeline, position));
+            submitted.buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+        }
+        Some(TreeAction::Cancel(positions)) => {
+            send(app, TreeCommand::Cancel { parent: id, revision, positions }).await
+        }
+        Some(TreeAction::End(ending)) => {
+            if ending == Ending::Completed && unregistered.is_empty() {
+                unregistered = pipeline.register_models(&children, true).await?;
+            }
+            let result = pipeline.result(ending, &children, unregistered).await?;
+            send(app, TreeCommand::End { parent: id, revision, result }).await
+        }
+    }
+}
+
+/// A parent that was cancelled meanwhile needs nothing more.
+pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResult<()> {
+    match app.controller.ask(None, ClientCommand::Tree(Box::new(command))).await {
+        Ok(_) | Err(Refusal::AlreadyEnded(_)) => Ok(()),
+        // The next try chooses another name.
+        Err(taken @ Refusal::NameConflict { .. }) => Err(Refusal::Unavailable(taken.to_string()).into()),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// The plan that the body of a run names.
+pub async fn plan_of(app: &Services, body: &[u8]) -> ReconcileResult<PipelinePlan> {
+    let address = PipelinePlan::address_in(body).ok_or_else(|| internal("the run names no plan"))?;
+    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+    let stored = stored.ok_or_else(|| internal(format!("the plan {address} is not stored")))?;
+    serde_json::from_slice(&stored).map_err(internal)
+}
+
+pub async fn plan_of_run(app: &Services, run: RunId) -> ReconcileResult<PipelinePlan> {
+    plan_of(app, &history::run(app, run).await?.1).await
+}
+
+pub fn graph_of(plan: &PipelinePlan) -> StepGraph {
+    let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|it| it as u32).collect());
+    StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure }
+}
+
+/// Names the first steps, and counts the others.
+pub(super) fn named_steps(names: &[&str]) -> String {
+    match names.len() {
+        1 => format!("step {}", names[0]),
+        ..=NAMED_STEPS => format!("steps {}", names.join(", ")),
+        all => format!("steps {} and {} more", names[..NAMED_STEPS].join(", "), all - NAMED_STEPS),
+    }
+}
+
+impl<'a> OpenPipeline<'a> {
+    async fn load(app: &'a Services, id: RunId) -> ReconcileResult<OpenPipeline<'a>> {
+        let (row, body) = history::run(app, id).await?;
+        let plan = plan_of(app, &body).await?;
+        let graph = graph_of(&plan);
+        let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
+        let outputs = serde_json::from_slice::<Value>(&body).map_err(internal)?["outputs"].take();
+        Ok(OpenPipeline {
+            app,
+            id,
+            submit: row.submit,
+            owner,
+            plan,
+            graph,
+            outputs,
+            registered: BTreeMap::new(),
+        })
+    }
+
+    /// The results of these steps, by position.
+    pub(super) async fn results(
+        &self,
+        steps: BTreeSet<usize>,
+    ) -> ReconcileResult<BTreeMap<usize, Artifacts>> {
+        let id = self.id;
+        let find = move |core: &Core| {
+            let run = |step: usize| Some((step, core.state().trees().step_at(id, step as u32)?));
+            steps.into_iter().filter_map(run).unzip()
+        };
+        let (steps, runs): (Vec<usize>, Vec<RunId>) = self.app.read(find).await?;
+        Ok(steps.into_iter().zip(results_of(self.app, runs).await?).collect())
+    }
+
+    /// Whether the pipeline names this model in its own `outputs`. Then a later step can be a gate for it.
+    fn is_own(&self, step: usize, model: &ModelToRegister) -> bool {
+        self.plan.outputs.iter().any(|(name, from)| {
+            from.step == step
+                && from.output == model.output
+                && self.outputs[name]["name"] == model.name.as_str()
+        })
+    }
+
+    /// Registers the pipeline's own models, or else those of completed steps. Returns why some could not be.
+    async fn register_models(&mut self, children: &[ChildState], own: bool) -> ReconcileResult<Vec<String>> {
+        let mut refused = Vec::new();
+        for (position, step) in self.plan.steps.iter().enumerate() {
+            for (index, model) in step.models.iter().enumerate() {
+                if children[position] != ChildState::Ended(Ending::Completed)
+                    || self.registered.contains_key(&(position, index))
+                    || self.is_own(position, model) != own
+                {
+                    continue;
+                }
+                match models::register(self, position as u32, model).await {
+                    Err(problem) if !problem.is_transient() => {
+                        refused.push(format!(
+                            "{} {} was not registered: {problem}",
+                            model.asset_kind(),
+                            model.name
+                        ));
+                    }
+                    done => self.registered.extend([((position, index), done?)]),
+                }
+            }
+        }
+        Ok(refused)
+    }
+
+    /// A pipeline that has not completed still has the outputs of the steps that have.
+    async fn result(
+        &self,
+        ending: Ending,
+        children: &[ChildState],
+        faults: Vec<String>,
+    ) -> ReconcileResult<RunResult> {
+        let is_completed = |step: &usize| children[*step] == ChildState::Ended(Ending::Completed);
+        let sources = self.plan.outputs.values().map(|from| from.step).filter(is_completed);
+        let results = self.results(sources.collect()).await?;
+        let named = self.plan.outputs.iter().filter_map(|(name, from)| {
+            Some((name.clone(), output_of(results.get(&from.step)?, from.output.as_deref())?))
+        });
+        let artifacts = Artifacts { named: named.collect(), ..Artifacts::default() }.encode();
+        let those = |state, what: &str| {
+            let steps = self.plan.steps.iter().zip(children).filter(|(_, is)| **is == state);
+            let names: Vec<&str> = steps.map(|(step, _)| step.name.as_str()).collect();
+            (!names.is_empty()).then(|| format!("{} {what}", named_steps(&names)))
+        };
+        let ending = if faults.is_empty() { ending } else { Ending::Failed };
+        let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();
+        why.extend(faults);
+        why.extend(those(ChildState::Ended(Ending::Canceled), "ended as Canceled"));
+        why.extend(those(ChildState::Absent, "did not start"));
+        let id = self.id;
+        let (is_reused, failed_below) = self.app.read(move |core| below(core.state(), id)).await?;
+        if why.is_empty() {
+            why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
+        }
+        why.extend(super::item_counts::of(self).await?);
+        why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
+        why.extend(self.registered.values().cloned());
+        Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
+    }
+}
+
+/// Whether all steps were reused, and the first run below a step that has failed, such as a trial.
+fn below(state: &State, pipeline: RunId) -> (bool, Option<String>) {
+    let steps = || state.trees().children(pipeline);
+    let is_reused =
+        steps().all(|step| state.trees().step(step).is_some_and(|step| step.reused_from.is_some()));
+    let mut runs = steps().flat_map(|step| state.descendants(step)).filter_map(|run| state.run(run));
+    (is_reused, runs.find(|run| run.ending() == Some(Ending::Failed)).map(|run| run.name.to_string()))
+}

@@ -1,0 +1,96 @@
+//! Admits the steps of a pipeline for a dry run, as the leader would.
+
+use super::pipeline::named_steps;
+use super::{reuse, step};
+use crate::error::{ReconcileResult, internal};
+use crate::services::Services;
+use std::collections::BTreeMap;
+use tidegate_admission::Submissions;
+use tidegate_api::StepPreview;
+use tidegate_scheduler::command::{RunResult, Submit};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::time::Millis;
+use tidegate_spec::PipelinePlan;
+use tidegate_wire::artifacts::Artifacts;
+
+/// A step of unknown duration is simulated with this one, which gives the earliest end.
+const LEAST: Millis = Millis::seconds(1);
+
+/// The trials of a sweep as one array, whose forecast is theirs if none is stopped or reused. `None` for a pipeline, for trials
+/// on several nodes, and for a sweep that was submitted before.
+pub async fn as_array(
+    app: &Services,
+    submissions: &Submissions<'_>,
+    (parent, plan): (&Job, &PipelinePlan),
+    warnings: &mut Vec<String>,
+) -> ReconcileResult<Option<Box<Job>>> {
+    let Some((sweep, trial)) = plan.sweep() else { return Ok(None) };
+    let Submit { workspace, name, .. } = parent.submit.clone();
+    let mut job = step::admit_below(submissions, &parent.submit, (&name, trial.job.clone())).await?;
+    if job.submit.count > 1
+        || app.read(move |core| core.state().find_run(&workspace, &name).is_some()).await?
+    {
+        return Ok(None);
+    }
+    let (own, of_parent) = (&mut job.submit, &parent.submit);
+    (own.count, own.scheduling.max_concurrent) = (sweep.rules.trials, Some(sweep.rules.concurrent));
+    own.priority = of_parent.priority;
+    own.scheduling.team.clone_from(&of_parent.scheduling.team);
+    own.scheduling.after.clone_from(&of_parent.scheduling.after);
+    (job.settings.tree.parent, job.settings.starts_held) =
+        (parent.settings.tree.parent.clone(), parent.settings.starts_held);
+    warnings.push(format!(
+        "this counts {} whole trials, each with its `tidegate.expected_time` or `limits.trial_timeout`; stopping and reuse make it less",
+        own.count
+    ));
+    Ok(Some(job))
+}
+
+/// Does for each step what the leader would do, as far as the outputs that it reads are known.
+pub async fn admit_steps(
+    app: &Services,
+    submissions: &Submissions<'_>,
+    parent: &Submit,
+    plan: &PipelinePlan,
+) -> ReconcileResult<(Vec<StepPreview>, Vec<(Job, Option<RunResult>)>)> {
+    let (mut views, mut jobs, mut reused) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (position, planned) in plan.steps.iter().enumerate() {
+        // There may be thousands of steps, and this thread serves other requests too.
+        tokio::task::yield_now().await;
+        let unknown = planned.needs().into_iter().filter(|need| !reused.contains_key(need));
+        let unknown: Vec<&str> = unknown.map(|need| plan.steps[need].name.as_str()).collect();
+        let job =
+            if unknown.is_empty() { step::fill(plan, planned, &reused)?.0 } else { before_its_turn(planned) };
+        let name = step::free_name(app, parent, planned).await?;
+        let (mut job, record, result) =
+            step::admit(app, submissions, (parent, plan), position as u32, (&name, job)).await?;
+        let mut view = StepPreview { step: planned.name.clone(), ..StepPreview::default() };
+        if let Some(result) = &result {
+            reused.insert(position, Artifacts::decode(&result.artifacts).map_err(internal)?);
+        } else {
+            // Without an expected time, the core has the time limit in its place.
+            let time = &mut job.submit.scheduling.expected_time;
+            let stated = time.filter(|_| !planned.job["tidegate"]["expected_time"].is_null());
+            let takes = stated.or(reuse::last_duration(app, &record).await?).or(*time);
+            (view.takes_ms, *time) = (takes.map(|time| time.0), takes.or(Some(LEAST)));
+        }
+        (view.reused_from, view.not_reused) = (record.reused_from, record.why_run);
+        if !unknown.is_empty() && planned.is_deterministic && !plan.force_rerun {
+            view.not_reused = Some(format!("it reads new outputs of {}", named_steps(&unknown)));
+        }
+        views.push(view);
+        jobs.push((*job, result));
+    }
+    Ok((views, jobs))
+}
+
+/// The job of a step whose paths in the workspace's own datastore may not be written yet.
+fn before_its_turn(step: &tidegate_spec::PlannedStep) -> serde_json::Value {
+    let mut job = step.job.clone();
+    for input in job["inputs"].as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
+        if input["path"].as_str().and_then(tidegate_spec::DataAddress::own_path).is_some() {
+            *input = input["path"].take();
+        }
+    }
+    job
+}

@@ -1,0 +1,270 @@
+//! Finds an earlier result that can stand for a step, or says why there is none.
+
+use super::results::{output_of, results_of};
+use crate::error::{ReconcileResult, internal};
+use crate::runs::history;
+use crate::services::Services;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::command::{RunResult, StepRecord, Submit, TrialVerdict};
+use tidegate_scheduler::ids::{ContentId, RunId};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Core, State};
+use tidegate_spec::{CommandJob, DataKind, JOB_KEYS, KeyEffect, PipelinePlan};
+use tidegate_store::{Digest, FolderTree};
+use tidegate_wire::artifacts::Artifacts;
+
+/// So many earlier runs with the same content are looked at.
+pub(super) const SEARCHED: usize = 1000;
+/// Of those that have completed, so many are tried until one still has all its outputs.
+pub(super) const TRIED: usize = 4;
+/// A reason names at most so many keys.
+const NAMED_KEYS: usize = 8;
+/// And so many files of one folder.
+const NAMED_FILES: usize = 2;
+
+/// A run that an earlier pipeline has as a step.
+pub(super) struct EarlierStep {
+    pub(super) id: RunId,
+    name: String,
+    /// The run that computed its result.
+    pub(super) original: String,
+    pub(super) ending: Option<Ending>,
+    marks: Vec<ContentId>,
+    pub(super) has_children: bool,
+}
+
+/// The record of a step with this admitted job, and the result that stands for it if there is one.
+pub(crate) async fn look_up(
+    app: &Services,
+    plan: &PipelinePlan,
+    position: u32,
+    submit: &Submit,
+) -> ReconcileResult<(StepRecord, Option<RunResult>)> {
+    let (step, workspace) = (&plan.steps[position as usize], submit.workspace.clone());
+    let job = CommandJob::from_json_bytes(&submit.body).map_err(internal)?;
+    let (parts, secrets) = (content(&submit.body)?, job.secrets());
+    let mut table = app.controller.settings().environments();
+    let provided = job.environment.lookup_keys().iter().find_map(|key| table.remove(key));
+    // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
+    let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
+    let (names, experiment) = (Digest::of(names.join(" ").as_bytes()).to_string(), &submit.experiment);
+    let of_step = [json!([names, experiment]), json!([names]), json!(experiment)];
+    let of_step = of_step.map(|pipeline| mark(json!([workspace, step.name, pipeline])));
+    let described = json!([workspace, parts, provided]);
+    let search = move |core: &Core| {
+        let state = core.state();
+        let set: Vec<_> =
+            secrets.iter().map(|name| state.secrets().get(&workspace, name).map(|it| it.set)).collect();
+        let (same, once) = (mark(json!([described, set])), mark(json!([described, set, "once"])));
+        let earlier = |run| EarlierStep::of(state, run);
+        let completed = state.trees().marked(same).take(SEARCHED);
+        let completed =
+            completed.filter(|run| state.run(*run).and_then(Run::ending) == Some(Ending::Completed));
+        let last = [same, once].iter().chain(&of_step).find_map(|mark| state.trees().marked(*mark).next());
+        ([same, once], completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
+    };
+    let ([same, once], completed, last) = app.read(search).await?;
+    // No search for a result finds the other mark.
+    let own = if step.is_deterministic && step.why_it_differs().is_none() { same } else { once };
+    let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
+    let why = if plan.force_rerun {
+        "the pipeline has `force_rerun`".to_owned()
+    } else if !step.is_deterministic {
+        "it has `is_deterministic: false`".to_owned()
+    } else if let Some(why) = step.why_it_differs() {
+        why.to_owned()
+    } else if let Some(why) = outside_data(&job) {
+        why
+    } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
+        format!("the digest of the image {image} is not known, so it may have changed")
+    } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
+        format!("run {} has submitted children, which a reused step would not", earlier.name)
+    } else if let Some((earlier, artifacts)) = first_with_outputs(app, &job, &completed).await? {
+        let result = RunResult {
+            artifacts: Artifacts { usage: None, ..artifacts }.encode(),
+            reused: Some(earlier.id),
+            ..RunResult::new(Ending::Completed, format!("reused from run {}", earlier.original))
+        };
+        return Ok((StepRecord { reused_from: Some(earlier.original.clone()), ..record }, Some(result)));
+    } else if let Some(earlier) = completed.first() {
+        format!("the outputs of run {} are incomplete or no longer stored", earlier.name)
+    } else if let Some(last) = last.as_ref().filter(|last| last.marks.contains(&once)) {
+        format!("run {} was not deterministic", last.name)
+    } else {
+        difference(app, &parts, same, last).await?
+    };
+    Ok((StepRecord { why_run: Some(why), ..record }, None))
+}
+
+impl EarlierStep {
+    pub(super) fn of(state: &State, id: RunId) -> Option<EarlierStep> {
+        let (run, step) = (state.run(id)?, state.trees().step(id)?);
+        let name = run.name.to_string();
+        let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
+        let has_children = state.trees().children(id).next().is_some();
+        Some(EarlierStep {
+            id,
+            name,
+            original,
+            ending: run.ending(),
+            marks: step.marks.clone(),
+            has_children,
+        })
+    }
+}
+
+/// Files in a datastore can change while their address stays. A version of a data asset counts as unchanged.
+pub(super) fn outside_data(job: &CommandJob) -> Option<String> {
+    let data = job.tidegate.data.as_ref()?;
+    let unpinned = data.inputs.iter().find(|(_, path)| path.listing.is_none());
+    let input =
+        unpinned.map(|(name, _)| format!("its input `{name}` is in a datastore, so it may have changed"));
+    let output =
+        || data.outputs.keys().next().map(|name| format!("it writes its output `{name}` to a datastore"));
+    input
+        .or_else(output)
+        .or_else(|| job.tidegate.mounts.keys().next().map(|name| format!("it has the mount `{name}`")))
+}
+
+pub(super) fn mark(described: Value) -> ContentId {
+    Digest::of(described.to_string().as_bytes()).into()
+}
+
+/// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
+pub(super) fn content(body: &[u8]) -> ReconcileResult<BTreeMap<String, Value>> {
+    let mut job: Value = serde_json::from_slice(body).map_err(internal)?;
+    JOB_KEYS.remove_from(&mut job, |key| key.effect != KeyEffect::Result);
+    let job: BTreeMap<String, Value> = serde_json::from_value(job).map_err(internal)?;
+    let mut parts = BTreeMap::new();
+    for (key, value) in job {
+        match value {
+            Value::Object(map) => {
+                parts.extend(map.into_iter().map(|(name, part)| (format!("{key}.{name}"), part)))
+            }
+            value => parts.extend([(key, value)]),
+        }
+    }
+    Ok(parts)
+}
+
+/// The first of these runs whose logs and outputs are all stored. They are protected until the step refers to them.
+pub(super) async fn first_with_outputs<'a>(
+    app: &Services,
+    job: &CommandJob,
+    runs: &'a [EarlierStep],
+) -> ReconcileResult<Option<(&'a EarlierStep, Artifacts)>> {
+    let results = results_of(app, runs.iter().map(|run| run.id).collect()).await?;
+    for (run, artifacts) in runs.iter().zip(results) {
+        let mut digests: Vec<Digest> = artifacts.digests().collect();
+        // A trial that was stopped has only what it had written by then.
+        let mut is_whole = run.ending != Some(Ending::Completed)
+            || job.outputs.iter().all(|(name, output)| {
+                let is_written = |tree: Digest| {
+                    output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest()
+                };
+                output_of(&artifacts, Some(name)).is_some_and(is_written)
+            });
+        for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
+            let found = app.admission.read_tree(tree).await?;
+            is_whole &= found.is_some();
+            digests.extend(found.iter().flat_map(|(tree, _)| tree.contents()));
+        }
+        if is_whole && app.controller.blobs().hold(digests).await?.is_empty() {
+            return Ok(Some((run, artifacts)));
+        }
+    }
+    Ok(None)
+}
+
+/// Why the step's last run does not stand for it.
+async fn difference(
+    app: &Services,
+    parts: &BTreeMap<String, Value>,
+    same: ContentId,
+    last: Option<EarlierStep>,
+) -> ReconcileResult<String> {
+    let Some(EarlierStep { id, name, ending, marks, .. }) = last else {
+        return Ok("no earlier run of this step is known".to_owned());
+    };
+    if marks.contains(&same) {
+        return Ok(format!(
+            "run {name} has {}",
+            if ending.is_some() { "not completed" } else { "not ended yet" }
+        ));
+    }
+    let Some(body) = history::query(app, move |history| Ok(history.body(id)?)).await? else {
+        return Ok(format!("it differs from run {name}, which is deleted"));
+    };
+    let former = content(&body)?;
+    let keys: BTreeSet<&String> = parts.keys().chain(former.keys()).collect();
+    let differing: Vec<&String> =
+        keys.into_iter().filter(|key| parts.get(*key) != former.get(*key)).collect();
+    let mut keys = Vec::new();
+    for key in differing.iter().copied().take(NAMED_KEYS) {
+        let how = match (former.get(key), parts.get(key)) {
+            (Some(was), Some(is)) => change(app, was, is).await?,
+            _ => None,
+        };
+        keys.push(format!("`{key}`{}", how.map(|how| format!(" ({how})")).unwrap_or_default()));
+    }
+    if differing.len() > NAMED_KEYS {
+        keys.push(format!("and {} more", differing.len() - NAMED_KEYS));
+    }
+    Ok(if keys.is_empty() {
+        format!("a secret, or the server's definition of its environment, has changed since run {name}")
+    } else {
+        format!("it differs from run {name} in {}", keys.join(", "))
+    })
+}
+
+/// Two numbers, or the first files in which two folders differ.
+async fn change(app: &Services, was: &Value, is: &Value) -> ReconcileResult<Option<String>> {
+    if was.is_number() || was.is_boolean() {
+        return Ok((is.is_number() || is.is_boolean()).then(|| format!("{was}, now {is}")));
+    }
+    let mut trees = Vec::new();
+    for value in [was, is] {
+        let address = value.as_str().or(value["path"].as_str()).and_then(|path| path.strip_prefix("tree:"));
+        let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else {
+            return Ok(None);
+        };
+        let Some((tree, _)) = app.admission.read_tree(digest).await? else { return Ok(None) };
+        trees.push(tree);
+    }
+    let paths = trees.iter().flat_map(|tree| tree.entries()).map(|entry| entry.path.as_str());
+    let changed: BTreeSet<&str> = paths.filter(|path| trees[0].get(path) != trees[1].get(path)).collect();
+    let more = (changed.len() > NAMED_FILES).then(|| format!(" and {} more", changed.len() - NAMED_FILES));
+    let named: Vec<String> = changed.iter().take(NAMED_FILES).map(|path| format!("{path:.80}")).collect();
+    Ok(Some(named.join(", ") + &more.unwrap_or_default()))
+}
+
+/// How long the step took when it last completed.
+pub(super) async fn last_duration(app: &Services, record: &StepRecord) -> ReconcileResult<Option<Millis>> {
+    let marks = record.marks.clone();
+    let search = move |core: &Core| {
+        let has_worked = |run: &Run| run.has_pool() && run.ending() == Some(Ending::Completed);
+        let mut runs = marks.iter().flat_map(|mark| core.state().trees().marked(*mark).take(SEARCHED));
+        runs.find(|run| core.state().run(*run).is_some_and(has_worked))
+    };
+    let Some(run) = app.read(search).await? else { return Ok(None) };
+    let row = history::query(app, move |history| Ok(history.run(run)?)).await?;
+    let span =
+        row.and_then(|row| row.report.map(|last| (last.started, last.ended)).or(row.started.zip(row.ended)));
+    Ok(span.map(|(started, ended)| Millis(ended.0.saturating_sub(started.0).div_ceil(1000).max(1))))
+}
+
+/// Says why a trial was stopped, or whether a step was reused: from which run, or why not.
+pub fn note(step: &StepRecord) -> Option<String> {
+    match step.trial.as_ref().and_then(|trial| trial.verdict.as_ref()) {
+        Some(TrialVerdict::Poor(why) | TrialVerdict::OverLimit(why)) => return Some(why.clone()),
+        Some(TrialVerdict::Again) => {
+            return Some("its sweep was retried, and resumes it when there is room".to_owned());
+        }
+        None => {}
+    }
+    let reused = step.reused_from.as_ref().map(|run| format!("reused from run {run}"));
+    reused.or_else(|| step.why_run.as_ref().map(|why| format!("not reused: {why}")))
+}

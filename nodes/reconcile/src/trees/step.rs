@@ -1,0 +1,212 @@
+//! Submits one step: fills its inputs, admits it as the pipeline's owner, and looks for an earlier result.
+
+use super::pipeline::{OpenPipeline, send};
+use super::results::output_of;
+use super::reuse;
+use crate::assets::data::source::remote_output;
+use crate::error::{ReconcileResult, internal, not_found};
+use crate::services::Services;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_api::SubmitRequest;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
+use tidegate_scheduler::job::{Ending, Job};
+use tidegate_scheduler::resources::Need;
+use tidegate_spec::{PipelinePlan, PlannedStep, StepOutput};
+use tidegate_store::{Digest, FolderTree};
+use tidegate_wire::artifacts::Artifacts;
+
+/// A step that is refused becomes a failed run, which says why.
+pub(super) async fn submit(pipeline: &OpenPipeline<'_>, position: u32) -> ReconcileResult<()> {
+    let step = &pipeline.plan.steps[position as usize];
+    let name = free_name(pipeline.app, &pipeline.submit, step).await?;
+    let problem = match admit_and_send(pipeline, position, &name).await {
+        Err(problem) if !problem.is_transient() => problem,
+        done => return done,
+    };
+    let body = serde_json::to_vec(&step.job).map_err(internal)?;
+    let Submit { workspace, experiment, .. } = pipeline.submit.clone();
+    let digest = Digest::of(&body).into();
+    let job =
+        Box::new(Submit { workspace, experiment, body, ..Submit::new(name, Need::WholeNode, digest) }.into());
+    let result = Some(RunResult::new(Ending::Failed, format!("could not be submitted: {problem}")));
+    let record = StepRecord { position, ..StepRecord::default() };
+    send(pipeline.app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
+}
+
+pub(super) async fn free_name(
+    app: &Services,
+    parent: &Submit,
+    step: &PlannedStep,
+) -> ReconcileResult<String> {
+    let (parent, step) = (parent.clone(), step.name.clone());
+    app.read(move |core| unused_name(core.state(), &parent, &step)).await
+}
+
+/// `PARENT-STEP`, with a number if another run has that name.
+pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String {
+    let usual = format!("{}-{step}", parent.name);
+    let (mut name, mut number) = (usual.clone(), 1);
+    while state.find_run(&parent.workspace, &name).is_some() {
+        number += 1;
+        name = format!("{usual}-{number}");
+    }
+    name
+}
+
+async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) -> ReconcileResult<()> {
+    let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
+    let job = (name, filled(pipeline, step).await?);
+    if step.sweep.is_some() {
+        let (job, record) =
+            (sweep_run(pipeline, step, job).await?, StepRecord { position, ..StepRecord::default() });
+        return send(app, TreeCommand::Step { parent: pipeline.id, job, record, result: None }).await;
+    }
+    let submissions = Submissions::new(&app.admission, &pipeline.owner, SubmitPurpose::Run);
+    let (job, record, result) =
+        admit(app, &submissions, (&pipeline.submit, &pipeline.plan), position, job).await?;
+    send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
+}
+
+/// The step as the core gets it, and the earlier result that stands for it if there is one.
+pub(super) async fn admit(
+    app: &Services,
+    submissions: &Submissions<'_>,
+    (parent, plan): (&Submit, &PipelinePlan),
+    position: u32,
+    (name, mut job): (&str, Value),
+) -> ReconcileResult<(Box<Job>, StepRecord, Option<RunResult>)> {
+    tidegate_admission::fill_name(&mut job, name);
+    let mut job = admit_below(submissions, parent, (name, job)).await?;
+    // The dry run of a sweep shows one trial.
+    if plan.steps[position as usize].sweep.is_some() {
+        let why_run = Some("it is a sweep, whose trials are reused one by one".to_owned());
+        return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
+    }
+    let (record, result) = reuse::look_up(app, plan, position, &job.submit).await?;
+    if result.is_some() {
+        take_off_queue(&mut job.submit);
+    }
+    Ok((job, record, result))
+}
+
+pub(super) async fn admit_below(
+    submissions: &Submissions<'_>,
+    parent: &Submit,
+    (name, mut job): (&str, Value),
+) -> ReconcileResult<Box<Job>> {
+    job["parent_job_name"] = parent.name.as_str().into();
+    let (workspace, experiment) = (Some(parent.workspace.clone()), Some(parent.experiment.clone()));
+    let request = SubmitRequest { name: Some(name.to_owned()), job, count: None, experiment, workspace };
+    Ok(submissions.admit(request, || name.to_owned()).await?.job)
+}
+
+/// A run that is reused needs no node.
+pub(super) fn take_off_queue(submit: &mut Submit) {
+    submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
+    (submit.count, submit.pool) = (1, None);
+}
+
+/// The run of a step that is a sweep. It has a plan of its own, as any sweep has, and the pipeline registers its models.
+async fn sweep_run(
+    pipeline: &OpenPipeline<'_>,
+    step: &PlannedStep,
+    (name, trial): (&str, Value),
+) -> ReconcileResult<Box<Job>> {
+    let mut body = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
+    let labels = ["display_name", "description", "tags", "compute", "outputs"];
+    body.extend(labels.iter().filter_map(|key| Some(((*key).to_owned(), trial.get(key)?.clone()))));
+    body.insert("trial".to_owned(), json!({"command": trial["command"]}));
+    let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
+    let (holes, depends_on, models, outputs) = Default::default();
+    let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
+    let force_rerun = pipeline.plan.force_rerun;
+    let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true };
+    let plan = serde_json::to_vec(&plan).map_err(internal)?;
+    body.extend([
+        ("type".to_owned(), "sweep".into()),
+        ("plan".to_owned(), Digest::of(&plan).to_string().into()),
+    ]);
+    pipeline.app.controller.blobs().put_many(vec![plan]).await?;
+    let (body, parent) = (Value::Object(body).to_string().into_bytes(), &pipeline.submit);
+    let (workspace, experiment, digest) =
+        (parent.workspace.clone(), parent.experiment.clone(), Digest::of(&body).into());
+    let mut job =
+        Job::from(Submit { workspace, experiment, body, ..Submit::new(name, Need::WholeNode, digest) });
+    (job.settings.tree.parent, job.settings.tree.has_steps) = (Some(parent.name.clone()), true);
+    Ok(Box::new(job))
+}
+
+/// The step's job with the addresses of the outputs that it reads. No file is copied.
+async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<Value> {
+    let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.results(step.needs()).await?)?;
+    for (input, hole) in &step.holes {
+        if let Some(address) = address_of_best(pipeline, &hole.from).await? {
+            job["inputs"][input]["path"] = address.into();
+        }
+    }
+    if needs_empty {
+        let (app, workspace) = (pipeline.app, &pipeline.submit.workspace);
+        let stored = app.controller.blobs().put_many(vec![FolderTree::default().encode()]).await?;
+        app.admission.note_upload(&pipeline.owner, Some(workspace), stored).await?;
+    }
+    Ok(job)
+}
+
+/// Where the best trial has written an output, if it is that of a sweep and goes to a datastore.
+async fn address_of_best(pipeline: &OpenPipeline<'_>, from: &StepOutput) -> ReconcileResult<Option<String>> {
+    let (step, parent, position) = (&pipeline.plan.steps[from.step], pipeline.id, from.step as u32);
+    let output = from.output.as_ref().filter(|it| step.sweep.is_some() && step.remote_output(it).is_some());
+    let Some(output) = output else { return Ok(None) };
+    let name =
+        move |state: &State| Some(state.run(state.trees().step_at(parent, position)?)?.name.to_string());
+    let sweep = pipeline.app.read(move |core| name(core.state())).await?.unwrap_or_default();
+    let address = format!("azureml://jobs/{sweep}/outputs/{output}");
+    match remote_output(pipeline.app, &pipeline.submit.workspace, &address).await? {
+        Some((_, address)) => Ok(Some(address)),
+        None => Err(not_found(format!(
+            "step {} has no best trial whose output `{output}` could be read; give it an `objective`",
+            step.name
+        ))),
+    }
+}
+
+/// Also returns whether the job reads the empty folder, which may not be stored.
+pub(super) fn fill(
+    plan: &PipelinePlan,
+    step: &PlannedStep,
+    results: &BTreeMap<usize, Artifacts>,
+) -> ReconcileResult<(Value, bool)> {
+    let (empty, mut needs_empty) = (FolderTree::default(), false);
+    let job = step.fill(|StepOutput { step, output }| {
+        if let Some(address) = output.as_ref().and_then(|output| plan.steps[*step].remote_output(output)) {
+            return Ok(address.to_owned());
+        }
+        match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
+            (Some(tree), Some(output))
+                if tree == empty.digest()
+                    && plan.steps[*step].job["outputs"][output]["type"] == "uri_file" =>
+            {
+                let step = &plan.steps[*step].name;
+                Err(not_found(format!(
+                    "step {step} did not write its output `{output}`; mend it, and submit again"
+                )))
+            }
+            (Some(tree), _) => Ok(format!("tree:{tree}")),
+            // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
+            (None, None) => {
+                needs_empty = true;
+                Ok(format!("tree:{}", empty.digest()))
+            }
+            (None, Some(output)) => {
+                let step = &plan.steps[*step].name;
+                Err(not_found(format!(
+                    "the output `{output}` of step {step} was not kept; its notes say why"
+                )))
+            }
+        }
+    })?;
+    Ok((job, needs_empty))
+}

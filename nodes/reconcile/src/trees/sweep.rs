@@ -1,0 +1,176 @@
+//! Carries out what the core's rules decide for one sweep.
+
+pub mod facts;
+mod start;
+pub(crate) mod words;
+
+use super::models;
+use super::pipeline::{OpenPipeline, plan_of_run, send};
+use crate::error::{ReconcileResult, internal};
+use crate::runs::costs;
+use crate::services::Services;
+use facts::{SweepSnapshot, TrialCurves};
+use start::TrialStarter;
+use std::time::Duration;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, TrialPhase};
+use tidegate_spec::SweepSettings;
+use tidegate_wire::artifacts::Artifacts;
+
+/// Reports, time and cost change no revision, so they are looked at this often.
+pub(super) const TICK: Duration = Duration::from_secs(1);
+/// While so many trials wait for nodes, a decision can wait this long, and then starts many at once.
+const LONG_QUEUE: (usize, Duration) = (512, Duration::from_millis(50));
+
+/// What the leader has computed for a sweep. A new leader computes it again.
+#[derive(Default)]
+pub(super) struct SweepMemory {
+    curves: TrialCurves,
+    starter: TrialStarter,
+}
+
+/// Whether the sweep must be looked at although its revision is the same. That of a held one does not even tell of ended trials.
+pub(super) fn ticks(sweep: &SweepSettings) -> bool {
+    let rules = &sweep.rules;
+    rules.policy.is_some() || rules.timeout.is_some() || rules.max_cost.is_some() || rules.target.is_some()
+}
+
+pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ReconcileResult<()> {
+    let now = SweepSnapshot::take(parent.app, parent.id).await?;
+    act(parent, memory, &now).await?;
+    if now.queued() >= LONG_QUEUE.0 {
+        tokio::time::sleep(LONG_QUEUE.1).await;
+    }
+    Ok(())
+}
+
+async fn act(
+    parent: &OpenPipeline<'_>,
+    memory: &mut SweepMemory,
+    now: &SweepSnapshot,
+) -> ReconcileResult<()> {
+    let (app, id) = (parent.app, parent.id);
+    let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
+    let revision = now.state.steered_revision(id);
+    if revision.is_none() && !now.phases.contains(&TrialPhase::Open) {
+        return Ok(());
+    }
+    memory.curves.refresh(app, sweep, now).await?;
+    let cost = if sweep.rules.max_cost.is_some() { costs::of_run(app, id).await? } else { None };
+    let facts = SweepFacts {
+        phases: &now.phases,
+        curves: &memory.curves.curves,
+        is_misnamed: memory.curves.is_misnamed,
+        elapsed: now.elapsed,
+        cost: cost.map_or(0, |cost| (cost.total * 1e6).round() as u64),
+    };
+    let command = match (sweep.rules.next(&facts), revision) {
+        // A held sweep only stops trials.
+        (None, _) | (Some(SweepAction::Start(_) | SweepAction::End(_)), None) => return Ok(()),
+        (Some(SweepAction::Start(positions)), Some(revision)) => {
+            match memory.starter.start(parent, now, facts.curves, positions).await {
+                // It would be the same for each further trial. Those that run may finish.
+                Err(problem) if !problem.is_transient() && now.phases.iter().any(|it| it.is_open()) => {
+                    return Ok(());
+                }
+                Err(problem) if !problem.is_transient() => {
+                    let why = format!(
+                        "a trial could not be submitted: {problem}; `tidegate run retry` resumes the sweep"
+                    );
+                    TreeCommand::End { parent: id, revision, result: RunResult::new(Ending::Failed, why) }
+                }
+                done => return done,
+            }
+        }
+        (Some(SweepAction::StopPoor(poor)), _) => {
+            let trials = poor.iter().map(|(at, poor)| (*at, TrialVerdict::Poor(words::poor(sweep, poor))));
+            TreeCommand::Stop { parent: id, trials: trials.collect() }
+        }
+        (Some(SweepAction::StopAll(positions, limit)), _) => {
+            let verdict = TrialVerdict::OverLimit(format!("stopped, since {}", words::limit(sweep, limit)));
+            TreeCommand::Stop {
+                parent: id,
+                trials: positions.into_iter().map(|at| (at, verdict.clone())).collect(),
+            }
+        }
+        (Some(SweepAction::End(limit)), Some(revision)) => {
+            // A limit that has stopped the last trials has ended the sweep, too.
+            let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
+            TreeCommand::End { parent: id, revision, result: result(parent, sweep, now, limit).await? }
+        }
+    };
+    send(app, command).await
+}
+
+/// The trial whose outputs a run has, and its name, if the run is a completed sweep with an objective.
+pub(crate) async fn best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
+    let is_completed_parent = move |core: &Core| {
+        core.state().has_steps(id)
+            && core.state().run(id).and_then(|it| it.ending()) == Some(Ending::Completed)
+    };
+    if !app.read(is_completed_parent).await? {
+        return Ok(None);
+    }
+    let plan = plan_of_run(app, id).await?;
+    let Some((sweep, _)) = plan.sweep() else { return Ok(None) };
+    let now = SweepSnapshot::take(app, id).await?;
+    let best = now.best(sweep, &now.values(app, sweep).await?);
+    Ok(best.and_then(|at| Some((now.runs[at as usize]?, now.name(at)))))
+}
+
+/// A sweep has the outputs of its best trial, and registers that trial's models.
+async fn result(
+    parent: &OpenPipeline<'_>,
+    sweep: &SweepSettings,
+    now: &SweepSnapshot,
+    limit: Option<SweepLimit>,
+) -> ReconcileResult<RunResult> {
+    let (counts, app) = (now.counts(), parent.app);
+    let mut why = vec![words::counts(&counts)];
+    why.extend(limit.filter(|limit| *limit != SweepLimit::NoValue).map(|limit| words::limit(sweep, limit)));
+    let failed = now.phases.iter().position(|phase| *phase == TrialPhase::Ended(Ending::Failed));
+    why.extend(
+        failed.map(|at| format!("`tidegate run show {}` says why the first has failed", now.name(at as u32))),
+    );
+    let Some(metric) = &sweep.metric else {
+        let ending = [(counts.failed, Ending::Failed), (counts.canceled, Ending::Canceled)]
+            .into_iter()
+            .find(|(count, _)| *count > 0);
+        return Ok(RunResult::new(ending.map_or(Ending::Completed, |(_, ending)| ending), why.join("; ")));
+    };
+    let values = now.values(app, sweep).await?;
+    let is_usable = |at: &u32| {
+        matches!(now.phases[*at as usize], TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped)
+    };
+    let Some(best) = now.best(sweep, &values).filter(is_usable) else {
+        let lack = now.lack(app, sweep, &values).await?;
+        why.insert(0, lack.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")));
+        return Ok(RunResult::new(Ending::Failed, why.join("; ")));
+    };
+    let value = words::number(values[best as usize].0);
+    why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
+    for trial in &parent.plan.steps {
+        for (output, _) in trial.job["outputs"].as_object().into_iter().flatten() {
+            let address = trial.remote_output(output).map(|it| it.replace("${{name}}", &now.name(best)));
+            why.extend(address.map(|address| format!("the output `{output}` is at {address}")));
+        }
+    }
+    let mut ending = Ending::Completed;
+    for model in parent.plan.steps.iter().flat_map(|trial| &trial.models) {
+        match models::register(parent, best, model).await {
+            Err(problem) if !problem.is_transient() => {
+                ending = Ending::Failed;
+                let kind = model.asset_kind();
+                why.insert(0, format!("{kind} {} was not registered: {problem}", model.name));
+            }
+            done => why.push(done?),
+        }
+    }
+    let Artifacts { default, named, .. } =
+        parent.results([best as usize].into()).await?.into_values().next().unwrap_or_default();
+    let artifacts = Artifacts { default, named, ..Artifacts::default() }.encode();
+    Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
+}

@@ -1,0 +1,297 @@
+//! Reads the trials of a sweep from the state, and what they have reported from history.
+
+use crate::error::ReconcileResult;
+use crate::runs::history;
+use crate::services::Services;
+use std::collections::BTreeSet;
+use tidegate_api::{TrialCounts, TrialState};
+use tidegate_controller::wall;
+use tidegate_sampler::Sampling;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{TrialRecord, TrialVerdict};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::tree::stopping::{Curve, Goal};
+use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase};
+use tidegate_spec::SweepSettings;
+use tidegate_store::RunHistory;
+use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
+
+/// A note names at most so many metrics.
+const NAMED_METRICS: usize = 12;
+
+/// A trial's best value, and the number of its reports.
+pub type TrialValue = (Option<f64>, u64);
+
+/// A sweep at one moment. It is read from a fork, so that many trials do not hold up the core.
+pub struct SweepSnapshot {
+    pub state: State,
+    pub workspace: String,
+    /// These two are by position.
+    pub phases: Vec<TrialPhase>,
+    pub runs: Vec<Option<RunId>>,
+    /// Since its first trial, or since it was retried.
+    pub elapsed: Millis,
+    is_open: bool,
+}
+
+impl SweepSnapshot {
+    pub async fn take(app: &Services, sweep: RunId) -> ReconcileResult<SweepSnapshot> {
+        let (state, now) = app.read(|core| (core.state().fork(), core.cluster_now())).await?;
+        let (phases, runs): (Vec<_>, Vec<_>) = state.trials(sweep).into_iter().unzip();
+        let (run, first) = (state.run(sweep), runs.iter().flatten().next().and_then(|it| state.run(*it)));
+        let elapsed = run.zip(first).map_or(Millis(0), |(run, first)| {
+            now.since(run.waits_since).min(Millis(wall().0.saturating_sub(first.submitted.0) / 1000))
+        });
+        let workspace = run.map(|run| state.workspace_name(run.workspace).to_owned()).unwrap_or_default();
+        let is_open = run.is_some_and(Run::takes_children);
+        Ok(SweepSnapshot { state, workspace, phases, runs, elapsed, is_open })
+    }
+
+    fn run(&self, position: u32) -> Option<&Run> {
+        self.state.run((*self.runs.get(position as usize)?)?)
+    }
+
+    pub fn name(&self, position: u32) -> String {
+        self.run(position).map(|run| run.name.to_string()).unwrap_or_default()
+    }
+
+    pub fn record(&self, position: u32) -> Option<&TrialRecord> {
+        self.state.trees().trial((*self.runs.get(position as usize)?)?)
+    }
+
+    pub(super) fn has_stopped_at_limit(&self) -> bool {
+        let mut records = (0..self.runs.len() as u32).filter_map(|at| self.record(at));
+        records.any(|record| matches!(record.verdict, Some(TrialVerdict::OverLimit(_))))
+    }
+
+    /// `None` for a trial that has not begun.
+    pub fn trial_state(&self, position: u32) -> Option<TrialState> {
+        let ended = |ending| match ending {
+            Ending::Completed => TrialState::Completed,
+            Ending::Failed => TrialState::Failed,
+            Ending::Canceled => TrialState::Canceled,
+        };
+        Some(match self.phases[position as usize] {
+            TrialPhase::Absent => return None,
+            TrialPhase::Again if self.is_open => TrialState::Queued,
+            TrialPhase::Again => ended(self.run(position)?.ending()?),
+            TrialPhase::Open if self.run(position)?.elements.counts().waiting > 0 => TrialState::Queued,
+            TrialPhase::Open | TrialPhase::Stopping => TrialState::Running,
+            TrialPhase::Stopped => TrialState::Stopped,
+            TrialPhase::Ended(ending) => ended(ending),
+        })
+    }
+
+    pub(super) fn queued(&self) -> usize {
+        let open = (0..).zip(&self.phases).filter(|(_, phase)| **phase == TrialPhase::Open);
+        open.filter(|(at, _)| self.trial_state(*at) == Some(TrialState::Queued)).count()
+    }
+
+    pub fn counts(&self) -> TrialCounts {
+        let mut counts = TrialCounts::default();
+        for state in (0..self.phases.len() as u32).filter_map(|at| self.trial_state(at)) {
+            *match state {
+                TrialState::Queued => &mut counts.queued,
+                TrialState::Running => &mut counts.running,
+                TrialState::Completed => &mut counts.completed,
+                TrialState::Stopped => &mut counts.stopped,
+                TrialState::Failed => &mut counts.failed,
+                TrialState::Canceled => &mut counts.canceled,
+            } += 1;
+        }
+        let steps = self.runs.iter().flatten().filter_map(|run| self.state.trees().step(*run));
+        TrialCounts { reused: steps.filter(|step| step.reused_from.is_some()).count() as u32, ..counts }
+    }
+
+    /// By position. Without an objective no trial has a value.
+    pub async fn values(&self, app: &Services, sweep: &SweepSettings) -> ReconcileResult<Vec<TrialValue>> {
+        let Some(metric) = ObjectiveMetric::of(self, sweep) else {
+            return Ok(vec![(None, 0); self.runs.len()]);
+        };
+        let runs: Vec<RunId> = self.runs.iter().map(|run| run.unwrap_or_default()).collect();
+        history::query(app, move |history| {
+            let summaries = runs.iter().zip(metric.summaries(history, &runs)?);
+            summaries
+                .map(|(run, it)| Ok((metric.value(history, *run, it)?, it.map_or(0, |it| it.count))))
+                .collect()
+        })
+        .await
+    }
+
+    /// A failed trial is never the best. One that still runs ranks with the stopped ones, or the worst would lead for having
+    /// been stopped first.
+    pub fn best(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Option<u32> {
+        sweep.rules.best(self.phases.iter().zip(values).map(|(phase, (value, _))| match *phase {
+            TrialPhase::Ended(Ending::Failed) => (*phase, None),
+            phase if phase.is_open() => (TrialPhase::Stopped, *value),
+            phase => (phase, *value),
+        }))
+    }
+
+    fn completed(&self) -> impl Iterator<Item = RunId> + '_ {
+        let trials = self.phases.iter().zip(&self.runs);
+        trials.filter_map(|(phase, run)| run.filter(|_| *phase == TrialPhase::Ended(Ending::Completed)))
+    }
+
+    /// The metrics that the first completed trials have logged.
+    async fn logged_names(&self, app: &Services) -> ReconcileResult<BTreeSet<String>> {
+        let (workspace, runs) =
+            (self.workspace.clone(), Vec::from_iter(self.completed().take(SILENT_TRIALS)));
+        history::query(app, move |history| {
+            let mut items = Vec::new();
+            for run in runs {
+                items.extend(history.tracked(&workspace, ItemKind::Run, &job_run_id(run, 0))?);
+            }
+            Ok(history
+                .with_values(items)?
+                .into_iter()
+                .flat_map(|(_, all)| all.metrics)
+                .map(|(name, _)| name)
+                .collect())
+        })
+        .await
+    }
+
+    /// Says what to do if trials have completed, and none has a value.
+    pub async fn lack(
+        &self,
+        app: &Services,
+        sweep: &SweepSettings,
+        values: &[TrialValue],
+    ) -> ReconcileResult<Option<String>> {
+        let lacks = self.completed().next().is_some() && values.iter().all(|(value, _)| value.is_none());
+        let Some(metric) = sweep.metric.as_ref().filter(|_| lacks) else { return Ok(None) };
+        if values.iter().any(|(_, reports)| *reports > 0) {
+            return Ok(Some(format!(
+                "each value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
+            )));
+        }
+        let names = self.logged_names(app).await?;
+        let named: Vec<String> =
+            names.iter().take(NAMED_METRICS).map(|name| format!("`{name:.60}`")).collect();
+        let more = if names.len() > NAMED_METRICS { " and more" } else { "" };
+        Ok(Some(if names.is_empty() {
+            format!(
+                "no trial has logged `{metric}` or any other metric; call `mlflow.log_metric(\"{metric}\", value, step=step)` in the program"
+            )
+        } else {
+            format!(
+                "no trial has logged `{metric}`; trials have logged {}{more}, so make one of these the objective's metric",
+                named.join(", ")
+            )
+        }))
+    }
+}
+
+/// The metric of a sweep's objective, in the own runs of its trials.
+pub struct ObjectiveMetric {
+    workspace: String,
+    name: String,
+    goal: Goal,
+}
+
+impl ObjectiveMetric {
+    pub fn of(now: &SweepSnapshot, sweep: &SweepSettings) -> Option<ObjectiveMetric> {
+        Some(ObjectiveMetric {
+            workspace: now.workspace.clone(),
+            name: sweep.metric.clone()?,
+            goal: sweep.rules.goal,
+        })
+    }
+
+    fn summaries(&self, history: &RunHistory, runs: &[RunId]) -> ReconcileResult<Vec<Option<PointSummary>>> {
+        Ok(history.metric_of_jobs(&self.workspace, runs, &self.name)?)
+    }
+
+    /// By step. History leaves out the points that a later attempt has repeated.
+    pub fn points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
+        let Some(item) = history.tracked(&self.workspace, ItemKind::Run, &job_run_id(run, 0))? else {
+            return Ok(Vec::new());
+        };
+        Ok(history.points(&item, &self.name, false)?.into_iter().map(|(point, _)| point).collect())
+    }
+
+    fn curve(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Curve> {
+        Ok(Curve::new(self.goal, self.points(history, run)?.iter().map(|point| point.value)))
+    }
+
+    /// The same as the best value of the curve, mostly without reading it.
+    fn value(
+        &self,
+        history: &RunHistory,
+        run: RunId,
+        summary: Option<PointSummary>,
+    ) -> ReconcileResult<Option<f64>> {
+        match summary.map(|it| if self.goal == Goal::Minimize { it.min } else { it.max }) {
+            Some(value) if value.is_infinite() => Ok(self.curve(history, run)?.best()),
+            value => Ok(value.filter(|value| !value.is_nan())),
+        }
+    }
+}
+
+/// The curves that the leader has read, by position.
+#[derive(Default)]
+pub(super) struct TrialCurves {
+    pub(super) curves: Vec<Curve>,
+    pub(super) is_misnamed: bool,
+    /// When each trial had ended, and its summary, at the time of reading.
+    read: Vec<(Option<Millis>, Option<PointSummary>)>,
+    /// Whether the name of the metric was checked, and needs no second look.
+    is_checked: bool,
+}
+
+impl TrialCurves {
+    /// Reads what the rules need and what may have changed.
+    pub(super) async fn refresh(
+        &mut self,
+        app: &Services,
+        sweep: &SweepSettings,
+        now: &SweepSnapshot,
+    ) -> ReconcileResult<()> {
+        let Some(metric) = ObjectiveMetric::of(now, sweep) else { return Ok(()) };
+        if !self.is_checked && now.completed().nth(SILENT_TRIALS - 1).is_some() {
+            let names = now.logged_names(app).await?;
+            self.is_misnamed = !names.is_empty()
+                && !names.contains(&metric.name)
+                && now.values(app, sweep).await?.iter().all(|(_, reports)| *reports == 0);
+            self.is_checked = !self.is_misnamed;
+        }
+        let has_policy = sweep.rules.policy.is_some();
+        if !has_policy && sweep.sampling != Sampling::Bayesian && sweep.rules.target.is_none() {
+            return Ok(());
+        }
+        self.curves.resize(now.runs.len(), Curve::default());
+        self.read.resize(now.runs.len(), (None, None));
+        let due = (0..).zip(&now.runs).zip(&self.read).filter_map(|((at, run), (ended, summary))| {
+            let (run, trial) = ((*run)?, now.run(at)?);
+            let is_due = trial.ended != *ended || (has_policy && trial.elements.counts().placed > 0);
+            is_due.then_some((run, (at as usize, trial.ended, *summary)))
+        });
+        let (runs, due): (Vec<RunId>, Vec<_>) = due.unzip();
+        if runs.is_empty() {
+            return Ok(());
+        }
+        let read = history::query(app, move |history| {
+            let mut read = Vec::new();
+            for ((run, (at, ended, former)), summary) in
+                runs.iter().zip(due).zip(metric.summaries(history, &runs)?)
+            {
+                let curve = match summary {
+                    _ if summary == former => None,
+                    _ if has_policy => Some(metric.curve(history, *run)?),
+                    _ => Some(Curve::new(metric.goal, metric.value(history, *run, summary)?)),
+                };
+                read.push((at, (ended, summary), curve));
+            }
+            Ok(read)
+        });
+        for (at, known, curve) in read.await? {
+            self.read[at] = known;
+            curve.into_iter().for_each(|curve| self.curves[at] = curve);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,230 @@
+//! Starts trials: chooses their points, makes their jobs from one that was admitted, and looks for earlier results.
+
+use super::facts::SweepSnapshot;
+use crate::error::{ReconcileResult, internal};
+use crate::services::{Services, blocking};
+use crate::trees::pipeline::{OpenPipeline, send};
+use crate::trees::reuse::{self, EarlierStep};
+use crate::trees::step;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_sampler::{Sampler, Sampling, TrialOutcome};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
+use tidegate_scheduler::ids::{ContentId, RunId};
+use tidegate_scheduler::job::{Ending, Job};
+use tidegate_scheduler::tree::stopping::Curve;
+use tidegate_scheduler::tree::sweep::TrialPhase;
+use tidegate_spec::{CommandJob, PlannedStep, SweepSettings, TRIAL_LIMIT};
+use tidegate_store::Digest;
+use tidegate_wire::artifacts::Artifacts;
+
+/// One decision starts at most so many trials, which share entries of the log. A Bayesian proposal takes longer.
+const AT_ONCE: usize = 256;
+const BAYESIAN_AT_ONCE: usize = 16;
+/// Trials differ only in literals, so one admission serves all that start within this time.
+const ADMISSION_HOLDS: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct TrialStarter {
+    sampler: Option<Sampler>,
+    admitted: Option<AdmittedTrial>,
+}
+
+struct AdmittedTrial {
+    at: Instant,
+    job: Box<Job>,
+    body: Value,
+    read: CommandJob,
+    /// What decides a result beside the job. `None` if no earlier trial may stand for one.
+    circumstances: Option<Value>,
+    /// Sweeps with this mark differ only in their limits and policies.
+    family: ContentId,
+    /// Sweeps with this mark stop the same trials.
+    policy: ContentId,
+}
+
+impl TrialStarter {
+    pub(super) async fn start(
+        &mut self,
+        parent: &OpenPipeline<'_>,
+        now: &SweepSnapshot,
+        curves: &[Curve],
+        positions: Vec<u32>,
+    ) -> ReconcileResult<()> {
+        let (sweep, planned) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
+        let (again, mut new): (Vec<u32>, Vec<u32>) =
+            positions.into_iter().partition(|at| now.phases.get(*at as usize) == Some(&TrialPhase::Again));
+        if !again.is_empty() {
+            return send(parent.app, TreeCommand::Resume { parent: parent.id, positions: again }).await;
+        }
+        let admitted = match self.admitted.take().filter(|it| it.at.elapsed() < ADMISSION_HOLDS) {
+            Some(admitted) => admitted,
+            None => AdmittedTrial::of(parent, (sweep, planned), &now.state).await?,
+        };
+        let admitted = &*self.admitted.insert(admitted);
+        let mut sampler = self.sampler.take().unwrap_or_else(|| sweep.sampler());
+        let points: Vec<Value> = if sweep.sampling == Sampling::Bayesian {
+            new.truncate(BAYESIAN_AT_ONCE);
+            let mut trials = outcomes(sweep, now, curves);
+            let mut earlier = admitted.earlier_points(&now.state, &trials).into_iter();
+            let positions = new.clone();
+            let propose = move || {
+                let point = |at| {
+                    let point = earlier.next().unwrap_or_else(|| sampler.propose(at, &trials));
+                    trials.push((point.clone(), None));
+                    point
+                };
+                ReconcileResult::Ok(positions.into_iter().map(point).collect())
+            };
+            blocking(propose).await?
+        } else {
+            new.truncate(AT_ONCE);
+            let sampler = self.sampler.insert(sampler);
+            new.iter().map(|at| sampler.propose(*at, &[])).collect()
+        };
+        let submit = |(at, point)| async move {
+            send(parent.app, admitted.trial(parent, sweep, &now.state, (at, point)).await?).await
+        };
+        join_all(new.into_iter().zip(points).map(submit)).await.into_iter().collect()
+    }
+}
+
+/// A trial that still runs has no value yet, however good its first reports are.
+fn outcomes(sweep: &SweepSettings, now: &SweepSnapshot, curves: &[Curve]) -> Vec<TrialOutcome> {
+    let outcome = |(at, (phase, curve)): (u32, (&TrialPhase, &Curve))| {
+        let is_final = matches!(phase, TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped);
+        let loss = curve.best().filter(|_| is_final).map(|value| sweep.rules.goal.loss(value));
+        Some((now.record(at)?.values.parse().ok()?, loss))
+    };
+    (0..).zip(now.phases.iter().zip(curves)).filter_map(outcome).collect()
+}
+
+impl AdmittedTrial {
+    async fn of(
+        parent: &OpenPipeline<'_>,
+        (sweep, planned): (&SweepSettings, &PlannedStep),
+        state: &State,
+    ) -> ReconcileResult<AdmittedTrial> {
+        let (app, workspace) = (parent.app, &parent.submit.workspace);
+        let mut job = planned.job.clone();
+        job.as_object_mut().and_then(|job| job.shift_remove("display_name"));
+        let submissions = Submissions::new(&app.admission, &parent.owner, SubmitPurpose::Run);
+        let name = step::unused_name(state, &parent.submit, &planned.name);
+        let job = step::admit_below(&submissions, &parent.submit, (&name, job)).await?;
+        let read = CommandJob::from_json_bytes(&job.submit.body).map_err(internal)?;
+        let is_reusable = planned.is_deterministic
+            && !parent.plan.force_rerun
+            && planned.why_it_differs().is_none()
+            && reuse::outside_data(&read).is_none()
+            && app.admission.unpinned_image(workspace, &read).await?.is_none();
+        let secrets = Vec::from_iter(
+            read.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
+        );
+        let mut table = app.controller.settings().environments();
+        let provided = read.environment.lookup_keys().iter().find_map(|key| table.remove(key));
+        let circumstances = is_reusable.then(|| json!([workspace, provided, secrets]));
+        let objective = json!([sweep.metric, sweep.rules.goal]);
+        Ok(AdmittedTrial {
+            at: Instant::now(),
+            body: serde_json::from_slice(&job.submit.body).map_err(internal)?,
+            family: reuse::mark(json!([
+                circumstances,
+                reuse::content(&job.submit.body)?,
+                sweep.space,
+                sweep.seed,
+                objective
+            ])),
+            policy: reuse::mark(json!([objective, sweep.rules.policy])),
+            job,
+            read,
+            circumstances,
+        })
+    }
+
+    /// Whether an earlier run is a finished point: it has completed, or the same policy has stopped it.
+    fn is_finished(&self, state: &State, run: RunId) -> bool {
+        let Some(step) = state.trees().step(run) else { return false };
+        let is_poor = step.trial.as_ref().is_some_and(|it| matches!(it.verdict, Some(TrialVerdict::Poor(_))));
+        let ending = state.run(run).and_then(|run| run.ending());
+        ending.is_some_and(|ending| {
+            ending == Ending::Completed || (is_poor && step.marks.contains(&self.policy))
+        })
+    }
+
+    /// The finished points of the same search with other limits, oldest first. A Bayesian sweep begins with these.
+    fn earlier_points(&self, state: &State, own: &[TrialOutcome]) -> Vec<Value> {
+        let runs = state
+            .trees()
+            .marked(self.family)
+            .take(TRIAL_LIMIT as usize)
+            .filter(|run| self.is_finished(state, *run));
+        let mut points: Vec<Value> =
+            runs.filter_map(|run| state.trees().trial(run)?.values.parse().ok()).collect();
+        let mut seen: HashSet<Value> = own.iter().map(|(point, _)| point.clone()).collect();
+        points.reverse();
+        points.retain(|point| seen.insert(point.clone()));
+        points
+    }
+
+    async fn trial(
+        &self,
+        parent: &OpenPipeline<'_>,
+        sweep: &SweepSettings,
+        state: &State,
+        (position, point): (u32, Value),
+    ) -> ReconcileResult<TreeCommand> {
+        let (mut job, mut body) = (self.job.clone(), self.body.clone());
+        job.submit.name = step::unused_name(state, &parent.submit, &(position + 1).to_string());
+        SweepSettings::inputs(&point).for_each(|(name, value)| body["inputs"][name] = value);
+        tidegate_admission::fill_name(&mut body, &job.submit.name);
+        job.submit.body = body.to_string().into_bytes();
+        job.submit.digest = Digest::of(&job.submit.body).into();
+        let trial = Some(TrialRecord { values: point.to_string(), verdict: None });
+        let (mut record, mut result) = (StepRecord { position, trial, ..StepRecord::default() }, None);
+        if let Some(circumstances) = &self.circumstances {
+            let same = reuse::mark(json!([circumstances, reuse::content(&job.submit.body)?]));
+            record.marks.push(same);
+            record.marks.extend(sweep.rules.policy.map(|_| self.policy));
+            record.marks.extend((sweep.sampling == Sampling::Bayesian).then_some(self.family));
+            result = self.earlier_result(parent.app, state, same, &mut record).await?;
+        }
+        if result.is_some() {
+            step::take_off_queue(&mut job.submit);
+        }
+        Ok(TreeCommand::Step { parent: parent.id, job, record, result })
+    }
+
+    async fn earlier_result(
+        &self,
+        app: &Services,
+        state: &State,
+        same: ContentId,
+        record: &mut StepRecord,
+    ) -> ReconcileResult<Option<RunResult>> {
+        let finished =
+            state.trees().marked(same).take(reuse::SEARCHED).filter(|run| self.is_finished(state, *run));
+        let earlier: Vec<_> = finished
+            .take(reuse::TRIED)
+            .filter_map(|run| EarlierStep::of(state, run))
+            .filter(|it| !it.has_children)
+            .collect();
+        let Some((earlier, artifacts)) = reuse::first_with_outputs(app, &self.read, &earlier).await? else {
+            return Ok(None);
+        };
+        let is_completed = earlier.ending == Some(Ending::Completed);
+        record.reused_from = Some(earlier.original.clone());
+        if let Some(trial) = record.trial.as_mut().filter(|_| !is_completed) {
+            trial.verdict = state.trees().trial(earlier.id).and_then(|it| it.verdict.clone());
+        }
+        let ending = if is_completed { Ending::Completed } else { Ending::Canceled };
+        Ok(Some(RunResult {
+            artifacts: Artifacts { usage: None, ..artifacts }.encode(),
+            reused: Some(earlier.id),
+            ..RunResult::new(ending, format!("reused from run {}", earlier.original))
+        }))
+    }
+}
