@@ -112,6 +112,8 @@ pub enum UserAction {
     },
     /// Lets a restored cluster use its workers and VMs.
     TakeOver,
+    /// Repeats the request in one of these workspaces.
+    ChooseWorkspace { workspaces: Vec<String> },
 }
 
 /// An allowance, with the fields of the key that it applies to.
@@ -162,6 +164,7 @@ impl fmt::Display for UserAction {
             Self::SubmitLike { like, name, set } => {
                 format!("submit --like {like} --name {name}{}", settings(set))
             }
+            Self::ChooseWorkspace { workspaces } => format!("COMMAND{}", option("workspace", workspaces.first())),
             Self::ShowStatus => "status".to_owned(),
             Self::ResumeCluster => "resume".to_owned(),
             Self::TakeOver => "backup restore --take-over".to_owned(),

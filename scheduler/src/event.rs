@@ -1,5 +1,7 @@
 //! Events for history. `apply` emits them in the order of the log.
 
+pub mod requeue_reason;
+
 use crate::allowance::Allowance;
 use crate::command::{PoolSettings, QuotaKey, ReleaseReason, RunLimits, Submit};
 use crate::ids::{ContentId, Fence, NodeId, RunId, Slot};

@@ -1,6 +1,9 @@
 //! Why a client's command is refused. Each message says what is wrong, and ends with its [`Refusal::hint`].
 
 mod hint;
+mod rule;
+
+pub use rule::BrokenRule;
 
 use crate::access::AccessRole;
 use crate::asset::{AssetKey, AssetKind};
@@ -243,7 +246,7 @@ fn asked(need: &str) -> String {
 
 /// What a run needs more of than a node has, and what the node has of it. Both amounts are text, because refusals are
 /// stored as such.
-fn lacking(need: &str, capacity: &str) -> (String, String) {
+pub fn lacking(need: &str, capacity: &str) -> (String, String) {
     let amounts = |text: &str| -> Vec<(u64, String)> {
         let parts = text.split(", ").filter_map(|part| part.split_once(' '));
         parts.filter_map(|(number, unit)| Some((thousandths(number)?, unit.to_owned()))).collect()

@@ -65,6 +65,25 @@ impl Problem {
         self.kind.strip_prefix(KIND).unwrap_or(&self.kind)
     }
 
+    /// `detail` without the `hint` at its end.
+    pub fn without_hint(&self) -> &str {
+        let rest = self.hint.as_ref().and_then(|hint| self.detail.strip_suffix(&format!("; {hint}")));
+        rest.unwrap_or(&self.detail)
+    }
+
+    /// `detail` without this key, with which that of a specification's error begins.
+    pub fn without_key(&self, key: &str) -> &str {
+        self.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&self.detail)
+    }
+
+    /// `detail`, after `key` unless it begins with it.
+    pub fn with_key(&self) -> String {
+        match &self.key {
+            Some(key) if !self.detail.starts_with(key.as_str()) => format!("{key}: {}", self.detail),
+            _ => self.detail.clone(),
+        }
+    }
+
     /// Adds the dotted path of the wrong key in the request's body.
     #[must_use]
     pub fn at(mut self, key: impl Into<String>) -> Problem {
@@ -75,10 +94,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(key) = self.key.as_ref().filter(|key| !self.detail.starts_with(key.as_str())) {
-            write!(f, "{key}: ")?;
-        }
-        f.write_str(&self.detail)?;
+        f.write_str(&self.with_key())?;
         // The first finding repeats `detail`.
         for finding in self.findings.iter().skip(1) {
             write!(f, "\n{}", finding.detail)?;

@@ -56,7 +56,7 @@ pub enum LogError {
         last: u64,
     },
     /// An earlier write may be partly on disk, so the log accepts no more writes. The next start checks the files.
-    #[error("the log in {} takes no more writes: {reason}; check the disk, then restart this controller", folder.display())]
+    #[error("the log in {} takes no more writes: {reason}; check the disk, then restart this process", folder.display())]
     Broken { folder: PathBuf, reason: String },
     #[error("cannot {action} {}: {source}", path.display())]
     Io { action: &'static str, path: PathBuf, source: std::io::Error },

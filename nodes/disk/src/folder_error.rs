@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum FolderError {
     #[error(
-        "data directory {} is in use by {}; stop that one first, or start this controller on another directory",
+        "data directory {} is in use by {}; stop that one first, or start this one on another directory",
         path.display(), match pid { Some(pid) => format!("process {pid}"), None => "another process".into() }
     )]
     InUse {

@@ -71,7 +71,7 @@ pub enum SchedulerError {
     )]
     StillRunning(u64),
     /// The folder cannot be used.
-    #[error("{}", .0.to_string().replace("this controller", "this scheduler"))]
+    #[error("{0}")]
     Storage(Arc<dyn std::error::Error + Send + Sync>),
     /// The log has something that this release does not know. It is never skipped.
     #[error(

@@ -1,55 +1,87 @@
 //! The core's sentences in the words of this crate. They speak of runs, workspaces, commands and YAML keys, which a program
 //! that embeds it does not have.
 
+use tidegate_scheduler::command::QuotaKey;
+use tidegate_scheduler::event::requeue_reason;
 use crate::error::WorkFailure;
-use tidegate_scheduler::Refusal;
+use tidegate_scheduler::refusal::{BrokenRule, Refusal, lacking};
 use tidegate_scheduler::forecast::Blocker;
-use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::message::{End, Report, StopCause};
 
-/// For the sentences that the core has only as text. Phrases, not words, so that the names that users have given stay. A test
-/// has the core say each of them.
-const PHRASES: [(&str, &str); 10] = [
-    ("usable run name", "usable key"),
-    ("the run needs", "the work needs"),
-    ("entitled run ", "entitled call "),
-    ("single runs", "single calls"),
-    ("runs that it", "pieces of work that it"),
-    (" elements", " calls"),
-    ("1 element ", "1 call "),
-    (" instances ", " calls "),
-    ("VM size embedded has", "a node has"),
-    ("size, tier and location of a pool", "the size of its nodes"),
-];
+fn of_rule(rule: BrokenRule) -> String {
+    let words = match rule {
+        BrokenRule::NoElements => {
+            "it has 0 calls; ask for 1 or more"
+        }
+        BrokenRule::GangAboveConcurrency => {
+            "all its calls start at once, so `max_concurrent` must not be below their number; raise it or leave it out"
+        }
+        BrokenRule::ArrayWithDeadline => {
+            "an array cannot have a `deadline`; submit single calls with one each, or let all calls start at once"
+        }
+        BrokenRule::NoConcurrency => {
+            "with a `max_concurrent` of 0 it would never start; allow 1 call or more, or leave it out"
+        }
+        BrokenRule::TeamChangedWhileRunning => {
+            "its running calls count for its team; change the `team` while none is running"
+        }
+        BrokenRule::SizeChanged => {
+            "the size of its nodes cannot change; make another pool, then delete this one"
+        }
+        BrokenRule::RunName => {
+            "key"
+        }
+        BrokenRule::TooManyElements => {
+            "the number of calls"
+        }
+        BrokenRule::TooManyMembers => {
+            "the number of calls that start at once"
+        }
+        BrokenRule::TooManyPrerequisites => {
+            "the number of pieces of work that it depends on"
+        }
+        BrokenRule::NoVcpu | BrokenRule::TooManyGpus => return format!("a node {}", rule.text()),
+    };
+    words.to_owned()
+}
 
-fn own_words(text: &str) -> String {
-    PHRASES.iter().fold(text.to_owned(), |text, (theirs, ours)| text.replace(theirs, ours))
+/// The same refusal, with this crate's words for its rule.
+fn reworded(refusal: &Refusal) -> Refusal {
+    let mut own = refusal.clone();
+    match (&mut own, refusal.rule().map(of_rule)) {
+        (Refusal::BadRun { reason, .. } | Refusal::BadPool { reason, .. }, Some(words)) => *reason = words,
+        (Refusal::TooMuch { what, .. } | Refusal::BadName { what, .. }, Some(words)) => *what = words.into(),
+        _ => {}
+    }
+    own
 }
 
 fn without_hint(text: &str, hint: Option<String>) -> String {
-    own_words(hint.and_then(|hint| text.strip_suffix(&format!("; {hint}"))).unwrap_or(text))
+    hint.and_then(|hint| text.strip_suffix(&format!("; {hint}"))).unwrap_or(text).to_owned()
 }
 
-/// Whose quota the core means by this text.
+/// Whose quota has this key.
 fn owner(key: &str) -> String {
-    key.split_once(", team ")
-        .map_or("all pools".into(), |(_, team)| format!("team {}", team.trim_end_matches(')')))
+    QuotaKey::team_in(key).map_or("all pools".into(), |team| format!("team {team}"))
 }
 
 pub(crate) fn of_refusal(refusal: &Refusal) -> String {
-    let bare = || without_hint(&refusal.to_string(), refusal.hint().map(|hint| hint.text));
-    match refusal {
+    match &reworded(refusal) {
         Refusal::UnknownPool(pool) => format!("there is no pool {pool}; add one with `pool` or `apply_pool`"),
         Refusal::NoPool => "there is no pool; add one with `pool` or `apply_pool`".into(),
         Refusal::PoolDeleting(_) => "the pool is being deleted, or is gone".into(),
         Refusal::PoolInUse { pool, .. } => format!("pool {pool} has work that has not ended"),
-        Refusal::NeverFits { .. } => format!("{}; ask for less, or give the `WorkPool` larger nodes", bare()),
+        Refusal::NeverFits { pool, need, capacity, .. } => {
+            let (needed, present) = lacking(need, capacity);
+            format!("the work needs {needed}; nodes of pool {pool} have {present}; ask for less, or give the `WorkPool` larger nodes")
+        }
         Refusal::NameConflict { name, .. } => format!(
             "key {name} stands for another function, argument or number of calls; choose another key, or `forget` this one"
         ),
         Refusal::UnknownRun(id) => {
             format!("there is no work {id}: it was never submitted, or has ended and was removed")
         }
-        Refusal::BadRun { reason, .. } => format!("the work is refused: {}", own_words(reason)),
+        Refusal::BadRun { reason, .. } => format!("the work is refused: {reason}"),
         Refusal::BadQuota { key, reason } => format!("quota of {}: {reason}", owner(key)),
         Refusal::PrerequisiteNotMet { after, .. } => {
             format!("the work comes after work {after}, which has not completed; `retry` that first")
@@ -60,7 +92,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> String {
             format!("work {by} comes after work {run}, and has not ended; cancel it first")
         }
         Refusal::UnknownController(id) => format!("there is no replica {}; they are numbered from 1", id.0),
-        _ => bare(),
+        other => without_hint(&other.to_string(), other.hint().map(|hint| hint.text)),
     }
 }
 
@@ -100,6 +132,9 @@ pub(crate) fn of_blocker(blocker: &Blocker) -> String {
                 "its {members} calls must start together, each on {need}; pool {pool} has room for {room}"
             )
         }
+        Blocker::Domain { pool, members, room, .. } => {
+            format!("its {members} calls must run in one domain; none of pool {pool} has room for more than {room}")
+        }
         Blocker::PoolMax { pool, max_instances, .. } => {
             format!("pool {pool} may not grow beyond its limit of {max_instances}")
         }
@@ -120,7 +155,8 @@ pub(crate) fn of_requeue(reason: &str, report: Option<&Report>) -> String {
     match report.map(|report| (&report.end, report.notes.last())) {
         Some((End::System { reason } | End::GivenBack { reason }, _) | (_, Some(reason))) => reason.clone(),
         Some((End::TimedOut, _)) => WorkFailure::TimedOut.to_string(),
-        _ => own_words(reason),
+        _ if requeue_reason::cause(reason) == Some(StopCause::Preempted) => "stopped: a more entitled call needed its resources".into(),
+        _ => reason.to_owned(),
     }
 }
 
@@ -136,12 +172,12 @@ pub(crate) fn of_mismatch(error: &rmp_serde::decode::Error) -> String {
 mod tests {
     use super::*;
     use crate::{
-        BoxError, Preemption, Scheduler, SchedulerError, Work, WorkEvent, WorkPool, scheduler::quota_key,
+        BoxError, Preemption, Scheduler, Work, WorkEvent, WorkPool, scheduler::quota_key,
     };
     use tidegate_scheduler::time::Millis;
 
     #[tokio::test]
-    async fn the_core_says_each_phrase() -> Result<(), BoxError> {
+    async fn the_reasons_of_the_core_get_the_words_of_this_crate() -> Result<(), BoxError> {
         let pool = || WorkPool::new("default", 1).preemption(Preemption::Bands);
         let hangs = |(): (), _| std::future::pending::<Result<(), BoxError>>();
         let scheduler = Scheduler::in_memory().function("hangs", hangs).pool(pool()).start().await?;
@@ -154,30 +190,22 @@ mod tests {
                 break reason;
             }
         };
-        let mut said = Vec::new();
-        let of_core = |error| match error {
-            SchedulerError::Refused(refusal) => refusal.to_string(),
-            other => panic!("{other}"),
-        };
-        for work in [
-            work().key("a/b"),
-            work().vcpu(2),
-            work().array(0),
-            work().array(2).scheduling(|all| all.deadline = Some(Millis(1))),
-            work().scheduling(|all| all.max_concurrent = Some(0)),
-            (0..10_000).fold(work(), |work, _| work.after(&low)),
+        assert!(reason.contains("entitled call"), "{reason}");
+        for (work, words) in [
+            (work().key("a/b"), "usable key"),
+            (work().vcpu(2), "the work needs 2 vCPU"),
+            (work().array(0), "0 calls"),
+            (work().array(2).scheduling(|all| all.deadline = Some(Millis(1))), "single calls"),
+            (work().scheduling(|all| all.max_concurrent = Some(0)), "1 call "),
+            ((0..10_000).fold(work(), |work, _| work.after(&low)), "pieces of work"),
+            (work().key("the run needs elements"), "`the run needs elements`"),
         ] {
-            said.push(of_core(scheduler.submit(work).await.unwrap_err()));
+            let said = scheduler.submit(work).await.unwrap_err().to_string();
+            assert!(said.contains(words), "{said}");
         }
-        for pool in [pool().vcpu(0), pool().vcpu(2)] {
-            said.push(of_core(scheduler.apply_pool(pool).await.unwrap_err()));
-        }
-        for (theirs, ours) in PHRASES {
-            // An event has no text of the core, only ours.
-            assert!(
-                reason.contains(ours) || said.iter().any(|text| text.contains(theirs)),
-                "the core no longer says `{theirs}`: {said:#?}"
-            );
+        for (pool, words) in [(pool().vcpu(0), "a node has no vCPU"), (pool().vcpu(2), "size of its nodes")] {
+            let said = scheduler.apply_pool(pool).await.unwrap_err().to_string();
+            assert!(said.contains(words), "{said}");
         }
         assert_eq!(
             [Some("ads"), None].map(|team| owner(&quota_key(team).to_string())),

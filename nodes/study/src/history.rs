@@ -4,6 +4,8 @@ mod boots;
 mod node_time;
 mod turnaround;
 
+use tidegate_scheduler::event::requeue_reason;
+use tidegate_scheduler::message::StopCause;
 use crate::error::PlanError;
 use crate::sizes::Sizes;
 use boots::boots;
@@ -231,7 +233,7 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
 /// The rate at which nodes were evicted while they had runs.
 fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
     let attempts = || runs.iter().filter(|run| run.summary.pool == pool.name).flat_map(|run| &run.attempts);
-    let is_evicted = |result: &String| result.to_lowercase().contains("evict");
+    let is_evicted = |result: &String| requeue_reason::cause(result) == Some(StopCause::Evicted);
     let evicted = attempts().filter(|attempt| attempt.result.as_ref().is_some_and(is_evicted)).count() as u64;
     let time = |attempt: &AttemptView| {
         Some(moment(&attempt.ended_at)?.saturating_sub(moment(&attempt.started_at)?) / 1000)

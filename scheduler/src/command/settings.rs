@@ -72,6 +72,13 @@ pub struct QuotaKey {
     pub team: Option<String>,
 }
 
+impl QuotaKey {
+    /// The team of a displayed key, which is the form that refusals and blockers have.
+    pub fn team_in(displayed: &str) -> Option<&str> {
+        displayed.split_once(", team ")?.1.strip_suffix(')')
+    }
+}
+
 impl std::fmt::Display for QuotaKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let family = self.family.as_deref().unwrap_or("all families");

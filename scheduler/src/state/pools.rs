@@ -5,7 +5,7 @@ use crate::gpus::Gpus;
 use crate::ids::WorkspaceId;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::{Need, Resources};
 use crate::state::quota::{Account, DecayingUse};
 use crate::state::spans::Durations;
@@ -203,7 +203,7 @@ pub fn check(settings: &PoolSettings) -> Result<(), Refusal> {
         return bad(format!("min_instances ({min}) is more than max_instances ({max})"));
     }
     if settings.size.capacity.gpu_milli > 1000 * Gpus::COUNT as u32 {
-        return bad(format!("VM size {} has more than {} GPUs", settings.size.name, Gpus::COUNT));
+        return bad(format!("VM size {} {}", settings.size.name, BrokenRule::TooManyGpus.text()));
     }
     let fallbacks = settings.policy.fallbacks.len() as u64;
     check_limit("the number of fallbacks", fallbacks, agreed::FALLBACKS as u64)?;
@@ -211,7 +211,7 @@ pub fn check(settings: &PoolSettings) -> Result<(), Refusal> {
         return bad("it cannot be its own fallback".into());
     }
     if settings.size.capacity.vcpu == 0 {
-        return bad(format!("VM size {} has no vCPU", settings.size.name));
+        return bad(format!("VM size {} {}", settings.size.name, BrokenRule::NoVcpu.text()));
     }
     Ok(())
 }

@@ -17,11 +17,12 @@ pub struct Unreadable(Box<UnreadableDetail>);
 struct UnreadableDetail {
     what: String,
     at: usize,
+    names_enum: bool,
 }
 
 impl de::Error for Unreadable {
     fn custom<T: fmt::Display>(what: T) -> Self {
-        Unreadable(Box::new(UnreadableDetail { what: what.to_string(), at: 0 }))
+        Unreadable(Box::new(UnreadableDetail { what: what.to_string(), at: 0, names_enum: false }))
     }
 }
 
@@ -38,7 +39,8 @@ impl Unreadable {
     /// The innermost enum adds its name, and outer ones add nothing.
     #[cold]
     pub(super) fn in_enum(mut self, name: &str) -> Unreadable {
-        if !self.0.what.contains(" in ") {
+        if !self.0.names_enum {
+self.0.names_enum = true;
             self.0.what = format!("{} in {name}", self.0.what);
         }
         self

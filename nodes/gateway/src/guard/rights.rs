@@ -5,7 +5,7 @@ use crate::problem::ApiError;
 use std::fmt;
 use tidegate_reconcile::rights::require_role;
 use tidegate_scheduler::access::AccessRole;
-use tidegate_scheduler::action::Hint;
+use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::users::Users;
 
@@ -78,10 +78,12 @@ pub(crate) fn check(
 
 /// The user has named no workspace, and has the role only in `own`.
 pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
-    let own: Vec<String> = own.iter().map(|name| format!("`--workspace {name}`")).collect();
+    let options: Vec<String> = own.iter().map(|name| format!("`--workspace {name}`")).collect();
     let detail = format!("user {user} has no role in the workspace {DEFAULT_WORKSPACE}");
-    let hint =
-        Hint::plain(format!("name a workspace of yours with {}, or in TIDEGATE_WORKSPACE", own.join(" or ")));
+    let hint = Hint {
+        text: format!("name a workspace of yours with {}, or in TIDEGATE_WORKSPACE", options.join(" or ")),
+        action: Some(UserAction::ChooseWorkspace { workspaces: own.to_vec() }),
+    };
     ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(hint)
 }
 

@@ -9,7 +9,7 @@ use crate::event::{Ending, What};
 use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
 use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::refusal::{BrokenRule, Refusal};
 use crate::resources::VmSize;
 use crate::state::elements::{ElementState, Tries};
 use crate::state::names::check_name;
@@ -386,7 +386,7 @@ impl State {
         let size = VmSize { hourly_price_micros: settings.size.hourly_price_micros, ..old.size.clone() };
         if (&size, old.tier, &old.region) != (&settings.size, settings.tier, &settings.region) {
             return bad(
-                "size, tier and location of a pool cannot change; make another pool, then delete this one",
+                BrokenRule::SizeChanged.text(),
             );
         }
         let (before, order) = (pool.account(), pool.settings.order);

@@ -6,7 +6,7 @@ use crate::event::{Ending, What};
 use crate::ids::{RunId, WorkspaceId};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::version;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ impl State {
         after: &[After],
     ) -> Result<Vec<(RunId, DependsOn)>, Refusal> {
         let limit = agreed::PREREQUISITES as u64;
-        check_limit("the number of runs that it depends on", after.len() as u64, limit)?;
+        check_limit(BrokenRule::TooManyPrerequisites.text(), after.len() as u64, limit)?;
         let find = |after: &After| match self.runs.find(workspace, &after.run) {
             Some((run, _)) => Ok((run, after.on)),
             None => Err(Refusal::UnknownRun(after.run.chars().take(300).collect())),

@@ -1,5 +1,6 @@
 //! Applies drains of nodes, preemptions, checkpoints and refusals of providers.
 
+use crate::event::requeue_reason;
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
@@ -36,7 +37,7 @@ impl State {
         self.record_node(id, NodeChange::Evicted { notice_ms: notice.0 }, context);
         self.drain_node(id, Draining::Evicted, context);
         if notice.0 == 0 {
-            self.lose_attempts(id, "its VM was evicted", context);
+            self.lose_attempts(id, requeue_reason::EVICTED_AT_ONCE, context);
         }
     }
 

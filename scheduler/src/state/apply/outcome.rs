@@ -1,7 +1,7 @@
 //! What the end of an attempt means for its element and its run.
 
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
-use crate::event::{Ending, What};
+use crate::event::{Ending, What, requeue_reason};
 use crate::ids::{Fence, RunId};
 use crate::limits::agreed;
 use crate::message::{End, Report, StopCause, ToWorker};
@@ -168,7 +168,7 @@ impl State {
         }
         let (reason, report) = match source {
             EndSource::Reported(report) => {
-                (requeue_reason(attempt, &report.end), Some(Box::new(report.clone())))
+                (requeue_reason::write(&report.end, attempt.stopping), Some(Box::new(report.clone())))
             }
             EndSource::Lost(reason) => (reason.to_owned(), None),
         };
@@ -281,22 +281,6 @@ impl State {
         self.drop_pool_if_empty(pool, context);
         self.child_ended(id, context);
     }
-}
-
-/// Why an element is queued again, as people read it.
-fn requeue_reason(attempt: &Attempt, end: &End) -> String {
-    let why = match attempt.stopping.filter(|_| *end == End::Stopped) {
-        Some(StopCause::Evicted) => "its node was taken away",
-        Some(StopCause::Preempted) => "a more entitled run needed its resources",
-        Some(StopCause::GangBroken) => "its gang starts again",
-        Some(StopCause::Postponed) => "it is ahead of its deadline and returns to cheaper VMs",
-        Some(StopCause::NodeLeaving) => "the cluster was stopped",
-        Some(StopCause::Drained) => "the deadline for draining its node has passed",
-        Some(StopCause::Canceled | StopCause::Superseded) | None => {
-            return end.to_string();
-        }
-    };
-    format!("{end}: {why}")
 }
 
 fn return_gpus(gpus: crate::gpus::Gpus, attempt: &Attempt) -> crate::gpus::Gpus {

@@ -6,7 +6,7 @@ use crate::command::Outcome;
 use crate::event::What;
 use crate::job::{Ending, RunSetting};
 use crate::message::ToWorker;
-use crate::refusal::Refusal;
+use crate::refusal::{BrokenRule, Refusal};
 use crate::state::names::check_name;
 use crate::state::runs::{Band, Run, RunExtras};
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ fn check_change(run: &Run, terms: &RunExtras) -> Result<(), Refusal> {
     let team = terms.team.as_deref();
     team.map_or(Ok(()), |team| check_name("team", team))?;
     if team.unwrap_or_default() != run.team() && run.elements.counts().placed > 0 {
-        let reason = "its running elements count for its team; change the `team` while none is running";
+        let reason = BrokenRule::TeamChangedWhileRunning.text();
         return Err(Refusal::BadRun { run: run.name.to_string(), reason: reason.into() });
     }
     submit::check_terms(&run.name, run.elements.count(), terms)

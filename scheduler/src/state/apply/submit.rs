@@ -10,7 +10,7 @@ use crate::job::JobSettings;
 use crate::limits::agreed;
 use crate::machine::requirement_hash;
 use crate::mutants::{self, Mutant};
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
 use crate::state::elements::Elements;
 use crate::state::names::check_name;
@@ -33,7 +33,7 @@ impl State {
         settings: &JobSettings,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        check_name("run name", &submit.name)?;
+        check_name(BrokenRule::RunName.text(), &submit.name)?;
         check_name("workspace", &submit.workspace)?;
         submit.scheduling.team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
         if let Some(workspace) = self.workspace(&submit.workspace) {
@@ -242,16 +242,16 @@ fn terms(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Optio
 
 /// Refuses submissions that are too large or could never start.
 fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
-    check_limit("the number of elements", u64::from(submit.count), u64::from(agreed::ELEMENTS))?;
+    check_limit(BrokenRule::TooManyElements.text(), u64::from(submit.count), u64::from(agreed::ELEMENTS))?;
     let body = "the size of the specification in bytes";
     check_limit(body, submit.body.len() as u64, agreed::BODY_BYTES as u64)?;
     let bad = |reason: &str| Err(Refusal::BadRun { run: submit.name.clone(), reason: reason.into() });
     if submit.scheduling.gang.is_some() {
-        let members = "the number of instances that start at once";
+        let members = BrokenRule::TooManyMembers.text();
         check_limit(members, u64::from(submit.count), u64::from(agreed::MEMBERS))?;
     }
     if submit.count == 0 {
-        return bad("it has 0 elements; ask for 1 or more");
+        return bad(BrokenRule::NoElements.text());
     }
     if let Need::Part(part) = &submit.need
         && part.gpus().is_none()
@@ -268,13 +268,13 @@ pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<()
     let bad = |reason: &str| Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() });
     if terms.gang.is_some() && terms.max_concurrent.is_some_and(|most| most < count) {
         return bad(
-            "all its instances start at once, so `max_concurrent` must not be below their number; raise it or leave it out",
+            BrokenRule::GangAboveConcurrency.text(),
         );
     }
     if let Some(deadline) = terms.deadline {
         if count > 1 && terms.gang.is_none() {
             return bad(
-                "an array cannot have a `deadline`; submit single runs with one each, or let all instances start at once",
+                BrokenRule::ArrayWithDeadline.text(),
             );
         }
         match terms.expected_time {
@@ -291,7 +291,7 @@ pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<()
     }
     if terms.max_concurrent == Some(0) {
         return bad(
-            "with a `max_concurrent` of 0 it would never start; allow 1 element or more, or leave it out",
+            BrokenRule::NoConcurrency.text(),
         );
     }
     Ok(())

@@ -11,7 +11,7 @@ use crate::job::Job;
 use crate::limits::agreed;
 use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
-use crate::refusal::{Refusal, check_limit};
+use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::state::elements::Tries;
 use crate::state::names::check_name;
 use std::collections::BTreeSet;
@@ -75,7 +75,7 @@ impl State {
         check_limit("the number of parents above the run", depth, agreed::TREE_DEPTH)?;
         let above = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
         let Job { mut submit, mut settings } = job.clone();
-        check_name("run name", &submit.name)?;
+        check_name(BrokenRule::RunName.text(), &submit.name)?;
         if let Some((run, _)) = self.runs.find(above.workspace, &submit.name) {
             return Err(Refusal::NameConflict { name: submit.name, run });
         }

@@ -5,7 +5,7 @@
 use crate::problem::{self, ApiError};
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 use tidegate_api::Problem;
 use tidegate_controller::TrackError;
 use tidegate_store::tracking::{FilterError, TrackingRefusal};
@@ -75,14 +75,16 @@ pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
 }
 
 /// MLflow's clients have other ways than `tidegate` to give a token and a workspace.
-fn message(Problem { status, detail, .. }: &Problem) -> String {
-    match (status, detail.strip_suffix(", or in TIDEGATE_WORKSPACE")) {
-        (401, _) => format!("{detail}. MLflow's clients take the token from MLFLOW_TRACKING_TOKEN"),
-        (_, Some(hint)) => {
-            format!("{} at the end of the tracking URI", hint.replace("`--workspace ", "`/mlflow/"))
-        }
-        _ => detail.clone(),
+fn message(problem: &Problem) -> String {
+    if problem.status == 401 {
+        return format!("{}. MLflow's clients take the token from MLFLOW_TRACKING_TOKEN", problem.detail);
     }
+    let Some(choice) = problem.action.as_ref().filter(|action| action["kind"] == "choose_workspace") else {
+        return problem.detail.clone();
+    };
+    let workspaces = choice["workspaces"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let paths: Vec<String> = workspaces.map(|name| format!("`/mlflow/{name}`")).collect();
+    format!("{}; name a workspace of yours with {} at the end of the tracking URI", problem.without_hint(), paths.join(" or "))
 }
 
 fn code(status: u16, word: &str) -> &str {

@@ -1,0 +1,44 @@
+//! Why an element is queued again. History stores only a sentence, so one table writes it and reads it back.
+
+use crate::message::{End, StopCause};
+
+/// The reason of attempts whose node was evicted without notice.
+pub(crate) const EVICTED_AT_ONCE: &str = "its VM was evicted";
+
+const CAUSES: [(StopCause, &str); 6] = [
+    (StopCause::Evicted, "stopped: its node was taken away"),
+    (StopCause::Preempted, "stopped: a more entitled run needed its resources"),
+    (StopCause::GangBroken, "stopped: its gang starts again"),
+    (StopCause::Postponed, "stopped: it is ahead of its deadline and returns to cheaper VMs"),
+    (StopCause::NodeLeaving, "stopped: the cluster was stopped"),
+    (StopCause::Drained, "stopped: the deadline for draining its node has passed"),
+];
+
+/// The sentence for an attempt that has reported its end.
+pub(crate) fn write(end: &End, stopping: Option<StopCause>) -> String {
+    match CAUSES.iter().find(|(cause, _)| stopping == Some(*cause)) {
+        Some((_, sentence)) if *end == End::Stopped => (*sentence).to_owned(),
+        _ => end.to_string(),
+    }
+}
+
+/// Why the attempt with this reason was stopped. `None` if it has ended in another way.
+pub fn cause(reason: &str) -> Option<StopCause> {
+    if reason == EVICTED_AT_ONCE {
+        return Some(StopCause::Evicted);
+    }
+    CAUSES.iter().find(|(_, sentence)| *sentence == reason).map(|(cause, _)| *cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_eviction_is_known_with_and_without_notice_and_not_by_a_word() {
+        let evicted = Some(StopCause::Evicted);
+        assert_eq!(cause(&write(&End::Stopped, evicted)), evicted);
+        assert_eq!(cause(EVICTED_AT_ONCE), evicted);
+        assert_eq!(cause(&write(&End::System { reason: "cannot read evicted.csv".into() }, None)), None);
+    }
+}
