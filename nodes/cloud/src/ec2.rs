@@ -7,7 +7,7 @@ use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
 use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
-use api::{AwsApi, XmlNode, code};
+use api::{AwsApi, XmlNode};
 use data_encoding::BASE64;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{ListedVm, VmState};
@@ -180,13 +180,8 @@ impl RentingCloud for Ec2 {
             Some("eni") => ("DeleteNetworkInterface", "NetworkInterfaceId"),
             _ => ("TerminateInstances", "InstanceId.1"),
         };
-        match self.api.ec2(action, &parameters(&[(key, id)])) {
-            Ok(answer) => {
-                Ok(answer.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
-            }
-            Err(failure) if code(&failure).ends_with(".NotFound") => Ok(true),
-            Err(failure) => Err(failure),
-        }
+        let answer = self.api.ec2_accepting(action, &parameters(&[(key, id)]), |code| code.ends_with(".NotFound"))?;
+        Ok(answer.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
@@ -241,10 +236,8 @@ impl RentingCloud for Ec2 {
             subnets.map(|(zone, id)| CheckFinding::of("network", self.probe_subnet(zone, id))).collect();
         let tried = self.request(order).and_then(|mut request| {
             request.push(("DryRun".to_owned(), "true".to_owned()));
-            match self.api.ec2("RunInstances", &request) {
-                Err(failure) if code(&failure) != "DryRunOperation" => Err(failure),
-                _ => Ok(format!("a dry run of RunInstances for {} passes", order.size)),
-            }
+            self.api.ec2_accepting("RunInstances", &request, |code| code == "DryRunOperation")?;
+            Ok(format!("a dry run of RunInstances for {} passes", order.size))
         });
         found.push(CheckFinding::of("permissions", tried));
         found

@@ -468,6 +468,7 @@ impl Attempts {
             keeps_checkpoint,
             assignment: attempt.assignment.clone(),
             record: attempt.record.clone(),
+            disk_was_full: attempt.disk_full,
             notes: attempt.notes(&ending),
             unsent: Vec::new(),
             ending,

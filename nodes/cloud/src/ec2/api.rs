@@ -75,11 +75,6 @@ pub(super) struct AwsService<'a> {
     pub(super) url: String,
 }
 
-/// The code of an error of AWS, with which its message begins.
-pub(super) fn code(failure: &CallFailure) -> &str {
-    failure.message.split(':').next().unwrap_or_default()
-}
-
 fn failure(action: &str, status: u16, code: &str, message: &str) -> CallFailure {
     let kind = match code {
         "InsufficientInstanceCapacity" | "UnfulfillableCapacity" | "InsufficientFreeAddressesInSubnet" | "InsufficientCapacity"
@@ -182,6 +177,11 @@ impl AwsApi {
 
     /// One call of EC2's query protocol.
     pub(super) fn ec2(&self, action: &str, parameters: &Parameters) -> CloudResult<XmlNode> {
+        self.ec2_accepting(action, parameters, |_| false)
+    }
+
+    /// The same, where an error with one of the accepted codes counts as an empty answer.
+    pub(super) fn ec2_accepting(&self, action: &str, parameters: &Parameters, is_accepted: fn(&str) -> bool) -> CloudResult<XmlNode> {
         let region = self.settings.region();
         let url = self
             .settings
@@ -201,10 +201,14 @@ impl AwsApi {
                 .ok_or_else(|| uncertain(format!("the answer to {action} is cut short, or not of EC2")));
         }
         let error = answer.unwrap_or_default();
+        let code = error.text("Errors/Error/Code");
+        if is_accepted(code) {
+            return Ok(XmlNode::default());
+        }
         Err(failure(
             action,
             response.status,
-            error.text("Errors/Error/Code"),
+code,
             error.text("Errors/Error/Message"),
         ))
     }

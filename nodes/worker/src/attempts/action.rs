@@ -110,6 +110,8 @@ pub(crate) struct Finish {
     pub(crate) ending: AttemptEnding,
     /// Whether its last checkpoint is stored.
     pub(crate) keeps_checkpoint: bool,
+    /// The disk was full while it ran, which `notes` says already.
+    pub(crate) disk_was_full: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<String>,
     /// What has not arrived in its datastores. Finishing the attempt finds it.

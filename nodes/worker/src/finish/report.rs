@@ -170,7 +170,7 @@ impl CollectedResults {
     /// Adds a note if the disk was full at the end of the run: often the run itself has filled it, and no check came in
     /// time. `disk_space` is the disk space at that moment.
     fn note_full_disk(&mut self, disk_space: Option<DiskSpace>) {
-        let noted = self.notes.iter().any(|note| note.contains("disk was full"));
+        let noted = self.finish.disk_was_full;
         let is_full = disk_space.as_ref().is_some_and(DiskSpace::is_exhausted);
         self.artifacts.disk_was_full = is_full || noted;
         self.has_filled_disk = is_full && self.contents.bytes() >= FILLED_BYTES;

@@ -9,9 +9,6 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, SERVERLESS};
 use tidegate_spec::{CommandJob, EnvironmentRef, azure_environment};
 
-const ALLOW_CONDA: &str = "the cluster's owner allows that with `tidegate config set preparation.conda true`";
-const ALLOW_CONTAINERS: &str =
-    "the cluster's owner allows that with `tidegate config set preparation.containers true`";
 const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `pip install uv`";
 const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";
 const INSTALL_CONTAINERS: &str = "the server's machine needs `podman` or `docker` in its PATH";
@@ -26,20 +23,16 @@ pub(in crate::commands) fn require(
     let environment = environment::defined(client, &job.environment);
     let known = status.environments.unwrap_or_default();
     let is_mapped = environment.lookup_keys().iter().any(|key| known.contains(key));
-    let Some(remedy) = status.preparation.and_then(|made| remedy(&made, &environment)).filter(|_| !is_mapped)
-    else {
-        return Ok(());
-    };
-    let mut detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
-    if let Ok(pool) = client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
-        for (key, allow) in [("conda", ALLOW_CONDA), ("containers", ALLOW_CONTAINERS)] {
-            // A pool's own setting comes before the cluster's.
-            if pool.tidegate[key] == false {
-                let command = format!("tidegate pool apply --name {} --set tidegate.{key}=true", pool.name);
-                detail = detail.replace(allow, &format!("an operator allows that with `{command}`"));
-            }
+    let Some(made) = status.preparation.filter(|_| !is_mapped) else { return Ok(()) };
+    let allow = |key: &str| match client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
+        // A pool's own setting comes before the cluster's.
+        Ok(pool) if pool.tidegate[key] == false => {
+            format!("an operator allows that with `tidegate pool apply --name {} --set tidegate.{key}=true`", pool.name)
         }
-    }
+        _ => allow_in_cluster(key),
+    };
+    let Some(remedy) = remedy_with(&made, &environment, &allow) else { return Ok(()) };
+    let detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
     if is_dry_run {
         note(format_args!("warning: a submission would be refused now, because {detail}"));
         return Ok(());
@@ -87,6 +80,15 @@ pub(super) fn has_content(environment: &EnvironmentRef) -> bool {
 
 /// What must be done before the nodes can build an environment. `None` if nothing is known to be missing.
 pub(super) fn remedy(made: &PreparationView, environment: &EnvironmentRef) -> Option<String> {
+    remedy_with(made, environment, &allow_in_cluster)
+}
+
+fn allow_in_cluster(key: &str) -> String {
+    format!("the cluster's owner allows that with `tidegate config set preparation.{key} true`")
+}
+
+/// `allow` says how the setting `conda` or `containers` is turned on.
+fn remedy_with(made: &PreparationView, environment: &EnvironmentRef, allow: &dyn Fn(&str) -> String) -> Option<String> {
     // The tools of other machines are unknown.
     let lacks = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
     let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());
@@ -97,23 +99,23 @@ pub(super) fn remedy(made: &PreparationView, environment: &EnvironmentRef) -> Op
     };
     let mut steps = Vec::new();
     if has_image && (made.containers || !has_packages) {
-        steps.extend((!made.containers).then_some(ALLOW_CONTAINERS));
-        steps.extend(lacks(BuildTool::Containers).then_some(INSTALL_CONTAINERS));
+        steps.extend((!made.containers).then(|| allow("containers")));
+        steps.extend(lacks(BuildTool::Containers).then(|| INSTALL_CONTAINERS.to_owned()));
     }
     if !made.conda && environment.needs_only_uv() && made.local.as_ref().is_some_and(|local| local.packages) {
         let by_conda = if lacks(BuildTool::Conda) {
             String::new()
         } else {
-            format!(". Its conda can do it too: {ALLOW_CONDA}")
+            format!(". Its conda can do it too: {}", allow("conda"))
         };
         return lacks(BuildTool::Uv).then(|| format!("{INSTALL_UV}{by_conda}"));
     }
     if has_packages {
-        steps.extend((!made.conda).then_some(ALLOW_CONDA));
+        steps.extend((!made.conda).then(|| allow("conda")));
         if environment.needs_conda() {
-            steps.extend(lacks(BuildTool::Conda).then_some(INSTALL_CONDA));
+            steps.extend(lacks(BuildTool::Conda).then(|| INSTALL_CONDA.to_owned()));
         } else {
-            steps.extend((lacks(BuildTool::Uv) && lacks(BuildTool::Conda)).then_some(INSTALL_UV));
+            steps.extend((lacks(BuildTool::Uv) && lacks(BuildTool::Conda)).then(|| INSTALL_UV.to_owned()));
         }
     }
     (!steps.is_empty()).then(|| steps.join(", and "))
