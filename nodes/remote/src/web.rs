@@ -1,9 +1,8 @@
 //! One file on a web server. A download that breaks off continues where it was, if the server allows that.
 
 use std::fs::File;
-use std::io::{Read, Seek, Write};
+use std::io::{ErrorKind, Read, Seek, Write};
 use std::path::Path;
-use std::sync::mpsc;
 
 use tidegate_transport::host_list::HostRefusal;
 use ureq::http::Response;
@@ -27,7 +26,7 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
 impl WebFile {
     pub(crate) fn new(url: &str, access: &RemoteAccess) -> Result<Self, RemoteFault> {
         let patience = Some(access.patience);
-        let config = Agent::config_builder().timeout_connect(patience).timeout_recv_response(patience);
+        let config = Agent::config_builder().timeout_connect(patience).timeout_recv_response(patience).timeout_per_read(patience);
         // A redirect may not leave TLS.
         let config = config.https_only(url.starts_with("https:")).accept_encoding("identity");
         Ok(Self { url: url.to_owned(), agent: access.hosts()?.agent(config), patience: access.patience })
@@ -139,32 +138,25 @@ impl WebFile {
         self.copy(self.get(&[])?, to, &mut |_| ())
     }
 
-    /// Another thread reads, because the client limits only the time of the whole body.
     fn copy(
         &self,
         response: Response<Body>,
         to: &mut dyn Write,
         on_bytes: &mut dyn FnMut(u64),
     ) -> Result<(), RemoteFault> {
-        let (pieces, arriving) = mpsc::sync_channel(16);
         let mut body = response.into_body().into_reader();
-        let read = move || {
-            let mut buffer = vec![0; 256 << 10];
-            while pieces.send(body.read(&mut buffer).map(|count| buffer[..count].to_vec())).is_ok() {}
-        };
-        std::thread::Builder::new().spawn(read).map_err(RemoteFault::failed)?;
+        let mut buffer = vec![0; 256 << 10];
         let mut bytes = 0;
         loop {
-            let piece = arriving
-                .recv_timeout(self.patience)
-                .map_err(|_| RemoteFault::Silent(self.patience.as_secs()))?;
-            let piece =
-                piece.map_err(|error| RemoteFault::Failed(format!("the server broke off: {error}")))?;
-            if piece.is_empty() {
-                return Ok(());
-            }
-            to.write_all(&piece).map_err(RemoteFault::failed)?;
-            bytes += piece.len() as u64;
+            let count = match body.read(&mut buffer).map_err(ureq::Error::from) {
+                Ok(0) => return Ok(()),
+                Ok(count) => count,
+                Err(ureq::Error::Io(error)) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(ureq::Error::Timeout(_)) => return Err(RemoteFault::Silent(self.patience.as_secs())),
+                Err(error) => return Err(RemoteFault::Failed(format!("the server broke off: {}", error.into_io()))),
+            };
+            to.write_all(&buffer[..count]).map_err(RemoteFault::failed)?;
+            bytes += count as u64;
             on_bytes(bytes);
         }
     }
@@ -173,4 +165,32 @@ impl WebFile {
 /// Gives a file its name once it is complete.
 pub(crate) fn complete(partial: &Path, to: &Path) -> Result<(), RemoteFault> {
     std::fs::rename(partial, to).map_err(RemoteFault::at(to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    #[test]
+    fn the_connection_to_a_server_that_falls_silent_is_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            BufReader::new(&socket).lines().map(Result::unwrap).find(String::is_empty).unwrap();
+            socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf").unwrap();
+            socket.read(&mut [0]).map_err(|error| error.kind())
+        });
+        let mut access = RemoteAccess { patience: Duration::from_secs(1), ..RemoteAccess::default() };
+        access.allowed.hosts.push(address.to_string());
+        let file = WebFile::new(&format!("http://{address}/file"), &access).unwrap();
+        let read = file.read(&mut Vec::new());
+        assert!(matches!(read, Err(RemoteFault::Silent(1))), "{read:?}");
+        let end = server.join().unwrap();
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    }
 }
