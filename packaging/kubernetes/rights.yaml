@@ -21,7 +21,7 @@ metadata: {name: tidegate, namespace: tidegate-nodes}
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [create, delete, get, list]}
   - {apiGroups: [""], resources: [pods/log], verbs: [get]}
-  - {apiGroups: [""], resources: [secrets], verbs: [create, delete]}
+  - {apiGroups: [""], resources: [secrets], verbs: [create, list, delete]}
   - {apiGroups: [""], resources: [resourcequotas], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

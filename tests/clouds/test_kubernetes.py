@@ -111,6 +111,18 @@ def test_a_pool_goes_0_3_0_and_outlives_its_leader(it: Cluster) -> None:
     assert len(it.finish("three")["attempts"]) == 1
 
 
+def test_a_secret_whose_pod_was_never_made_is_removed(it: Cluster) -> None:
+    it.pool("left", image="tidegate")
+    it.submit("left", "hold")
+    labels = it.running("left", 1)[0]["metadata"]["labels"]
+    it.finish("left")
+    for name, changed in ("foreign", {"tidegate-owner": "other"}), ("left", {}):
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": labels | changed}}
+        it.sh(f"echo '{json.dumps(secret)}' | {NODES} create -f -")
+    it.until(f"{NODES} get secrets", lambda secrets: len(secrets["items"]) == 1)
+    it.sh(f"{NODES} delete secret foreign")
+
+
 def test_an_eviction_is_a_notice(it: Cluster) -> None:
     it.pool("train", image="tidegate")
     save = "grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit 1"

@@ -6,6 +6,7 @@ mod pod;
 
 pub(crate) use pod::{PodSize, ROOT};
 
+use std::collections::BTreeSet;
 use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
 use crate::http::{MAX_PAGES, form, items, text};
@@ -18,8 +19,8 @@ use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
 use tidegate_scheduler::resources::Tier;
 
-/// Begins the id of a Pod that no machine has taken. It is listed as a leftover, so the next leader repeats its request and
-/// learns of a stock-out, or deletes it if its node is no longer wanted.
+/// Begins the id of a Pod that no machine has taken, or of which only the Secret exists. It is listed as a leftover, so the next
+/// leader repeats its request and learns of a stock-out, or deletes it if its node is no longer wanted.
 const UNSCHEDULED: &str = "unscheduled/";
 
 pub(crate) struct Kubernetes {
@@ -78,20 +79,21 @@ impl Kubernetes {
 }
 
 impl RentingCloud for Kubernetes {
-    fn list(&self, owner: Option<&str>, _: bool) -> CloudResult<Vec<TaggedVm>> {
-        let selector = owner.map_or(OWNER_TAG.to_owned(), |owner| format!("{OWNER_TAG}={owner}"));
-        let (mut all, mut next) = (Vec::new(), String::new());
-        for _ in 0..MAX_PAGES {
-            let query = form(&[("labelSelector", selector.as_str()), ("limit", "500"), ("continue", &next)]);
+    fn list(&self, owner: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>> {
+        let pods = |query: &str| {
             let page = self.api.get(&format!("pods?{query}"))?.filter(|page| page["kind"] == "PodList");
-            let page = page.ok_or_else(|| refused("the server has no list of Pods; check its address"))?;
-            all.extend(items(&page["items"]).iter().filter_map(pod::as_vm));
-            next = text(&page["metadata"]["continue"]).to_owned();
-            if next.is_empty() {
-                return Ok(all);
-            }
+            page.ok_or_else(|| refused("the server has no list of Pods; check its address"))
+        };
+        let mut all = all_pages(owner, &pods, pod::as_vm)?;
+        if with_leftovers {
+            // Nodes must go on under the Role of release 0.2.0, which may not list Secrets. `probe` warns of it.
+            let secrets = |query: &str| Ok(self.api.list_secrets(query)?.unwrap_or_default());
+            let mut alone = all_pages(owner, &secrets, pod::secret_as_leftover)?;
+            let with_pod: BTreeSet<&str> = all.iter().map(|pod| name_in(&pod.vm.id)).collect();
+            alone.retain(|secret| !with_pod.contains(name_in(&secret.vm.id)));
+            all.extend(alone);
         }
-        Err(uncertain(format!("the list of Pods has more than {MAX_PAGES} pages")))
+        Ok(all)
     }
 
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
@@ -105,12 +107,12 @@ impl RentingCloud for Kubernetes {
     }
 
     fn delete(&self, id: &str) -> CloudResult<bool> {
-        let name = id.trim_start_matches(UNSCHEDULED);
+        let name = name_in(id);
         // It is a VM by now, with its name as its id.
         if name != id && self.pod(name)?.is_some_and(|pod| pod::is_scheduled(&pod)) {
             return Ok(true);
         }
-        // Secrets are never listed, so only its Pod leads to one.
+        // The Pod goes last, because it leads to its Secret also where Secrets may not be listed.
         self.api.delete(&format!("secrets/{name}"))?;
         // A released node has no run. With 0 the Pod would count as gone before its processes are.
         self.api.delete(&format!("pods/{name}?gracePeriodSeconds=1"))
@@ -166,10 +168,39 @@ impl RentingCloud for Kubernetes {
             }
         };
         let mut found = vec![CheckFinding::of("permissions", self.try_rights(order))];
+        if let Err(failure) = self.api.get(&format!("secrets?labelSelector={OWNER_TAG}&limit=1")) {
+            let advice = "a Secret that an interrupted request leaves behind is not removed; apply `rights.yaml` again";
+            found.push(CheckFinding::warning("permissions", format!("{advice}: {failure}")));
+        }
         found.extend(self.settings.sizes.keys().map(try_size));
         found.dedup();
         found
     }
+}
+
+/// The name of a Pod and of its Secret.
+fn name_in(id: &str) -> &str {
+    id.trim_start_matches(UNSCHEDULED)
+}
+
+/// The objects with the owner's label. `get_page` takes a query.
+fn all_pages(
+    owner: Option<&str>,
+    get_page: &dyn Fn(&str) -> CloudResult<Value>,
+    read: fn(&Value) -> Option<TaggedVm>,
+) -> CloudResult<Vec<TaggedVm>> {
+    let selector = owner.map_or(OWNER_TAG.to_owned(), |owner| format!("{OWNER_TAG}={owner}"));
+    let mut all = Vec::new();
+    let mut next = String::new();
+    for _ in 0..MAX_PAGES {
+        let page = get_page(&form(&[("labelSelector", selector.as_str()), ("limit", "500"), ("continue", &next)]))?;
+        all.extend(items(&page["items"]).iter().filter_map(read));
+        next = text(&page["metadata"]["continue"]).to_owned();
+        if next.is_empty() {
+            return Ok(all);
+        }
+    }
+    Err(uncertain(format!("the list of Pods or Secrets has more than {MAX_PAGES} pages")))
 }
 
 /// Rounds down a quantity as the server writes it: `8`, `2500m`, `1k`.

@@ -25,6 +25,11 @@ impl KubernetesApi {
         self.call("GET", path, "", "NotFound")?.map(|response| response.json()).transpose()
     }
 
+    /// A page of a list of Secrets. `None` if the Role does not allow that.
+    pub(super) fn list_secrets(&self, query: &str) -> CloudResult<Option<Value>> {
+        self.call("GET", &format!("secrets?{query}"), "", "Forbidden")?.map(|response| response.json()).transpose()
+    }
+
     /// An object that exists already counts as created.
     pub(super) fn create(&self, kind: &str, object: &Value, is_dry_run: bool) -> CloudResult<()> {
         // By default the server drops a mistyped key.

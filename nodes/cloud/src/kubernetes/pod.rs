@@ -95,6 +95,12 @@ pub(super) fn secret(order: &VmOrder) -> Value {
     json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(order), "immutable": true, "stringData": {"boot": order.user_data}})
 }
 
+pub(super) fn secret_as_leftover(secret: &Value) -> Option<TaggedVm> {
+    let metadata = &secret["metadata"];
+    let id = format!("{UNSCHEDULED}{}", text(&metadata["name"]));
+    TaggedVm::of(&id, VmState::Leftover, |label| metadata["labels"][label].as_str())
+}
+
 /// The template is read for each Pod, so a change needs no restart.
 pub(super) fn manifest(settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
     let path = settings.template.as_deref().unwrap_or(Path::new(""));
