@@ -137,6 +137,22 @@ def test_the_life_of_a_schedule(ml: MLClient) -> None:
     assert not list(ml.schedules.list())
 
 
+def test_a_fetched_schedule_keeps_all_that_is_not_changed(ml: MLClient) -> None:
+    write("data/x", "1")
+    job = "{type: pipeline, tidegate: {priority: 10}, jobs: {a: {command: ls, inputs: {b: true, d: {path: data}}}}}"
+    trigger = "{type: recurrence, frequency: month, interval: 1, start_time: '2099-01-01T00:00:00'}"
+    cli("schedule", "apply", write("rare.yml", f"{{name: rare, trigger: {trigger}, create_job: {job}}}"))
+    before = cli("schedule", "show", "rare")["definition"]
+    enabled = ml.schedules.get("rare")
+    ml.schedules.begin_disable("rare").result()
+    assert cli("schedule", "show", "rare")["definition"] == before
+    enabled.trigger.interval = 2
+    changed = ml.begin_create_or_update(enabled).result()
+    assert changed.is_enabled and changed.trigger.interval == 2
+    assert cli("schedule", "show", "rare")["definition"]["create_job"] == before["create_job"]
+    ml.schedules.begin_delete("rare").result()
+
+
 def test_the_script_of_the_manual(ml: MLClient) -> None:
     write("src/train.py", "import os; os.makedirs('outputs', exist_ok=True); open('outputs/model', 'w')")
     page = (Path(__file__).parents[2] / "docs/migrate/azure-ml.md").read_text()

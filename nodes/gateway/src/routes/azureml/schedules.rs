@@ -1,7 +1,8 @@
 //! Schedules. One that is disabled is paused.
 
+use std::collections::BTreeSet;
 use super::{apply, is_listed, latest, list_of, named, references, remove, route, signed, written};
-use crate::problem::ApiResult;
+use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
 use crate::routes::table::Route;
 use actix_web::http::Method;
@@ -50,12 +51,20 @@ async fn put(call: ArmCall) -> ApiResult {
     let known = optional(call.get::<ScheduleStatus>(&format!("{path}/status")).await)?;
     let is_paused = wanted["isEnabled"] == false;
     let is_switched = known.as_ref().is_some_and(|known| known.paused) != is_paused;
-    // To switch a schedule, the SDK fetches it and sends it back. That must change neither its job nor its owner.
-    if !is_switched || known.is_none() || wanted["properties"][OWNER].is_null() {
-        let mut keys = references::read(&call, RestKind::Schedule, &call.body).await?.keys;
-        remove(&mut keys, "is_enabled");
-        if let Some(properties) = keys.get_mut("properties") {
-            remove(properties, OWNER);
+    let was_fetched = known.is_some() && !wanted["properties"][OWNER].is_null();
+    let sent = read(&call, &call.body).await?;
+    let keys = if was_fetched { with_changes(&call, sent).await? } else { Some(sent) };
+    if let Some(keys) = keys {
+        // Whoever changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
+        if let Some(known) = known.filter(|known| known.owner != call.caller.user())
+            && is_switched
+            && was_fetched
+        {
+            return Err(bad_request(format!(
+                "this request switches a schedule of {} and also changes it, which would make it yours; switch it \
+                 with `tidegate schedule pause` or `resume`, and send a change separately",
+                known.owner
+            )));
         }
         apply(&call, "schedules", call.part("name"), keys).await?;
     }
@@ -68,6 +77,64 @@ async fn put(call: ArmCall) -> ApiResult {
         .await?;
     }
     show(call).await
+}
+
+/// The definition in a body.
+async fn read(call: &ArmCall, body: &Value) -> ApiResult<Value> {
+    let mut keys = references::read(call, RestKind::Schedule, body).await?.keys;
+    remove(&mut keys, "is_enabled");
+    if let Some(properties) = keys.get_mut("properties") {
+        remove(properties, OWNER);
+    }
+    restore_addresses(&mut keys);
+    Ok(keys)
+}
+
+/// The SDK takes the address of uploaded content for the name and version of a data asset.
+fn restore_addresses(value: &mut Value) {
+    match value {
+        Value::Object(keys) => keys.values_mut().for_each(restore_addresses),
+        Value::String(text) => {
+            if let Some(address) = text.strip_prefix("azureml:")
+                && let Some(("tree" | "blob", digest)) = address.split_once(':')
+                && digest.starts_with("sha256-")
+            {
+                *text = address.to_owned();
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The definition for a schedule that was fetched and sent back, as the SDK does to switch it. `None` if it has not changed.
+///
+/// Azure's bodies have no place for some keys, so a part that comes back as it was shown stays as it is stored.
+async fn with_changes(call: &ArmCall, mut sent: Value) -> ApiResult<Option<Value>> {
+    let name = call.part("name");
+    let shown = read(call, &view(call, name).await?).await?;
+    if says_the_same(&sent, &shown) {
+        return Ok(None);
+    }
+    let (mut stored, _) = latest(call, "schedules", name).await?;
+    for part in ["trigger", "create_job"] {
+        if says_the_same(&sent[part], &shown[part]) {
+            sent[part] = remove(&mut stored, part);
+        }
+    }
+    Ok(Some(sent))
+}
+
+/// Whether two values are equal but for empty maps and lists, which the SDK adds and drops.
+fn says_the_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
+            let maps = [one, other].into_iter().filter_map(Value::as_object);
+            let keys: BTreeSet<&String> = maps.flat_map(|map| map.keys()).collect();
+            keys.into_iter().all(|key| says_the_same(&one[key], &other[key]))
+        }
+        (Value::Array(items), Value::Null) | (Value::Null, Value::Array(items)) => items.is_empty(),
+        _ => one == other,
+    }
 }
 
 async fn delete(call: ArmCall) -> ApiResult {
