@@ -112,6 +112,14 @@ def test_a_refusal_names_the_line_of_the_call(client, folder):
         assert re.fullmatch(rf"{__file__}:{inner.__wrapped__.__code__.co_firstlineno}: .*pass `Path.*", str(raised.value))
 
 
+def test_a_refusal_of_the_server_has_its_kind_and_the_line_of_the_call(client, folder):
+    (folder / "copy.yml").write_text(COPY)
+    wrong = tidegate.pipeline(lambda: tidegate.load_component("copy.yml")(file=tidegate.Input("azureml:absent:1")))
+    with pytest.raises(tidegate.Refused, match=rf"^{__file__}:\d+: jobs\..*no data absent") as raised:
+        client.submit(wrong())
+    assert (raised.value.status, raised.value.kind) == (404, "unknown-asset")
+
+
 def test_a_failed_function_shows_its_line(client, capsys):
     @tidegate.function
     def invert(x):

@@ -75,11 +75,13 @@ async def _run(
         open(theirs, "wb") as stderr,
         tempfile.TemporaryFile() as given,
         tempfile.TemporaryFile() as printed,
+        tempfile.NamedTemporaryFile() as reported,
         ProgressBar(progress) as bar,
     ):
         given.write(stdin)
         given.seek(0)
         command, variables = [program(), "--output=json", *arguments], {**environment, "NO_COLOR": "1", "TERM": "xterm"}
+        variables["TIDEGATE_ERROR_FILE"] = reported.name
         try:
             process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)
         except OSError as error:
@@ -101,18 +103,28 @@ async def _run(
             process.wait()
         printed.seek(0)
         answer = printed.read()
+        report = reported.read()
     messages = [line for line in map(_visible, said.split(b"\r\n")) if line]
     if code != 0:
         text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
         text = with_keywords(text) if has_keywords else text
-        raise {2: UsageError, 3: Refused, 4: Unreachable}.get(code, TidegateError)(
-            text or f"{command[0]} has ended with code {code}"
-        )
+        raise _error(code, text or f"{command[0]} has ended with code {code}", report)
     for line in messages:
         log.log(logging.INFO if re.match(r"code: |[^:]+: \d+ files?, [\d.]+ \w+$", line) else logging.WARNING, "%s", line)
     with suppress(ValueError):
         return json.loads(answer or "null")
     return answer.decode(errors="replace")
+
+
+def _error(code: int, text: str, report: bytes) -> TidegateError:
+    try:
+        facts = json.loads(report)
+    except ValueError:
+        # The program was killed, or is of an earlier release.
+        facts = {}
+    error = Refused(text, facts.get("problem")) if code == 3 else {2: UsageError, 4: Unreachable}.get(code, TidegateError)(text)
+    error._findings = tuple(facts.get("findings", ()))
+    return error
 
 
 def with_keywords(text: str) -> str:

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypedDict
 
 if TYPE_CHECKING:
     from .types import Problem, RunStatus
 
 
+class _Finding(TypedDict, total=False):
+    """One error in a job, as the program reports it."""
+
+    file: str | None
+    line: int | None
+    key: str | None
+    what: str
+    #: `data` or `literal`, if an input was given the other.
+    needs: str | None
+
+
 class TidegateError(Exception):
     """The base of all errors of this package."""
+
+    _findings: tuple[_Finding, ...] = ()
 
 
 class UsageError(TidegateError, ValueError):
@@ -21,7 +34,7 @@ class Unreachable(TidegateError, ConnectionError):
 
 
 class Refused(TidegateError):
-    """The server refused a request. `problem` is missing where the program has sent it, as in `submit`."""
+    """The server refused a request."""
 
     def __init__(self, message: str, problem: Problem | None = None) -> None:
         super().__init__(message)

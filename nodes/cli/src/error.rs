@@ -1,5 +1,7 @@
 //! Errors of commands, and their exit codes.
 
+pub(crate) mod report;
+
 use crate::printable;
 use miette::{GraphicalReportHandler, GraphicalTheme};
 use std::borrow::Cow;
@@ -30,6 +32,8 @@ pub(crate) enum CliError {
     Spec(Vec<SpecError>),
     /// The server refused the request.
     Refused(Box<Problem>),
+    /// The same for a key whose place in a file is known. `located` says the first finding with that place.
+    RefusedAt { problem: Box<Problem>, located: SpecError },
     Unreachable(String),
     /// An HTTPS server that is not accepted. Asking again does not help.
     Untrusted(String),
@@ -61,7 +65,7 @@ impl CliError {
             CliError::Broken(_) => 255,
             // Exit code 1 is only for failed runs: a script must not take a local error for one.
             CliError::Usage(_) | CliError::Spec(_) | CliError::Local(_) => 2,
-            CliError::Refused(_) => 3,
+            CliError::Refused(_) | CliError::RefusedAt { .. } => 3,
             CliError::Unreachable(_) | CliError::Untrusted(_) => 4,
             CliError::RunCanceled => 5,
             // The systemd unit `tidegate-worker.service` knows this number.
@@ -72,10 +76,18 @@ impl CliError {
         }
     }
 
+    /// The server's answer, if it has refused.
+    pub(crate) fn refusal(&self) -> Option<&Problem> {
+        match self {
+            CliError::Refused(problem) | CliError::RefusedAt { problem, .. } => Some(problem),
+            _ => None,
+        }
+    }
+
     /// Whether the same request may succeed a moment later.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, CliError::Unreachable(_))
-            || matches!(self, CliError::Refused(problem) if problem.status == 503)
+            || self.refusal().is_some_and(|problem| problem.status == 503)
     }
 
     /// Prints the error on standard error, unless it was already reported. The commands that it suggests name the
@@ -111,6 +123,10 @@ impl fmt::Display for CliError {
                 write!(f, "error: {}", printable::one_line(&problem.to_string()))
             }
             CliError::Refused(problem) => write!(f, "error: {}", printable::lines(&problem.to_string())),
+            CliError::RefusedAt { problem, located } => {
+                let shown = Problem { detail: located.to_string(), key: None, ..Problem::clone(problem) };
+                write!(f, "{}", CliError::from(shown))
+            }
             CliError::Local(error) => write!(f, "error: {}", printable::lines(&with_causes(error))),
             CliError::Spec(errors) => {
                 for (at, error) in errors.iter().enumerate() {

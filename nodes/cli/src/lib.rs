@@ -51,6 +51,7 @@ pub fn run() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.print_in(workspace.as_deref());
+            error::report::write(&failure);
             ExitCode::from(failure.code())
         }
     }

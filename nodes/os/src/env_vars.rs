@@ -24,6 +24,8 @@ names! {
     TIDEGATE_CONTEXT;
     /// The workspace of commands, as `--workspace`. Set for a run to its own.
     TIDEGATE_WORKSPACE;
+    /// Internal: an existing file, into which a command that fails writes its error as JSON for the Python package.
+    TIDEGATE_ERROR_FILE;
     /// The data directory of `tidegate up`, as `--data`.
     TIDEGATE_DATA;
     /// The data directory of a machine that joins, as `--data`.

@@ -127,6 +127,15 @@ pub enum SpecProblem {
     /// A valid key that is read and has no effect: a warning, not a reason to refuse the document.
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
+    /// An unknown key or input that the Azure ML client drops too, so that it has no effect.
+    #[error("{what}")]
+    Dropped { what: String },
+    /// A literal is given for an input that takes a file or directory.
+    #[error("{what}; write a file or directory as a map with `path`")]
+    NeedsData { what: String },
+    /// A file or directory is given for an input that takes a literal.
+    #[error("{what}; give a literal, or change the input's `type` in the component")]
+    NeedsLiteral { what: String },
     /// A setting of another system that is left out or changed, and on which no result depends: a warning.
     #[error("{what}")]
     NoCounterpart { what: String },
@@ -201,6 +210,11 @@ impl SpecError {
         &self.0.location
     }
 
+    /// Whether the key is accepted, but changes nothing.
+    pub fn has_no_effect(&self) -> bool {
+        matches!(self.0.problem, SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. })
+    }
+
     /// Whether the document is valid but asks for something that Tidegate cannot run yet.
     pub fn is_unsupported(&self) -> bool {
         matches!(self.0.problem, SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. })
@@ -250,10 +264,10 @@ impl Diagnostic for SpecError {
             SpecProblem::DuplicateKey { .. } => "spec::duplicate_key",
             SpecProblem::UnknownKey { .. } => "spec::unknown_key",
             SpecProblem::MissingKey => "spec::missing_key",
-            SpecProblem::WrongType { .. } => "spec::wrong_type",
+            SpecProblem::WrongType { .. } | SpecProblem::NeedsData { .. } | SpecProblem::NeedsLiteral { .. } => "spec::wrong_type",
             SpecProblem::Invalid { .. } | SpecProblem::Contradiction { .. } => "spec::invalid",
             SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. } => "spec::unsupported",
-            SpecProblem::NoEffect { .. } | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
+            SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. } | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
             SpecProblem::UnknownKind { .. } => "spec::unknown_kind",
             SpecProblem::Expression { .. } => "spec::expression",
             SpecProblem::LocalPath { .. } => "spec::local_path",

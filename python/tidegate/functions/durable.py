@@ -70,8 +70,8 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         try:
             return client.submit(job, **{**given, "name": name, "count": count})
         except Refused as error:
-            if "inputs.calls" in str(error):
-                error.args = (f"{error}\n`inputs.calls` holds the arguments, the function and your modules",)
+            if error.kind == "name-conflict":
+                error.args = (f"{error}\nIn a call's job, `inputs.calls` holds the arguments, the function and your modules",)
             raise
 
     after: Any = options.get("after")

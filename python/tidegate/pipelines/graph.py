@@ -15,7 +15,7 @@ import yaml
 from typing_extensions import Self, Unpack
 
 from .._submit import SubmitOptions
-from ..errors import Refused, UsageError
+from ..errors import Refused, UsageError, _Finding
 from ..functions.inside import building
 from ..functions.pickling import Part
 from .options import EnvironmentFile, put, step_keys
@@ -24,12 +24,14 @@ from .values import LITERALS, Input, Item, Port, Promise, annotations
 if TYPE_CHECKING:
     from ..client import Client
 
-#: The program advises the author of a file.
+#: What to do about an input, by what it needs.
 ADVICE = {
-    "write a file or directory as a map with `path`": "pass `Path(...)`, or `tidegate.Input(...)` for an address",
-    "give a literal, or change the input's `type` in the component": "the result of a step is a file, so give a plain value "
-    "or an input of the pipeline, or change the input's `type` in the component",
+    "data": "pass `Path(...)`, or `tidegate.Input(...)` for an address",
+    "literal": "the result of a step is a file, so give a plain value or an input of the pipeline, "
+    "or change the input's `type` in the component",
 }
+#: The program's name for the file that is submitted.
+SUBMITTED_FILE = "standard input"
 
 
 class Outputs:
@@ -210,20 +212,21 @@ class PipelineJob:
             try:
                 yield self._json(Path(files), str)
             except (UsageError, Refused) as error:
-                error.args = (self._for_python(str(error)),)
+                if error._findings:
+                    error.args = ("\n".join(map(self._for_python, error._findings)),)
                 raise
 
-    def _for_python(self, text: str) -> str:
+    def _for_python(self, finding: _Finding) -> str:
         """The user has not seen the file that was submitted, so an error in it names the call of its step."""
-
-        def place(found: re.Match[str]) -> str:
-            steps = [at for key, at in self._places.items() if f"{found[1]}.".startswith(f"{key}.")]
-            return f"{steps[-1]}: " if steps else ""
-
-        text = re.sub(r"(?s)\n *╭─+\n.*?\n *╰─+(?=\n|$)", "", text)
-        for of_file, of_python in ADVICE.items():
-            text = text.replace(of_file, of_python)
-        return re.sub(r"standard input:[\d:]* (?=([\w.-]*))", place, text)
+        key = finding.get("key")
+        place = finding.get("file")
+        if place == SUBMITTED_FILE:
+            calls = [call for step, call in self._places.items() if f"{key}.".startswith(f"{step}.")]
+            place = calls[-1] if calls else None
+        elif place and finding["line"]:
+            place = f"{place}:{finding['line']}"
+        text = ": ".join(part for part in (place, key, finding["what"]) if part)
+        return f"{text}; {ADVICE[needs]}" if (needs := finding.get("needs")) else text
 
     def write(self, file: str | os.PathLike[str]) -> Path:
         """Writes the pipeline file, with paths that start at its folder. Functions go into the folder `NAME.files` beside it."""

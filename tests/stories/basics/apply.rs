@@ -79,3 +79,32 @@ fn versions_are_added_in_their_order_and_a_job_that_follows_the_latest_is_not_ca
     assert!(refused.stderr.contains("an earlier version of its environment"), "{refused}");
     Ok(())
 }
+
+#[test]
+fn a_missing_asset_is_excused_only_by_the_file_that_brings_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
+    let folder = cluster.home().path().join("lab").display().to_string();
+    write("rows.csv", "1")?;
+    write("pool.yml", POOL)?;
+    cluster.tidegate(["apply", &folder])?.succeeded()?;
+    write("data.yml", "{name: a, type: uri_file, path: rows.csv}")?;
+    write("component.yml", "{$schema: commandComponent.schema.json, name: a, command: ls}")?;
+    write("endpoint.yml", "{$schema: managedOnlineEndpoint.schema.json, name: a}")?;
+    let job = "{command: ls, inputs: {x: {type: uri_file, path: 'azureml:NAME:1'}}}";
+    for file in [
+        job,
+        &format!("{{type: pipeline, jobs: {{a: {job}}}}}"),
+        &format!("{{name: a, trigger: {{type: cron, expression: '0 0 29 2 *'}}, create_job: {job}}}"),
+        "{type: pipeline, jobs: {a: {component: 'azureml:NAME:1'}}}",
+        "{name: blue, endpoint_name: NAME, tidegate: {command: ls}}",
+    ] {
+        write("user.yml", &file.replace("NAME", "a"))?;
+        cluster.tidegate(["apply", &folder, "--dry-run"])?.succeeded()?;
+        write("user.yml", &file.replace("NAME", "absent"))?;
+        let refused = cluster.tidegate(["apply", &folder])?.ended_with(3)?;
+        assert!(refused.stderr.contains("nothing was changed"), "{refused}");
+        assert_eq!(refused.stderr.matches("user.yml:").count(), 1, "{refused}");
+    }
+    Ok(())
+}

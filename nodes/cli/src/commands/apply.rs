@@ -2,6 +2,7 @@
 
 mod files;
 mod item;
+mod missing;
 mod order;
 mod quota;
 
@@ -97,7 +98,7 @@ fn check(
     for item in items {
         match item.dry_run(&previews, is_dry_run, client) {
             Ok(preview) => previews.push(preview),
-            Err(error @ (CliError::Refused(_) | CliError::Spec(_))) => {
+            Err(error @ (CliError::Refused(_) | CliError::RefusedAt { .. } | CliError::Spec(_))) => {
                 errors.push(item::in_file(error, &item.path))
             }
             Err(error) => return Err(error),

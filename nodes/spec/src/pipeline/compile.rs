@@ -285,9 +285,8 @@ impl PlanCompiler<'_> {
     pub(super) fn lenient<'f>(&mut self, field: &Field<'f>, known: &[&str]) -> Result<Fields<'f>, SpecError> {
         for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
-            self.warn(
-                value.contradiction(format!("this key has no effect here{}", near.unwrap_or_default())),
-            );
+            let what = format!("this key has no effect here{}", near.unwrap_or_default());
+self.warn(value.error(SpecProblem::Dropped { what }));
         }
         Fields::of(field)
     }

@@ -91,7 +91,7 @@ impl PlanCompiler<'_> {
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
                 let key = dotted(&step.key, &format!("inputs.{name}"));
-                let error = SpecError::at_key(&key, SpecProblem::Contradiction { what });
+                let error = SpecError::at_key(&key, SpecProblem::Dropped { what });
                 // With a slip of the pen, the step would run with the default.
                 if nearest(name, values.keys().map(String::as_str))
                     .is_some_and(|near| !given.contains_key(near))
@@ -123,8 +123,13 @@ fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
     let words = keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
     match words[..] {
         ["parent", "inputs", input] if is_outermost => {
-            let what = format!("as `{key}`: {}", error.problem());
-            SpecError::at_key(&format!("inputs.{input}"), SpecProblem::Contradiction { what })
+            let as_key = |what: &str| format!("as `{key}`: {what}");
+            let problem = match error.problem() {
+                SpecProblem::NeedsData { what } => SpecProblem::NeedsData { what: as_key(what) },
+                SpecProblem::NeedsLiteral { what } => SpecProblem::NeedsLiteral { what: as_key(what) },
+                other => SpecProblem::Contradiction { what: as_key(&other.to_string()) },
+            };
+            SpecError::at_key(&format!("inputs.{input}"), problem)
         }
         _ => error,
     }
@@ -159,6 +164,9 @@ fn checked(
         let expected = format!("the type {}", port.required("type")?.text()?);
         Err(at.error(SpecProblem::WrongType { expected, found, hint: Some(hint.to_owned()) }))
     };
+    let mismatch = |found: &str| -> Result<String, SpecError> {
+        Ok(format!("expected the type {}, found {found}", port.required("type")?.text()?))
+    };
     match (value, kind) {
         (InputValue::Data(data), PortType::Data(wanted)) => {
             let kind = agreed_kind(at, data.kind, wanted)?;
@@ -166,16 +174,13 @@ fn checked(
                 port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
             Ok(InputValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
         }
-        (InputValue::Data(_), _) => wrong(
-            "a file or directory".to_owned(),
-            "give a literal, or change the input's `type` in the component",
-        ),
+        (InputValue::Data(_), _) => Err(at.error(SpecProblem::NeedsLiteral { what: mismatch("a file or directory")? })),
         (InputValue::Literal(literal), _) => {
             let text = literal.to_text();
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
             let found = format!("the literal `{}`", shorten(&text));
             let fits = match kind {
-                PortType::Data(_) => return wrong(found, "write a file or directory as a map with `path`"),
+                PortType::Data(_) => return Err(at.error(SpecProblem::NeedsData { what: mismatch(&found)? })),
                 PortType::Boolean => ["true", "false"].contains(&text.to_lowercase().as_str()),
                 PortType::Integer => text.trim().parse::<i64>().is_ok(),
                 PortType::Number => number.is_some(),

@@ -1,5 +1,6 @@
 //! One file to apply: what it would do, and what it has done.
 
+use super::missing::RefusedRequest;
 use super::quota;
 use crate::commands::assets::{AssetFile, commands_of, kind_named};
 use crate::commands::submit::JobFile;
@@ -7,16 +8,16 @@ use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::note;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use tidegate_api::{Problem, PutEffect, PutPreview, QuotaPut};
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{EnvironmentRef, PipelineDocument};
+use tidegate_spec::EnvironmentRef;
 
-const POOL: &str = "pool";
-const RUN: &str = "run";
+pub(super) const POOL: &str = "pool";
+pub(super) const RUN: &str = "run";
 
 pub(super) struct ApplyItem {
     pub(super) path: PathBuf,
@@ -105,22 +106,18 @@ impl ApplyItem {
             Content::Quota(_, wanted) => (quota::effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
             Content::Asset(name, asset) => {
-                match (client.dry_run_asset(asset.kind, name, &asset.put).map_err(CliError::from), &asset.job)
-                {
-                    // The job of a schedule lacks only what an earlier item will bring.
-                    (Err(CliError::Refused(problem)), Some(job))
-                        if earlier.iter().any(|it| it.provides(problem.word(), job)) =>
-                    {
-                        (ItemResult::Created, None)
-                    }
-                    // So does a deployment, such as its endpoint.
-                    (Err(CliError::Refused(problem)), None)
-                        if asset.kind == AssetKind::DEPLOYMENT
-                            && earlier.iter().any(|it| it.is_missed_in(&problem)) =>
-                    {
-                        (ItemResult::Created, None)
-                    }
-                    (preview, _) => of_put(preview?),
+                let will_be_mended = |problem: &Problem| {
+                    let request = RefusedRequest {
+                        problem,
+                        body: json!(asset.put),
+                        job: asset.job.as_ref().map(|file| &file.job),
+                        parent: name.split_once('.').map(|(parent, _)| parent),
+                    };
+                    earlier.iter().any(|item| item.provides(&request))
+                };
+                match client.dry_run_asset(asset.kind, name, &asset.put) {
+                    Err(ClientError::Refused(problem)) if will_be_mended(&problem) => (ItemResult::Created, None),
+                    preview => of_put(preview?),
                 }
             }
             Content::Job(file) => (self.dry_run_job(file, earlier, is_dry_run, client)?, None),
@@ -151,17 +148,22 @@ impl ApplyItem {
                 "run {name} exists with {why}, and a run never changes; give the job another `name`, or delete the run"
             )
         };
-        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, file));
-        let follows_latest =
-            file.job.environment.in_workspace().is_some_and(|(_, at)| at == EnvironmentRef::LATEST);
+        let provider = |problem: &Problem| {
+            let body = json!({"job": file.json()});
+            let request = RefusedRequest { problem, body, job: Some(&file.job), parent: None };
+            earlier.iter().find(|item| item.provides(&request))
+        };
+        let gets_new_environment = file.job.environment.in_workspace().is_some_and(|(name, version)| {
+            version == EnvironmentRef::LATEST && earlier.iter().any(|item| item.changes(AssetKind::ENVIRONMENT, name))
+        });
         match file.dry_run(client) {
-            Ok(true) if follows_latest && provider("unknown-environment").is_some() => {
+            Ok(true) if gets_new_environment => {
                 let detail = conflict("an earlier version of its environment");
                 Err(Problem::new(409, "name-conflict", "The name is taken", detail).into())
             }
             Ok(true) => Ok(ItemResult::Unchanged),
             // The server lacks only what an earlier item will bring.
-            Err(CliError::Refused(problem)) if let Some(needed) = provider(problem.word()) => {
+            Err(error) if let Some(needed) = error.refusal().and_then(provider) => {
                 if is_dry_run {
                     let (file, name) = (self.path.display(), needed.name.as_deref().unwrap_or_default());
                     note(format_args!(
@@ -216,39 +218,13 @@ impl ApplyItem {
 }
 
 impl ItemReport {
-    fn is_missed_in(&self, problem: &Problem) -> bool {
-        let is_named = self.name.as_ref().is_some_and(|name| problem.detail.contains(name.as_str()));
-        self.result != ItemResult::Unchanged && problem.word().starts_with("unknown-") && is_named
+    fn changes(&self, kind: AssetKind, name: &str) -> bool {
+        self.result != ItemResult::Unchanged && self.kind == kind.name && self.name.as_deref() == Some(name)
     }
 
-    /// Whether this item will remove the reason for which the server refuses a job now.
-    fn provides(&self, problem: &str, file: &JobFile) -> bool {
-        let (name, job) = (self.name.as_deref().unwrap_or_default(), &file.job);
-        let is_in_pipeline = |it: &PipelineDocument| it.json.to_string().contains(&format!("azureml:{name}"));
-        self.result != ItemResult::Unchanged
-            && match problem {
-                "no-data" | "place-not-allowed" => self.kind == AssetKind::DATASTORE.name,
-                "unknown-asset" if self.kind == AssetKind::DATA.name => {
-                    file.json().to_string().contains(name)
-                }
-                "unknown-environment" | "unknown-asset" | "bad-specification" if file.pipeline.is_some() => {
-                    ![POOL, RUN].contains(&self.kind) && file.pipeline.as_ref().is_some_and(is_in_pipeline)
-                }
-                // A new pool may become the default, and a changed one may have more nodes.
-                "unknown-pool" | "no-pool" | "never-fits" => {
-                    self.kind == POOL && job.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name))
-                }
-                "unknown-environment" => {
-                    self.kind == AssetKind::ENVIRONMENT.name
-                        && job.environment.in_workspace().is_some_and(|(wanted, _)| wanted == name)
-                }
-                "unknown-asset" => {
-                    let mut models = job.inputs.values().filter_map(|input| input.data()?.model());
-                    self.kind == AssetKind::MODEL.name && models.any(|model| model.name == name)
-                }
-                "unknown-run" => self.kind == RUN && job.tidegate.after.iter().any(|after| after.run == name),
-                _ => false,
-            }
+    /// Whether this item will remove the reason for which the server refuses a request now.
+    fn provides(&self, request: &RefusedRequest<'_>) -> bool {
+        self.result != ItemResult::Unchanged && self.name.as_ref().is_some_and(|name| request.waits_for(self.kind, name))
     }
 }
 
@@ -256,10 +232,14 @@ impl ItemReport {
 pub(super) fn in_file(error: CliError, path: &Path) -> CliError {
     let file = path.display();
     match error {
-        CliError::Refused(mut problem) if !problem.detail.starts_with(&format!("{file}:")) => {
-            let key = problem.key.take().filter(|key| !problem.detail.starts_with(key.as_str()));
-            problem.detail =
-                format!("{file}: {}{}", key.map(|key| key + ": ").unwrap_or_default(), problem.detail);
+        CliError::Refused(mut problem) => {
+            problem.detail = format!("{file}: {}", problem.with_key());
+            problem.key = None;
+            CliError::Refused(problem)
+        }
+        CliError::RefusedAt { mut problem, located } if located.place().file != Some(file.to_string()) => {
+            problem.detail = format!("{file}: {located}");
+            problem.key = None;
             CliError::Refused(problem)
         }
         CliError::Spec(errors) if errors.iter().all(|error| error.place().file.is_none()) => CliError::Usage(

@@ -256,14 +256,14 @@ fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
         CliError::Spec(errors) => {
             CliError::Spec(errors.into_iter().map(|error| file.locate(error)).collect())
         }
-        CliError::Refused(mut problem) => {
+        CliError::Refused(problem) => {
             if let Some(key) =
                 problem.key.clone().and_then(|key| Some(key.strip_prefix("definition.job.")?.to_owned()))
             {
                 let what =
-                    problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
+                    problem.without_key(&key).to_owned();
                 let error: SpecError = file.job.error_at(&key, SpecProblem::Contradiction { what });
-                (problem.detail, problem.key) = (file.locate(error).to_string(), None);
+                return CliError::RefusedAt { problem, located: file.locate(error) };
             }
             CliError::Refused(problem)
         }

@@ -43,7 +43,7 @@ impl SubmitArgs {
         }
         let is_changed =
             |key: &str| changed.iter().any(|it| format!("{it}.").starts_with(&format!("{key}.")));
-        let mut idle = warnings.iter().filter(|it| it.problem().to_string().contains("has no effect"));
+        let mut idle = warnings.iter().filter(|warning| warning.has_no_effect());
         if let Some((key, idle)) =
             idle.find_map(|it| Some((it.place().key.as_ref().filter(|key| is_changed(key))?, it)))
         {
@@ -293,16 +293,14 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
 }
 
 /// Adds file and line to a refusal of the server.
-pub(super) fn located(document: &PipelineDocument, mut error: CliError) -> CliError {
-    if let CliError::Refused(problem) = &mut error
-        && let Some(key) = problem.key.clone()
-        && let Some(key) = key.strip_prefix("job.")
-    {
-        let what = problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
-        problem.detail = document.error_at(key, SpecProblem::Contradiction { what }).to_string();
-        problem.key = None;
-    }
-    error
+pub(super) fn located(document: &PipelineDocument, error: CliError) -> CliError {
+    let CliError::Refused(problem) = error else { return error };
+    let Some(key) = problem.key.as_ref().and_then(|key| key.strip_prefix("job.")) else {
+        return CliError::Refused(problem);
+    };
+    let what = problem.without_key(key).to_owned();
+    let located = document.error_at(key, SpecProblem::Contradiction { what });
+    CliError::RefusedAt { problem, located }
 }
 
 /// Warns about environments of steps that the server does not make.

@@ -1,0 +1,41 @@
+//! The error of a command as JSON, from which the Python package makes its exceptions.
+
+use super::CliError;
+use crate::output::note;
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use tidegate_os::env_vars;
+use tidegate_spec::{SpecError, SpecProblem};
+
+/// Writes the report, if the caller has made a file for it.
+pub(crate) fn write(error: &CliError) {
+    let Some(path) = std::env::var_os(env_vars::TIDEGATE_ERROR_FILE) else { return };
+    let findings: Vec<Value> = match error {
+        CliError::Spec(errors) => errors.iter().map(finding).collect(),
+        CliError::RefusedAt { problem, located } => {
+            let others = problem.findings.iter().skip(1).map(|other| json!({"what": other.detail}));
+            std::iter::once(finding(located)).chain(others).collect()
+        }
+        _ => Vec::new(),
+    };
+    let report = json!({"problem": error.refusal(), "findings": findings});
+    let file = File::options().write(true).truncate(true).open(&path);
+    // A server that was started in the background inherits the variable, and outlives the file.
+    if let Err(error) = file.and_then(|mut file| file.write_all(report.to_string().as_bytes()))
+        && error.kind() != ErrorKind::NotFound
+    {
+        note(format_args!("warning: cannot write {}: {error}", path.display()));
+    }
+}
+
+/// Advice on how to write a file is of no use to a caller who has written none, so `needs` takes its place.
+fn finding(error: &SpecError) -> Value {
+    let (what, needs) = match error.problem() {
+        SpecProblem::NeedsData { what } => (what.clone(), Some("data")),
+        SpecProblem::NeedsLiteral { what } => (what.clone(), Some("literal")),
+        other => (other.to_string(), None),
+    };
+    let place = error.place();
+    json!({"file": place.file, "line": place.line, "key": place.key, "what": what, "needs": needs})
+}
