@@ -113,7 +113,9 @@ pub enum UserAction {
     /// Lets a restored cluster use its workers and VMs.
     TakeOver,
     /// Repeats the request in one of these workspaces.
-    ChooseWorkspace { workspaces: Vec<String> },
+    ChooseWorkspace {
+        workspaces: Vec<String>,
+    },
 }
 
 /// An allowance, with the fields of the key that it applies to.
@@ -164,7 +166,9 @@ impl fmt::Display for UserAction {
             Self::SubmitLike { like, name, set } => {
                 format!("submit --like {like} --name {name}{}", settings(set))
             }
-            Self::ChooseWorkspace { workspaces } => format!("COMMAND{}", option("workspace", workspaces.first())),
+            Self::ChooseWorkspace { workspaces } => {
+                format!("COMMAND{}", option("workspace", workspaces.first()))
+            }
             Self::ShowStatus => "status".to_owned(),
             Self::ResumeCluster => "resume".to_owned(),
             Self::TakeOver => "backup restore --take-over".to_owned(),

@@ -43,6 +43,24 @@ fn errors_have_types() {
     );
 }
 
+/// In a build of the whole workspace, another crate would turn the feature on.
+#[test]
+fn a_crate_whose_tests_pause_time_asks_for_that_feature() {
+    let manifests = tree::files("/Cargo.toml");
+    let marks = [concat!("start_", "paused"), concat!("time::", "pause("), concat!("time::", "advance(")];
+    let mut offenders = Vec::new();
+    for file in tree::files(".rs").iter().filter(|file| marks.iter().any(|mark| file.text.contains(mark))) {
+        let above = manifests
+            .iter()
+            .filter(|manifest| file.path.starts_with(manifest.path.trim_end_matches("Cargo.toml")));
+        let own = above.max_by_key(|manifest| manifest.path.len());
+        if own.is_none_or(|manifest| !manifest.text.contains("test-util")) {
+            offenders.push(file.path.clone());
+        }
+    }
+    refuse("a crate's tests compile alone", "Add tokio's `test-util` to its dev-dependencies.", &offenders);
+}
+
 #[test]
 fn no_folder_has_35_modules_side_by_side() {
     let mut counts = BTreeMap::<String, usize>::new();

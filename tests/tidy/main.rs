@@ -4,6 +4,7 @@
 mod dependencies;
 mod documents;
 mod drivers;
+mod error_texts;
 mod file_lengths;
 mod functions;
 mod habits;

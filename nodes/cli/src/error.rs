@@ -33,7 +33,10 @@ pub(crate) enum CliError {
     /// The server refused the request.
     Refused(Box<Problem>),
     /// The same for a key whose place in a file is known. `located` says the first finding with that place.
-    RefusedAt { problem: Box<Problem>, located: SpecError },
+    RefusedAt {
+        problem: Box<Problem>,
+        located: SpecError,
+    },
     Unreachable(String),
     /// An HTTPS server that is not accepted. Asking again does not help.
     Untrusted(String),

@@ -180,7 +180,8 @@ impl RentingCloud for Ec2 {
             Some("eni") => ("DeleteNetworkInterface", "NetworkInterfaceId"),
             _ => ("TerminateInstances", "InstanceId.1"),
         };
-        let answer = self.api.ec2_accepting(action, &parameters(&[(key, id)]), |code| code.ends_with(".NotFound"))?;
+        let answer =
+            self.api.ec2_accepting(action, &parameters(&[(key, id)]), |code| code.ends_with(".NotFound"))?;
         Ok(answer.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
     }
 

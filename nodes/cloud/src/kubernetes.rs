@@ -6,7 +6,6 @@ mod pod;
 
 pub(crate) use pod::{PodSize, ROOT};
 
-use std::collections::BTreeSet;
 use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
 use crate::http::{MAX_PAGES, form, items, text};
@@ -14,6 +13,7 @@ use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
 use api::KubernetesApi;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
@@ -193,7 +193,8 @@ fn all_pages(
     let mut all = Vec::new();
     let mut next = String::new();
     for _ in 0..MAX_PAGES {
-        let page = get_page(&form(&[("labelSelector", selector.as_str()), ("limit", "500"), ("continue", &next)]))?;
+        let page =
+            get_page(&form(&[("labelSelector", selector.as_str()), ("limit", "500"), ("continue", &next)]))?;
         all.extend(items(&page["items"]).iter().filter_map(read));
         next = text(&page["metadata"]["continue"]).to_owned();
         if next.is_empty() {

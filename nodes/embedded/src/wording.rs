@@ -1,18 +1,16 @@
 //! The core's sentences in the words of this crate. They speak of runs, workspaces, commands and YAML keys, which a program
 //! that embeds it does not have.
 
+use crate::error::WorkFailure;
 use tidegate_scheduler::command::QuotaKey;
 use tidegate_scheduler::event::requeue_reason;
-use crate::error::WorkFailure;
-use tidegate_scheduler::refusal::{BrokenRule, Refusal, lacking};
 use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::message::{End, Report, StopCause};
+use tidegate_scheduler::refusal::{BrokenRule, Refusal, lacking};
 
 fn of_rule(rule: BrokenRule) -> String {
     let words = match rule {
-        BrokenRule::NoElements => {
-            "it has 0 calls; ask for 1 or more"
-        }
+        BrokenRule::NoElements => "it has 0 calls; ask for 1 or more",
         BrokenRule::GangAboveConcurrency => {
             "all its calls start at once, so `max_concurrent` must not be below their number; raise it or leave it out"
         }
@@ -28,18 +26,10 @@ fn of_rule(rule: BrokenRule) -> String {
         BrokenRule::SizeChanged => {
             "the size of its nodes cannot change; make another pool, then delete this one"
         }
-        BrokenRule::RunName => {
-            "key"
-        }
-        BrokenRule::TooManyElements => {
-            "the number of calls"
-        }
-        BrokenRule::TooManyMembers => {
-            "the number of calls that start at once"
-        }
-        BrokenRule::TooManyPrerequisites => {
-            "the number of pieces of work that it depends on"
-        }
+        BrokenRule::RunName => "key",
+        BrokenRule::TooManyElements => "the number of calls",
+        BrokenRule::TooManyMembers => "the number of calls that start at once",
+        BrokenRule::TooManyPrerequisites => "the number of pieces of work that it depends on",
         BrokenRule::NoVcpu | BrokenRule::TooManyGpus => return format!("a node {}", rule.text()),
     };
     words.to_owned()
@@ -73,7 +63,9 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> String {
         Refusal::PoolInUse { pool, .. } => format!("pool {pool} has work that has not ended"),
         Refusal::NeverFits { pool, need, capacity, .. } => {
             let (needed, present) = lacking(need, capacity);
-            format!("the work needs {needed}; nodes of pool {pool} have {present}; ask for less, or give the `WorkPool` larger nodes")
+            format!(
+                "the work needs {needed}; nodes of pool {pool} have {present}; ask for less, or give the `WorkPool` larger nodes"
+            )
         }
         Refusal::NameConflict { name, .. } => format!(
             "key {name} stands for another function, argument or number of calls; choose another key, or `forget` this one"
@@ -133,7 +125,9 @@ pub(crate) fn of_blocker(blocker: &Blocker) -> String {
             )
         }
         Blocker::Domain { pool, members, room, .. } => {
-            format!("its {members} calls must run in one domain; none of pool {pool} has room for more than {room}")
+            format!(
+                "its {members} calls must run in one domain; none of pool {pool} has room for more than {room}"
+            )
         }
         Blocker::PoolMax { pool, max_instances, .. } => {
             format!("pool {pool} may not grow beyond its limit of {max_instances}")
@@ -155,7 +149,9 @@ pub(crate) fn of_requeue(reason: &str, report: Option<&Report>) -> String {
     match report.map(|report| (&report.end, report.notes.last())) {
         Some((End::System { reason } | End::GivenBack { reason }, _) | (_, Some(reason))) => reason.clone(),
         Some((End::TimedOut, _)) => WorkFailure::TimedOut.to_string(),
-        _ if requeue_reason::cause(reason) == Some(StopCause::Preempted) => "stopped: a more entitled call needed its resources".into(),
+        _ if requeue_reason::cause(reason) == Some(StopCause::Preempted) => {
+            "stopped: a more entitled call needed its resources".into()
+        }
         _ => reason.to_owned(),
     }
 }
@@ -171,9 +167,7 @@ pub(crate) fn of_mismatch(error: &rmp_serde::decode::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        BoxError, Preemption, Scheduler, Work, WorkEvent, WorkPool, scheduler::quota_key,
-    };
+    use crate::{BoxError, Preemption, Scheduler, Work, WorkEvent, WorkPool, scheduler::quota_key};
     use tidegate_scheduler::time::Millis;
 
     #[tokio::test]

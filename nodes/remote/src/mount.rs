@@ -19,8 +19,6 @@ use crate::settings::REMOTE;
 
 /// rclone lists a download for some seconds after its reader has paused.
 const LEAST_SILENCE_SECONDS: u64 = 10;
-/// Begins the line that rclone logs when it gives a program `EIO`.
-const IO_ERROR: &str = "IO error";
 const ANSWER_BYTES: u64 = 1 << 20;
 
 /// What a mount has on this machine. No other mount may use any of it.
@@ -95,7 +93,7 @@ impl RcloneMount {
     /// The first error since the last call.
     pub fn take_error(&mut self) -> Option<RemoteFault> {
         let errors: Vec<RcloneLine> = self.log.try_iter().filter(RcloneLine::is_error).collect();
-        let passed_on = errors.iter().filter(|line| line.msg.starts_with(IO_ERROR));
+        let passed_on = errors.iter().filter(|line| line.is_io_error());
         let mut passing = passed_on.map(|line| self.rclone.fault(line)).filter(|fault| !fault.is_lasting());
         self.io_error = self.io_error.take().or_else(|| passing.next());
         errors.first().map(|line| self.rclone.fault(line))

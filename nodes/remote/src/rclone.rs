@@ -113,6 +113,11 @@ impl Drop for OwnedChild {
 }
 
 impl RcloneLine {
+    /// Whether a mount has given a program `EIO`.
+    pub(crate) fn is_io_error(&self) -> bool {
+        self.msg.starts_with("IO error")
+    }
+
     pub(crate) fn is_error(&self) -> bool {
         self.stats.is_none() && !matches!(self.level.as_str(), "debug" | "info" | "notice" | "warning")
             || self.msg.starts_with("Failed to ")

@@ -26,7 +26,10 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
 impl WebFile {
     pub(crate) fn new(url: &str, access: &RemoteAccess) -> Result<Self, RemoteFault> {
         let patience = Some(access.patience);
-        let config = Agent::config_builder().timeout_connect(patience).timeout_recv_response(patience).timeout_per_read(patience);
+        let config = Agent::config_builder()
+            .timeout_connect(patience)
+            .timeout_recv_response(patience)
+            .timeout_per_read(patience);
         // A redirect may not leave TLS.
         let config = config.https_only(url.starts_with("https:")).accept_encoding("identity");
         Ok(Self { url: url.to_owned(), agent: access.hosts()?.agent(config), patience: access.patience })
@@ -153,7 +156,9 @@ impl WebFile {
                 Ok(count) => count,
                 Err(ureq::Error::Io(error)) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(ureq::Error::Timeout(_)) => return Err(RemoteFault::Silent(self.patience.as_secs())),
-                Err(error) => return Err(RemoteFault::Failed(format!("the server broke off: {}", error.into_io()))),
+                Err(error) => {
+                    return Err(RemoteFault::Failed(format!("the server broke off: {}", error.into_io())));
+                }
             };
             to.write_all(&buffer[..count]).map_err(RemoteFault::failed)?;
             bytes += count as u64;

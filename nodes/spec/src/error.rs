@@ -264,10 +264,14 @@ impl Diagnostic for SpecError {
             SpecProblem::DuplicateKey { .. } => "spec::duplicate_key",
             SpecProblem::UnknownKey { .. } => "spec::unknown_key",
             SpecProblem::MissingKey => "spec::missing_key",
-            SpecProblem::WrongType { .. } | SpecProblem::NeedsData { .. } | SpecProblem::NeedsLiteral { .. } => "spec::wrong_type",
+            SpecProblem::WrongType { .. }
+            | SpecProblem::NeedsData { .. }
+            | SpecProblem::NeedsLiteral { .. } => "spec::wrong_type",
             SpecProblem::Invalid { .. } | SpecProblem::Contradiction { .. } => "spec::invalid",
             SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. } => "spec::unsupported",
-            SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. } | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
+            SpecProblem::NoEffect { .. }
+            | SpecProblem::Dropped { .. }
+            | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
             SpecProblem::UnknownKind { .. } => "spec::unknown_kind",
             SpecProblem::Expression { .. } => "spec::expression",
             SpecProblem::LocalPath { .. } => "spec::local_path",

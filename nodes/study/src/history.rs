@@ -4,8 +4,6 @@ mod boots;
 mod node_time;
 mod turnaround;
 
-use tidegate_scheduler::event::requeue_reason;
-use tidegate_scheduler::message::StopCause;
 use crate::error::PlanError;
 use crate::sizes::Sizes;
 use boots::boots;
@@ -20,6 +18,8 @@ use tidegate_planner::report::words::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::event::requeue_reason;
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::state::pools::THIS_MACHINE;

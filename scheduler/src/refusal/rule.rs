@@ -47,7 +47,8 @@ const _: () = assert!(Gpus::COUNT == 16, "the text of `TooManyGpus` has this num
 impl Refusal {
     /// The rule, for the variants that stand for several.
     pub fn rule(&self) -> Option<BrokenRule> {
-        let named_by = |reason: &str| BrokenRule::ALL.iter().copied().find(|rule| reason.ends_with(rule.text()));
+        let named_by =
+            |reason: &str| BrokenRule::ALL.iter().copied().find(|rule| reason.ends_with(rule.text()));
         if let Refusal::BadRun { reason, .. } | Refusal::BadPool { reason, .. } = self {
             named_by(reason)
         } else if let Refusal::TooMuch { what, .. } | Refusal::BadName { what, .. } = self {

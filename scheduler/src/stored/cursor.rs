@@ -40,7 +40,7 @@ impl Unreadable {
     #[cold]
     pub(super) fn in_enum(mut self, name: &str) -> Unreadable {
         if !self.0.names_enum {
-self.0.names_enum = true;
+            self.0.names_enum = true;
             self.0.what = format!("{} in {name}", self.0.what);
         }
         self

@@ -40,6 +40,9 @@ pub struct ChildView {
     /// How the run ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// The number of the attempt at which the run has completed, unless that was its first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_at_attempt: Option<u32>,
     /// What it and the runs below it have cost so far. Only if one was on a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<CostView>,

@@ -48,8 +48,8 @@ pub(crate) fn label(child: &ChildView) -> &str {
 }
 
 /// Says at which attempt a child has completed, unless that was its first.
-pub(crate) fn late_attempt(child: &ChildView) -> Option<&String> {
-    child.result.as_ref().filter(|result| result.starts_with("at attempt "))
+pub(crate) fn late_attempt(child: &ChildView) -> Option<String> {
+    child.completed_at_attempt.map(|attempt| format!("at attempt {attempt}"))
 }
 
 /// Waits until a pipeline has ended, and says when each step starts and ends.

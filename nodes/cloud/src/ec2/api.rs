@@ -181,7 +181,12 @@ impl AwsApi {
     }
 
     /// The same, where an error with one of the accepted codes counts as an empty answer.
-    pub(super) fn ec2_accepting(&self, action: &str, parameters: &Parameters, is_accepted: fn(&str) -> bool) -> CloudResult<XmlNode> {
+    pub(super) fn ec2_accepting(
+        &self,
+        action: &str,
+        parameters: &Parameters,
+        is_accepted: fn(&str) -> bool,
+    ) -> CloudResult<XmlNode> {
         let region = self.settings.region();
         let url = self
             .settings
@@ -205,12 +210,7 @@ impl AwsApi {
         if is_accepted(code) {
             return Ok(XmlNode::default());
         }
-        Err(failure(
-            action,
-            response.status,
-code,
-            error.text("Errors/Error/Message"),
-        ))
+        Err(failure(action, response.status, code, error.text("Errors/Error/Message")))
     }
 
     /// The items of all pages.

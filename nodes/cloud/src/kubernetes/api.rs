@@ -27,7 +27,9 @@ impl KubernetesApi {
 
     /// A page of a list of Secrets. `None` if the Role does not allow that.
     pub(super) fn list_secrets(&self, query: &str) -> CloudResult<Option<Value>> {
-        self.call("GET", &format!("secrets?{query}"), "", "Forbidden")?.map(|response| response.json()).transpose()
+        self.call("GET", &format!("secrets?{query}"), "", "Forbidden")?
+            .map(|response| response.json())
+            .transpose()
     }
 
     /// An object that exists already counts as created.

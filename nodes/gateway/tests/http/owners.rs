@@ -159,3 +159,15 @@ fn the_only_owner_of_a_workspace_is_led_to_make_another_before_leaving() {
     assert_eq!(vic.send("POST /users?workspace=vision", &next).0, 201);
     assert_eq!(leave(), 200);
 }
+
+#[test]
+fn each_client_is_told_its_own_way_to_a_workspace_of_the_user() {
+    let server = TestGateway::start();
+    let ann = UserClient::new(&server, "ann", "contributor", "vision");
+    let (_, problem) = ann.send("PUT /secrets/a", &json!({"value": "first"}));
+    assert_eq!(problem["action"], json!({"kind": "choose_workspace", "workspaces": ["vision"]}));
+    let (_, error) =
+        models::send(&server, (&ann.token, ""), "POST runs/create", &json!({"experiment_id": "0"}));
+    let advice = "name a workspace of yours with `/mlflow/vision` at the end of the tracking URI";
+    assert_eq!(error["message"], format!("user ann has no role in the workspace default; {advice}"));
+}

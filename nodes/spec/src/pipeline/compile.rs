@@ -286,7 +286,7 @@ impl PlanCompiler<'_> {
         for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
             let what = format!("this key has no effect here{}", near.unwrap_or_default());
-self.warn(value.error(SpecProblem::Dropped { what }));
+            self.warn(value.error(SpecProblem::Dropped { what }));
         }
         Fields::of(field)
     }

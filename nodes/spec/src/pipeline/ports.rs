@@ -174,7 +174,9 @@ fn checked(
                 port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
             Ok(InputValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
         }
-        (InputValue::Data(_), _) => Err(at.error(SpecProblem::NeedsLiteral { what: mismatch("a file or directory")? })),
+        (InputValue::Data(_), _) => {
+            Err(at.error(SpecProblem::NeedsLiteral { what: mismatch("a file or directory")? }))
+        }
         (InputValue::Literal(literal), _) => {
             let text = literal.to_text();
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());

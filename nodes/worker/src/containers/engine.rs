@@ -152,9 +152,7 @@ impl ImageEngine {
         let output = output.map_err(|error| self.cannot_start(error))?;
         if !output.status.success() {
             let why = end_of(&output);
-            let is_absent =
-                ["not known", "no such image"].iter().any(|text| why.to_lowercase().contains(text));
-            return if is_absent {
+            return if super::fetch_failure::is_absent(&why) {
                 Ok(None)
             } else {
                 Err(ImageEngineError::Broken { engine: self.name(), printed: why })

@@ -84,6 +84,11 @@ pub(super) fn explain(
     format!("{engine} cannot fetch the image {name}: {printed}")
 }
 
+/// Whether the engine has failed to inspect an image because it does not have it.
+pub(super) fn is_absent(printed: &str) -> bool {
+    ["not known", "no such image"].iter().any(|text| printed.to_lowercase().contains(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -76,7 +76,7 @@ mod tests {
             record: None,
             ending,
             keeps_checkpoint: false,
-disk_was_full: false,
+            disk_was_full: false,
             notes: Vec::new(),
             unsent: Vec::new(),
         };

@@ -385,9 +385,7 @@ impl State {
         // Only the price of a VM size may change.
         let size = VmSize { hourly_price_micros: settings.size.hourly_price_micros, ..old.size.clone() };
         if (&size, old.tier, &old.region) != (&settings.size, settings.tier, &settings.region) {
-            return bad(
-                BrokenRule::SizeChanged.text(),
-            );
+            return bad(BrokenRule::SizeChanged.text());
         }
         let (before, order) = (pool.account(), pool.settings.order);
         pool.settings = settings.clone();

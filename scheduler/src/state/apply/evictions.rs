@@ -1,9 +1,9 @@
 //! Applies drains of nodes, preemptions, checkpoints and refusals of providers.
 
-use crate::event::requeue_reason;
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
+use crate::event::requeue_reason;
 use crate::event::{NodeChange, What};
 use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId};
 use crate::job::ResumeFrom;

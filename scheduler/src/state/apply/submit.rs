@@ -267,15 +267,11 @@ fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
 pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() });
     if terms.gang.is_some() && terms.max_concurrent.is_some_and(|most| most < count) {
-        return bad(
-            BrokenRule::GangAboveConcurrency.text(),
-        );
+        return bad(BrokenRule::GangAboveConcurrency.text());
     }
     if let Some(deadline) = terms.deadline {
         if count > 1 && terms.gang.is_none() {
-            return bad(
-                BrokenRule::ArrayWithDeadline.text(),
-            );
+            return bad(BrokenRule::ArrayWithDeadline.text());
         }
         match terms.expected_time {
             None => {
@@ -290,9 +286,7 @@ pub(super) fn check_terms(run: &str, count: u32, terms: &RunExtras) -> Result<()
         }
     }
     if terms.max_concurrent == Some(0) {
-        return bad(
-            BrokenRule::NoConcurrency.text(),
-        );
+        return bad(BrokenRule::NoConcurrency.text());
     }
     Ok(())
 }

@@ -116,7 +116,9 @@ impl ApplyItem {
                     earlier.iter().any(|item| item.provides(&request))
                 };
                 match client.dry_run_asset(asset.kind, name, &asset.put) {
-                    Err(ClientError::Refused(problem)) if will_be_mended(&problem) => (ItemResult::Created, None),
+                    Err(ClientError::Refused(problem)) if will_be_mended(&problem) => {
+                        (ItemResult::Created, None)
+                    }
                     preview => of_put(preview?),
                 }
             }
@@ -154,7 +156,8 @@ impl ApplyItem {
             earlier.iter().find(|item| item.provides(&request))
         };
         let gets_new_environment = file.job.environment.in_workspace().is_some_and(|(name, version)| {
-            version == EnvironmentRef::LATEST && earlier.iter().any(|item| item.changes(AssetKind::ENVIRONMENT, name))
+            version == EnvironmentRef::LATEST
+                && earlier.iter().any(|item| item.changes(AssetKind::ENVIRONMENT, name))
         });
         match file.dry_run(client) {
             Ok(true) if gets_new_environment => {
@@ -224,7 +227,8 @@ impl ItemReport {
 
     /// Whether this item will remove the reason for which the server refuses a request now.
     fn provides(&self, request: &RefusedRequest<'_>) -> bool {
-        self.result != ItemResult::Unchanged && self.name.as_ref().is_some_and(|name| request.waits_for(self.kind, name))
+        self.result != ItemResult::Unchanged
+            && self.name.as_ref().is_some_and(|name| request.waits_for(self.kind, name))
     }
 }
 

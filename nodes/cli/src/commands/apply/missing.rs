@@ -33,7 +33,9 @@ impl RefusedRequest<'_> {
             "no-data" | "place-not-allowed" => self.job.is_some(),
             // A new pool may become the default, and a changed one may have more nodes.
             _ if kind == POOL => self.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name)),
-            _ if kind == RUN => self.job.is_some_and(|job| job.tidegate.after.iter().any(|after| after.run == name)),
+            _ if kind == RUN => {
+                self.job.is_some_and(|job| job.tidegate.after.iter().any(|after| after.run == name))
+            }
             _ => match self.text_at_key() {
                 Some(reference) => name_in(reference) == name,
                 None => self.parent == Some(name) || refers_to(&self.body, name),
@@ -59,7 +61,12 @@ impl RefusedRequest<'_> {
 
     /// Null if the refusal has no key, or one that leads into a registered component.
     fn at_key(&self) -> &Value {
-        self.problem.key.as_deref().unwrap_or_default().split('.').fold(&self.body, |value, part| &value[part])
+        self.problem
+            .key
+            .as_deref()
+            .unwrap_or_default()
+            .split('.')
+            .fold(&self.body, |value, part| &value[part])
     }
 
     /// `None` also for an expression, whose value is elsewhere.

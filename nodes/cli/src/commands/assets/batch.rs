@@ -260,8 +260,7 @@ fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
             if let Some(key) =
                 problem.key.clone().and_then(|key| Some(key.strip_prefix("definition.job.")?.to_owned()))
             {
-                let what =
-                    problem.without_key(&key).to_owned();
+                let what = problem.without_key(&key).to_owned();
                 let error: SpecError = file.job.error_at(&key, SpecProblem::Contradiction { what });
                 return CliError::RefusedAt { problem, located: file.locate(error) };
             }

@@ -27,7 +27,10 @@ pub(in crate::commands) fn require(
     let allow = |key: &str| match client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
         // A pool's own setting comes before the cluster's.
         Ok(pool) if pool.tidegate[key] == false => {
-            format!("an operator allows that with `tidegate pool apply --name {} --set tidegate.{key}=true`", pool.name)
+            format!(
+                "an operator allows that with `tidegate pool apply --name {} --set tidegate.{key}=true`",
+                pool.name
+            )
         }
         _ => allow_in_cluster(key),
     };
@@ -88,7 +91,11 @@ fn allow_in_cluster(key: &str) -> String {
 }
 
 /// `allow` says how the setting `conda` or `containers` is turned on.
-fn remedy_with(made: &PreparationView, environment: &EnvironmentRef, allow: &dyn Fn(&str) -> String) -> Option<String> {
+fn remedy_with(
+    made: &PreparationView,
+    environment: &EnvironmentRef,
+    allow: &dyn Fn(&str) -> String,
+) -> Option<String> {
     // The tools of other machines are unknown.
     let lacks = |tool| made.local.as_ref().is_some_and(|local| !local.tools.contains(&tool));
     let has_image = matches!(environment, EnvironmentRef::Inline(inline) if inline.image.is_some() || inline.build.is_some());

@@ -1,12 +1,12 @@
 //! Schedules. One that is disabled is paused.
 
-use std::collections::BTreeSet;
 use super::{apply, is_listed, latest, list_of, named, references, remove, route, signed, written};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use tidegate_api::{Page, ScheduleStatus};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_spec::RestKind;

@@ -84,7 +84,11 @@ fn message(problem: &Problem) -> String {
     };
     let workspaces = choice["workspaces"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let paths: Vec<String> = workspaces.map(|name| format!("`/mlflow/{name}`")).collect();
-    format!("{}; name a workspace of yours with {} at the end of the tracking URI", problem.without_hint(), paths.join(" or "))
+    format!(
+        "{}; name a workspace of yours with {} at the end of the tracking URI",
+        problem.without_hint(),
+        paths.join(" or ")
+    )
 }
 
 fn code(status: u16, word: &str) -> &str {

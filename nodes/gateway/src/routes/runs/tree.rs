@@ -119,6 +119,7 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
             run.ended_at = last.and_then(|last| Timestamp::of(last.ended)).or(run.ended_at);
             if run.state == RunState::Completed && attempt > 1 {
                 run.result = Some(format!("at attempt {attempt}"));
+                view.completed_at_attempt = Some(attempt);
             }
         }
         (view.state, view.held, view.result, view.cost) = (Some(run.state), run.held, run.result, cost);
