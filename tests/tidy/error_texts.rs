@@ -19,6 +19,7 @@ const BOUNDARIES: &[&str] = &[
     "nodes/worker/src/containers/fetch_failure.rs",
     "nodes/worker/src/environments/programs.rs",
     // What releases have stored or sent as text.
+    "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",
     "nodes/gateway/src/history_view.rs",
     "scheduler/src/refusal/rule.rs",

@@ -109,10 +109,18 @@ impl IdleGangNodes {
 
 /// Notes on logs and outputs that could not be kept, and on the first failure of a distributed run. For an array run, those
 /// of the first elements that have such notes.
-pub(crate) async fn missing_result_notes(app: &App, run: RunId, count: u32) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn missing_result_notes(
+    app: &App,
+    run: RunId,
+    count: u32,
+    except_element: Option<u32>,
+) -> Result<Vec<String>, ApiError> {
     query(app, move |history| {
         let mut lines = Vec::new();
         for attempt in history.accepted_attempts_with_words(run, &RUN_NOTE_WORDS, MAX_ELEMENTS)? {
+            if Some(attempt.slot.element) == except_element {
+                continue;
+            }
             let notes = attempt.report.map(|report| report.notes).unwrap_or_default();
             for note in notes.into_iter().filter(|note| RUN_NOTE_WORDS.iter().any(|word| note.contains(word)))
             {

@@ -122,7 +122,7 @@ pub(crate) async fn status(
         notes: Vec::new(),
     };
     if run.state.is_over() {
-        status.notes = history_view::missing_result_notes(app, run.id, run.count).await?;
+        status.notes = history_view::missing_result_notes(app, run.id, run.count, None).await?;
         status.notes.extend(unused::notes(app, &run).await?);
     } else {
         status.notes.extend(storage_note(app, run.state));

@@ -94,7 +94,12 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
                 );
                 let why = problem.to_string().replace(char::is_control, " ");
                 TimeRecord {
-                    reason: Some(format!("refused: {why}").chars().take(REASON_LENGTH).collect()),
+                    reason: Some(
+                        format!("{}: {why}", tidegate_api::ScheduledTime::REFUSED)
+                            .chars()
+                            .take(REASON_LENGTH)
+                            .collect(),
+                    ),
                     ..time(due, missed)
                 }
             }

@@ -85,6 +85,16 @@ pub struct ScheduledTime {
     pub missed: u64,
 }
 
+impl ScheduledTime {
+    /// The word with which the `reason` of a refused run begins, in the API and as it is stored.
+    pub const REFUSED: &str = "refused";
+
+    /// Whether its run was refused, rather than submitted or skipped.
+    pub fn was_refused(&self) -> bool {
+        self.reason.as_ref().is_some_and(|reason| reason.starts_with(Self::REFUSED))
+    }
+}
+
 /// The answer to a request that submits the job of a schedule at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleTriggered {

@@ -169,10 +169,7 @@ async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResul
 /// The exit code of an instance is that of its supervisor, and says nothing.
 async fn why_failed(app: &Services, slot: Slot) -> ReconcileResult<String> {
     let Some(last) = history::attempts(app, slot).await?.pop() else { return Ok(String::new()) };
-    let said = last
-        .last_error(app)
-        .await
-        .map(|line| line.trim_start_matches("the instance has failed: ").to_owned());
+    let said = last.last_error(app).await;
     Ok(said.or_else(|| last.result()).unwrap_or_default())
 }
 

@@ -194,15 +194,11 @@ fn list(all: &[ScheduleStatus]) -> String {
         let odd = last.filter(|last| status.unusable.is_none() && (last.reason.is_some() || last.missed > 0));
         reasons.extend(odd.map(|last| format!("\n{} at {}: {}", status.name, last.due, outcome(last))));
         reasons.extend(status.unusable.as_ref().map(|_| format!("\n{} {}", status.name, outlook(status))));
-        let state = match last.and_then(|last| last.reason.as_deref()) {
+        let state = match last {
             _ if status.paused => "paused",
             _ if status.next_times.is_empty() => "ended",
-            reason
-                if status.unusable.is_some()
-                    || reason.is_some_and(|reason| reason.starts_with("refused")) =>
-            {
-                "failing"
-            }
+            _ if status.unusable.is_some() => "failing",
+            Some(last) if last.was_refused() => "failing",
             _ => "active",
         };
         let run = status

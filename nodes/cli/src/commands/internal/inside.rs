@@ -41,7 +41,7 @@ impl InsideCommand {
         let done = match &self {
             InsideCommand::Enter => enter::enter().context("cannot enter the run"),
             InsideCommand::Serve { command } => {
-                tidegate_launch::serve::supervise(command.clone()).context("the instance has failed")
+                tidegate_launch::serve::supervise(command.clone()).map_err(Into::into)
             }
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),

@@ -60,9 +60,9 @@ pub(crate) async fn show(
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
     if run.count > 1 && query.element.is_none() {
-        let mut others = history_view::missing_result_notes(&app, run.id, run.count).await?;
-        let of_first = format!("element {}: ", tidegate_spec::ArrayIndices::of_job(&details.job).index(0));
-        others.retain(|line| !details.notes.contains(line) && !line.starts_with(&of_first));
+        let mut others =
+            history_view::missing_result_notes(&app, run.id, run.count, Some(slot.element)).await?;
+        others.retain(|line| !details.notes.contains(line));
         details.notes.extend(others);
     }
     let reuse = app.read(move |core| core.state().trees().step(slot.run).and_then(trees::reuse::note));
