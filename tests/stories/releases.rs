@@ -1,5 +1,7 @@
 //! Compatibility with earlier releases: their stored data can be read, and programs written for them still work.
 
+mod digests;
+
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};

@@ -1,0 +1,53 @@
+//! The digests that identify jobs stay the same from one release to the next.
+//!
+//! If the digest of a job changed, a submission that is repeated after an upgrade would be refused as another run. If a mark
+//! changed, no earlier step or trial would be reused. An earlier build has made `digests/expected.txt`, so never update a line
+//! from the build under test. For a new job, run this test with `TIDEGATE_BIN` set to an earlier build.
+
+use std::{fs, path::Path};
+
+use anyhow::Result;
+use tidegate_scheduler::State;
+use tidegate_store::StoredBackup;
+use tidegate_tests::{CommandResult, TestCluster, TestHome, tidegate_binary, wait};
+
+/// The names of these runs go on with random letters.
+const RANDOM_NAMES: [&str; 2] = ["nightly-", "shop-blue-"];
+
+#[test]
+fn jobs_keep_their_digests_and_steps_their_marks_for_reuse() -> Result<()> {
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("stories/releases/digests");
+    let work = TestHome::new()?;
+    let config = work.write("server.toml", fs::read(files.join("server.toml"))?)?;
+    work.write("files/iris.csv", "5.1,3.5\n")?;
+    let cluster = TestCluster::options().argument("--config").argument(config).up()?;
+
+    let mut script = cluster.home().command(Path::new("sh"));
+    script.arg(files.join("submit.sh")).arg(tidegate_binary()?).env("TIDEGATE_SERVER", cluster.url());
+    CommandResult::run(&mut script)?.succeeded()?;
+
+    let expected = fs::read_to_string(files.join("expected.txt"))?;
+    // The leader submits trials and instances in its own time.
+    let has_all = |lines: &Vec<String>| lines.len() >= expected.lines().count();
+    let found = wait::until_value("all runs", || stored_digests(&cluster), has_all)?.join("\n");
+    assert!(found == expected.trim_end(), "the digests differ from expected.txt:\n{found}");
+    Ok(())
+}
+
+/// A line for each run, with its name, its digest and its marks. No route shows these, but a backup has them.
+fn stored_digests(cluster: &TestCluster) -> Result<Vec<String>> {
+    cluster.tidegate(["backup", "create", "backup"])?.succeeded()?;
+    let backup = StoredBackup::open(&cluster.home().path().join("backup"))?;
+    let mut image = Vec::new();
+    backup.read(&backup.manifest.state, &mut image)?;
+    let state = State::decode(&image)?;
+    let mut lines = Vec::new();
+    for (id, run) in state.runs().iter() {
+        let name = RANDOM_NAMES.into_iter().find(|start| run.name.starts_with(start)).unwrap_or(&run.name);
+        let mut words = vec![name.to_owned(), run.digest.to_string()];
+        words.extend(state.trees().step(id).iter().flat_map(|step| &step.marks).map(ToString::to_string));
+        lines.push(words.join(" "));
+    }
+    lines.sort();
+    Ok(lines)
+}
