@@ -30,6 +30,11 @@ pub struct AdmissionError {
 }
 
 impl AdmissionError {
+    /// An error at a key of the request's job.
+    pub fn in_job(error: SpecError) -> AdmissionError {
+        AdmissionFault::Spec { prefix: "job.", errors: vec![error] }.into()
+    }
+
     #[must_use]
     pub(crate) fn at(self, key: impl Into<String>) -> AdmissionError {
         AdmissionError { key: Some(key.into()), ..self }

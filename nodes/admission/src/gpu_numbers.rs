@@ -1,15 +1,16 @@
 //! Warns of jobs that choose GPUs by numbers which do not mean what their authors expect.
 
-use serde_json::Value;
+use tidegate_spec::CommandJob;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
 /// A node translates the job's variable to the run's own GPUs. It cannot do that for one that the command sets.
-pub(crate) fn gpu_warning(job: &Value) -> Option<String> {
-    let gpus = &job["resources"]["gpus"];
-    let gpus =
-        gpus.as_f64().or_else(|| gpus.as_str()?.parse().ok()).filter(|gpus| *gpus > 0.0)?.ceil() as u32;
-    let mut set = job["command"].as_str()?.split(VARIABLE).skip(1).filter_map(|rest| rest.strip_prefix('='));
+pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
+    let gpus = job.resources.as_ref()?.gpus?.milli().div_ceil(1000);
+    if gpus == 0 {
+        return None;
+    }
+    let mut set = job.command.split(VARIABLE).skip(1).filter_map(|rest| rest.strip_prefix('='));
     if set.any(|value| {
         value.trim_start_matches(['"', '\'']).starts_with(|letter: char| letter.is_ascii_digit())
     }) {
@@ -18,8 +19,7 @@ pub(crate) fn gpu_warning(job: &Value) -> Option<String> {
              `environment_variables`, where the numbers count within the run's own GPUs"
         ));
     }
-    let value = &job["environment_variables"][VARIABLE];
-    let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let value = job.environment_variables.get(VARIABLE)?.to_text();
     let beyond = value
         .split(',')
         .filter_map(|entry| entry.trim().parse::<u32>().ok())

@@ -3,9 +3,8 @@
 use crate::admission::{Admission, waiting};
 use crate::error::{AdmissionError, UnusableImage};
 use crate::registry::{TagAnswer, TagQuestion};
-use serde_json::Value;
 use std::collections::BTreeMap;
-use tidegate_spec::ImageName;
+use tidegate_spec::{EnvironmentRef, ImageName};
 use tokio::sync::Mutex;
 
 const KEY: &str = "job.environment.image";
@@ -23,10 +22,10 @@ impl ImageDigests {
         &self,
         admission: &Admission,
         workspace: String,
-        environment: &mut Value,
+        environment: &mut EnvironmentRef,
     ) -> Result<Option<String>, AdmissionError> {
-        let Some(written) = environment["image"].as_str().map(str::to_owned) else { return Ok(None) };
-        let image = ImageName::resolve(&written, &admission.config.outside)
+        let Some(written) = environment.image_mut() else { return Ok(None) };
+        let image = ImageName::resolve(written, &admission.config.outside)
             .map_err(|error| no_image(UnusableImage::Forbidden(error)))?;
         if image.digest.is_some() || image.has_no_registry() {
             return Ok(None);
@@ -34,7 +33,7 @@ impl ImageDigests {
         let (registry, secret) = (&image.registry, image.login_secret());
         let why = match self.ask(admission, workspace, &image).await? {
             (TagAnswer::Digest(digest), _) => {
-                environment["image"] = format!("{written}@{digest}").into();
+                *written = format!("{written}@{digest}");
                 return Ok(None);
             }
             (TagAnswer::Absent, _) => return Err(no_image(UnusableImage::Absent { image })),
@@ -73,10 +72,12 @@ impl ImageDigests {
 }
 
 /// Gives the image of a request that is sent again the digest that it got at first.
-pub(crate) fn keep_digest(environment: &mut Value, mut earlier: Value) {
-    let tagged = earlier["image"].as_str().and_then(|image| image.split_once('@'));
-    if tagged.is_some_and(|(tagged, _)| environment["image"] == tagged) {
-        environment["image"] = earlier["image"].take();
+pub(crate) fn keep_digest(environment: &mut EnvironmentRef, earlier: &EnvironmentRef) {
+    if let Some(image) = environment.image_mut()
+        && let Some(pinned) = earlier.definition().and_then(|definition| definition.image.as_ref())
+        && pinned.split_once('@').is_some_and(|(tagged, _)| tagged == image.as_str())
+    {
+        image.clone_from(pinned);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Converts a submitted job into the command that the core queues.
 
 use crate::error::{AdmissionError, AdmissionFault, TreeFault};
-use crate::passwords::check_passwords;
+use crate::passwords::check_job_passwords;
 use crate::reference::{ContentReference, references};
+use crate::request::CommandRequest;
 use std::collections::BTreeSet;
-use tidegate_api::SubmitRequest;
 use tidegate_os::env_vars::{TIDEGATE_ARRAY_COUNT, TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE};
 use tidegate_scheduler::command::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 use tidegate_scheduler::ids::ContentId;
@@ -12,7 +12,6 @@ use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataPath, Literal, Tier, unsupported};
 use tidegate_store::Digest;
@@ -23,8 +22,10 @@ const DEFAULT_GRACE: Millis = Millis::seconds(30);
 const DEFAULT_EXPERIMENT: &str = "Default";
 
 /// A checked submission.
-pub(crate) struct ParsedSubmission {
+pub(crate) struct CheckedSubmission {
     pub(crate) submit: Submit,
+    /// The job that the body of `submit` holds.
+    pub(crate) job: Box<CommandJob>,
     /// Settings that `submit` has no field for.
     pub(crate) settings: JobSettings,
     pub(crate) references: Vec<Result<ContentReference, AdmissionError>>,
@@ -32,27 +33,21 @@ pub(crate) struct ParsedSubmission {
     pub(crate) secrets: BTreeSet<String>,
 }
 
-/// Checks a request and converts it. `default_name` makes a name if the request has none. `choices` selects VM sizes if the
-/// job names a size or tier but no pool.
-pub(crate) fn read(
-    request: SubmitRequest,
-    default_name: impl FnOnce() -> String,
+/// Checks a request and converts it. `choices` selects VM sizes if the job names a size or tier but no pool.
+pub(crate) fn convert(
+    request: CommandRequest,
     choices: impl FnOnce(&CommandJob, Tier, &Need) -> Result<Serverless, AdmissionError>,
-) -> Result<ParsedSubmission, AdmissionError> {
-    let wrong = |errors| AdmissionFault::Spec { prefix: "job.", errors };
-    let mut job = CommandJob::from_json(&request.job).map_err(|error| wrong(vec![error]))?;
+) -> Result<CheckedSubmission, AdmissionError> {
+    let mut job = request.job;
     let errors = unsupported(&job);
     if !errors.is_empty() {
-        return Err(wrong(errors).into());
+        return Err(AdmissionFault::Spec { prefix: "job.", errors }.into());
     }
     if let Some(DataPath::Blob(address)) = job.code.as_ref().filter(|code| code.as_str().starts_with("blob:"))
     {
         return Err(AdmissionError::new(TreeFault::CodeIsFile(address.clone()), "job.code"));
     }
-    check_passwords(&request.job, "job")?;
     let references = references(&job);
-    // The name is not part of the body, so that jobs that differ only in their names are stored once.
-    let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
     let mut settings = job.tidegate.for_core();
     settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
@@ -62,11 +57,12 @@ pub(crate) fn read(
         job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
     settings.attempts.code_times = code_times.map(|blob: Digest| blob.into());
     leave_out_of_body(&mut job);
-    let elements = job.element_count(request.count).map_err(|error| wrong(vec![error]))?;
+    let elements = job.element_count(request.count).map_err(AdmissionError::in_job)?;
     mark_array_of_one(&mut job, elements);
-    job.experiment_name = request.experiment.or(job.experiment_name);
+    job.experiment_name = request.experiment.or(job.experiment_name.take());
     let experiment = job.experiment_name.clone().unwrap_or_else(|| DEFAULT_EXPERIMENT.to_owned());
     let body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
+    check_job_passwords(&job, &body)?;
     if body.len() > agreed::BODY_BYTES && job.command.len() > body.len() / 2 {
         return Err(AdmissionError::new(AdmissionFault::CommandTooLong(job.command.len()), "job.command"));
     }
@@ -76,8 +72,8 @@ pub(crate) fn read(
     let need = need(&job);
     let serverless = job.serverless().map(|tier| choices(&job, tier, &need)).transpose()?;
     let submit = Submit {
-        name,
-        workspace: request.workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned()),
+        name: request.name,
+        workspace: request.workspace,
         experiment,
         pool: job.pool().map(str::to_owned),
         count: count(elements, job.instance_count())?,
@@ -95,7 +91,7 @@ pub(crate) fn read(
     };
     let mut secrets = job.secrets();
     secrets.extend(job.environment.secrets());
-    Ok(ParsedSubmission { submit, settings, references, secrets })
+    Ok(CheckedSubmission { submit, job, settings, references, secrets })
 }
 
 fn leave_out_of_body(job: &mut CommandJob) {

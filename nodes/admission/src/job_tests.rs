@@ -1,7 +1,9 @@
 //! Tests for the conversion of jobs into commands.
 
 use super::*;
+use crate::request::JobRequest;
 use serde_json::{Value, json};
+use tidegate_api::SubmitRequest;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Tier as CoreTier, VmSize};
 
@@ -15,8 +17,11 @@ fn job(extra: Value) -> Value {
     job
 }
 
-fn read_one(request: SubmitRequest) -> Result<ParsedSubmission, AdmissionError> {
-    read(request, tidegate_api::friendly_name, |job, tier, _| {
+fn read_one(request: SubmitRequest) -> Result<CheckedSubmission, AdmissionError> {
+    let JobRequest::Command(request) = JobRequest::parse(request, &tidegate_api::friendly_name)? else {
+        panic!("this is no command job")
+    };
+    convert(request, |job, tier, _| {
         let size = VmSize {
             name: job.instance_type().unwrap_or("any").into(),
             family: "f".into(),

@@ -1,5 +1,7 @@
 //! Admission: turns a submitted job into a checked and pinned one. It knows nothing of HTTP.
 //!
+//! [`Submissions::parse`] parses a job, which is a typed value from then on.
+//!
 //! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names by
 //! what they mean now (environments, models, tags of images, mirrored inputs), and checks secrets and content. Only the core can
 //! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
@@ -12,6 +14,7 @@ mod admission;
 mod assets;
 mod content_access;
 mod data;
+mod earlier_job;
 mod environment;
 mod error;
 mod gpu_model;
@@ -28,6 +31,7 @@ mod provided;
 mod reference;
 mod registry;
 mod rented_sizes;
+mod request;
 mod request_scope;
 mod serverless;
 pub mod shares;
@@ -45,8 +49,8 @@ pub use data::rules::DataRules;
 pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
-pub use pipeline::fill_name;
 pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, references_of_any};
+pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
-pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};
+pub use submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};

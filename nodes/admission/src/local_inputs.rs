@@ -3,10 +3,9 @@
 
 use crate::admission::{Admission, blocking};
 use crate::error::{AdmissionError, AdmissionFault, LocalCopyError};
-use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use tidegate_spec::{DataKind, DataPath, OutsideAccess};
+use tidegate_spec::{CommandJob, DataKind, DataPath, JobInput, OutsideAccess};
 use tidegate_store::{
     BlobStore, Digest, FolderTree, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
@@ -18,14 +17,15 @@ struct LocalInput {
     address: String,
     path: PathBuf,
     /// As the job names it.
-    kind: Option<String>,
+    kind: Option<DataKind>,
 }
 
 /// Content that replaces an address in a job.
 struct StoredInput {
     /// The content's own address.
     path: String,
-    kind: Option<String>,
+    /// The content is a folder with the one file that the input means.
+    is_file: bool,
     /// All that was stored for it.
     digests: Vec<Digest>,
 }
@@ -35,7 +35,7 @@ struct StoredInput {
 pub(crate) async fn fill(
     admission: &Admission,
     uploader: Option<&str>,
-    job: &mut Value,
+    job: &mut CommandJob,
 ) -> Result<(), AdmissionError> {
     let (blobs, config) = (admission.controller.blobs(), &admission.config);
     for input in find(&config.outside, job) {
@@ -47,27 +47,25 @@ pub(crate) async fn fill(
             blobs.spread(&stored.digests).await?;
             admission.note_upload(user, None, stored.digests.clone()).await?;
         }
-        replace(job, &input.name, stored);
+        job.set_input_path(&input.name, &stored.path);
+        if stored.is_file {
+            job.mark_input_as_file(&input.name).map_err(AdmissionError::in_job)?;
+        }
     }
     Ok(())
 }
 
 /// The inputs for which the table has a local file or folder: data from an address, and values that are such an address.
-fn find(outside: &OutsideAccess, job: &Value) -> Vec<LocalInput> {
-    let Some(inputs) = job.get("inputs").and_then(Value::as_object).filter(|_| !outside.mirrors.is_empty())
-    else {
-        return Vec::new();
-    };
-    let local = |(name, input): (&String, &Value)| {
-        let address =
-            input.as_str().or_else(|| input.get("path").or_else(|| input.get("value"))?.as_str())?;
+fn find(outside: &OutsideAccess, job: &CommandJob) -> Vec<LocalInput> {
+    let local = |(name, input): (&String, &JobInput)| {
+        let address = input.data().map(|data| data.path.as_str()).or(input.text())?;
         // The table also has names of images and channels, which may be the values of inputs too.
         if !matches!(DataPath::parse(address), DataPath::Uri(_)) && !address.contains('@') {
             return None;
         }
         let local = outside.mirror(address)?;
         let path = local.strip_prefix("file://").unwrap_or(&local);
-        let kind = input.get("type").and_then(Value::as_str).map(str::to_lowercase);
+        let kind = input.data().and_then(|data| data.kind);
         path.starts_with('/').then(|| LocalInput {
             name: name.clone(),
             address: address.to_owned(),
@@ -75,18 +73,7 @@ fn find(outside: &OutsideAccess, job: &Value) -> Vec<LocalInput> {
             kind,
         })
     };
-    inputs.iter().filter_map(local).collect()
-}
-
-fn replace(job: &mut Value, name: &str, stored: StoredInput) {
-    let Some(input) = job.pointer_mut("/inputs").and_then(|inputs| inputs.get_mut(name)) else { return };
-    if input.get("path").is_none() {
-        *input = json!({});
-    }
-    input["path"] = stored.path.into();
-    if let Some(kind) = stored.kind {
-        input["type"] = kind.into();
-    }
+    job.inputs.iter().filter_map(local).collect()
 }
 
 /// Stores a file or folder as `tidegate submit` uploads it. Without a store, only checks that it is there. Blocks.
@@ -102,7 +89,7 @@ fn put(
         ScanError::TooLarge { .. } => AdmissionFault::LocalCopyTooLarge(error),
         error => refuse(LocalCopyError::Scan(error)),
     };
-    let is = |data: DataKind| kind.as_deref() == Some(data.name());
+    let is = |data: DataKind| *kind == Some(data);
     let is_folder = fs::metadata(path).map_err(unreadable)?.is_dir();
     if is_folder && is(DataKind::UriFile) {
         return Err(refuse(LocalCopyError::IsFolder).into());
@@ -111,25 +98,24 @@ fn put(
         return Err(refuse(LocalCopyError::IsFile).into());
     }
     let Some(store) = store else {
-        return Ok(StoredInput { path: path.display().to_string(), kind: kind.clone(), digests: Vec::new() });
+        return Ok(StoredInput { path: path.display().to_string(), is_file: false, digests: Vec::new() });
     };
     if is_folder {
         let scanned = scan_folder(path, &ScanOptions::input(folder_limit)).map_err(unstorable)?;
         let tree = scanned.store_in(store).map_err(unstorable)?;
         let digests = scanned.tree.contents().into_iter().chain([tree]).collect();
-        return Ok(StoredInput { path: format!("tree:{tree}"), kind: kind.clone(), digests });
+        return Ok(StoredInput { path: format!("tree:{tree}"), is_file: false, digests });
     }
     let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, file_limit)?;
     // Of a model that is a single file, the command gets the path without a name.
     if kind.is_some() && !is(DataKind::UriFile) {
-        return Ok(StoredInput { path: format!("blob:{digest}"), kind: kind.clone(), digests: vec![digest] });
+        return Ok(StoredInput { path: format!("blob:{digest}"), is_file: false, digests: vec![digest] });
     }
     let kind = TreeKind::File { digest, size, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: file_name(address, path), kind }]);
     let tree = tree.map_err(|error| refuse(LocalCopyError::Name(error)))?;
     let tree = store.put(tree.encode())?;
-    let kind = Some(DataKind::UriFile.name().to_owned());
-    Ok(StoredInput { path: format!("tree:{tree}"), kind, digests: vec![digest, tree] })
+    Ok(StoredInput { path: format!("tree:{tree}"), is_file: true, digests: vec![digest, tree] })
 }
 
 /// The name that the file has at its address, since programs may need its ending. Names of data assets say nothing about files.
@@ -146,6 +132,7 @@ fn file_name(address: &str, path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn outside(mirrors: &[(&str, &str)]) -> OutsideAccess {
         let mirrors =
@@ -161,10 +148,11 @@ mod tests {
             ("python", "/p"),
             ("https://i/", "i/"),
         ]);
-        let job = json!({"inputs": {
+        let job = json!({"command": "x", "inputs": {
             "file": {"type": "URI_FILE", "path": "https://h/a.csv"}, "asset": {"path": "azureml:d@latest"},
             "value": "https://h/b.csv", "map": {"value": "https://h/c"}, "word": "python", "other": "https://other/a", "rate": 1,
             "image": "https://i/x", "local": {"path": "./data"}}});
+        let job = CommandJob::from_json(&job).unwrap();
         let found = find(&table, &job);
         let found: Vec<(&str, &str)> =
             found.iter().map(|input| (input.name.as_str(), input.path.to_str().unwrap())).collect();

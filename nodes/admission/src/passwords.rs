@@ -1,7 +1,8 @@
 //! Passwords in the URLs of jobs.
 
 use crate::error::{AdmissionError, AdmissionFault};
-use serde_json::Value;
+use serde_json::{Value, json};
+use tidegate_spec::CommandJob;
 
 /// Refuses a copy of a job or an environment whose password an answer has hidden. It would fail much later.
 pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionError> {
@@ -12,12 +13,18 @@ pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionE
     }
 }
 
+/// The same for a job whose stored form is `body`. A hidden password is a row of stars, which few jobs have.
+pub(crate) fn check_job_passwords(job: &CommandJob, body: &[u8]) -> Result<(), AdmissionError> {
+    if body.contains(&b'*') { check_passwords(&json!(job), "job") } else { Ok(()) }
+}
+
 /// Answers hide such a password, so its user would take it for safe.
-pub(crate) fn password_warning(job: &Value) -> Option<String> {
-    let environment = job.get("code").and(job.get("environment"))?;
+pub(crate) fn password_warning(job: &CommandJob) -> Option<String> {
+    job.code.as_ref()?;
+    let environment = json!(job.environment);
     let mut hidden = environment.clone();
     tidegate_spec::hide_passwords_in(&mut hidden);
-    (hidden != *environment).then(|| {
+    (hidden != environment).then(|| {
         "a URL of the environment has a password. If its file is in `code`, every reader of the workspace can download it; \
          write `${{secrets.NAME}}` in its place"
             .to_owned()
@@ -27,11 +34,13 @@ pub(crate) fn password_warning(job: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn a_password_that_may_be_in_the_code_too_gets_a_warning() {
-        let job = |password| json!({"code": "c", "environment": {"conda_file": format!("https://ann:{password}@index/")}});
+        let job = |password| {
+            let environment = json!({"conda_file": format!("https://ann:{password}@index/")});
+            CommandJob::from_json(&json!({"command": "x", "code": "c", "environment": environment})).unwrap()
+        };
         assert!(password_warning(&job("plain")).is_some());
         assert_eq!(password_warning(&job("${{secrets.index}}")), None);
     }

@@ -2,21 +2,22 @@
 
 use crate::admission::blocking;
 use crate::data::job_paths::REMOTE_MODEL;
+use crate::earlier_job::stored_body;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::job::{self, ParsedSubmission};
-use crate::passwords::check_passwords;
-use crate::submissions::{AdmittedJob, Submissions, SubmitPurpose};
+use crate::job::{self, CheckedSubmission};
+use crate::request::CommandRequest;
+use crate::submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
 use crate::try_out::try_out;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tidegate_api::SubmitRequest;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{
-    CompiledPipeline, DataAddress, PipelineDocument, PipelinePlan, PlannedStep, SpecError, SpecProblem,
+    CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineDocument, PipelinePlan, PlannedStep,
+    SpecError, SpecProblem,
 };
 use tidegate_store::Digest;
 use tidegate_store::cancellation::is_cancelled;
@@ -45,19 +46,11 @@ const STEP_NAME_LIMIT: usize = 255 - 3;
 impl Submissions<'_> {
     pub(crate) async fn admit_pipeline(
         &self,
-        mut request: SubmitRequest,
-        default_name: String,
+        head: CommandRequest,
+        mut document: PipelineDocument,
     ) -> Result<AdmittedJob, AdmissionError> {
-        if request.count.is_some_and(|count| count != 1) {
-            let why =
-                "a pipeline or a sweep cannot be an array; leave `count` out, and submit it several times";
-            return Err(AdmissionError::new(AdmissionFault::Definition(why.to_owned()), "count"));
-        }
-        check_passwords(&request.job, "job")?;
-        let mut document = PipelineDocument::from_json(request.job.take());
-        let head = SubmitRequest { job: json!(document.head().map_err(wrong)?), count: None, ..request };
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
-        let ParsedSubmission { mut submit, mut settings, .. } = job::read(head, || default_name, no_size)?;
+        let CheckedSubmission { mut submit, mut settings, .. } = job::convert(head, no_size)?;
         // The core would refuse it too, but only after each `${{name}}` has become a copy of it.
         if submit.name.len() > STEP_NAME_LIMIT {
             let why = format!(
@@ -72,8 +65,7 @@ impl Submissions<'_> {
         let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
             // A request that is sent again means the components and environments that it meant then.
             Some(run) => {
-                let history = self.admission.controller.complete_history().await?;
-                let earlier = blocking(move || Ok(history.body(run)?)).await?.unwrap_or_default();
+                let earlier = stored_body(self.admission, run).await?;
                 if serde_json::from_slice::<Value>(&earlier).unwrap_or_default()["submitted"]
                     != body["submitted"]
                 {
@@ -86,7 +78,7 @@ impl Submissions<'_> {
                 // A schedule can name this run, and then needs the pipeline as it was written.
                 let written = document.json.to_string().into_bytes();
                 body["document"] = Digest::of(&written).to_string().into();
-                fill_name(&mut document.json, &submit.name);
+                document.fill_name(&submit.name);
                 let (plan, warnings) = self.plan(document, &submit, state).await?;
                 let encode = move || {
                     let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
@@ -137,7 +129,7 @@ impl Submissions<'_> {
                     assets.find(&AssetKey::new(&workspace, AssetKind::COMPONENT, name))?.version(version)?;
                 Some((found.version.clone(), serde_json::from_slice(&found.definition).ok()?))
             };
-            document.compile_until(&mut find, is_cancelled).map_err(wrong)
+            document.compile_until(&mut find, is_cancelled).map_err(AdmissionError::in_job)
         };
         let mut compiled = blocking(compile).await?;
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
@@ -147,20 +139,20 @@ impl Submissions<'_> {
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             warnings.extend(taken_versions(&compiled.plan.steps[position], parent, &state));
-            let request = SubmitRequest {
-                // No run has this name, so nothing is taken from an earlier submission.
-                name: Some(parent.name.clone()),
-                job: compiled.plan.steps[position].job.clone(),
-                count: None,
+            // No run has the parent's name yet, so nothing is taken from an earlier submission.
+            let request = CommandRequest {
                 experiment: Some(parent.experiment.clone()),
-                workspace: Some(parent.workspace.clone()),
+                ..CommandRequest::new(
+                    &parent.workspace,
+                    &parent.name,
+                    compiled.plan.steps[position].job.clone(),
+                )
             };
-            let admitted = self.admit_command(request, &String::new, true).await;
-            let AdmittedJob { job, warnings: more, .. } =
-                admitted.map_err(|it| in_step(&compiled, position, it))?;
-            let Submit { body, pool, need, count, scheduling, .. } = &job.submit;
+            let admitted = self.pin_and_check(request, true).await;
+            let AdmittedCommand { job, mut pinned, warnings: more } =
+                admitted.map_err(|error| in_step(&compiled, position, error))?;
+            let Submit { pool, need, count, scheduling, .. } = &job.submit;
             warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job.submit, &state));
-            let mut pinned: Value = serde_json::from_slice(body).map_err(AdmissionError::internal)?;
             if tried.insert(json!([pool, need, count, scheduling, job.settings.require]).to_string()) {
                 let key = if pool.is_some() { "job.compute" } else { "job" };
                 let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
@@ -168,10 +160,10 @@ impl Submissions<'_> {
             }
             let step = &mut compiled.plan.steps[position];
             // A body lacks the settings that only the core keeps.
-            if let Some(settings) = step.job.get("tidegate") {
-                pinned["tidegate"] = settings.clone();
+            if !step.job.tidegate.is_default() {
+                pinned.tidegate = step.job.tidegate.clone();
             }
-            step.job = pinned;
+            step.job = *pinned;
             if step.sweep.is_some() {
                 separate_trials(&mut step.job);
             } else {
@@ -184,22 +176,11 @@ impl Submissions<'_> {
     }
 }
 
-/// Replaces `${{name}}` in the literal inputs of a pipeline or of a step.
-pub fn fill_name(job: &mut Value, name: &str) {
-    let inputs = job.get_mut("inputs").and_then(Value::as_object_mut);
-    for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
-        if let Value::String(text) = input {
-            *text = text.replace("${{name}}", name);
-        }
-    }
-}
-
 /// Puts `${{name}}` into each path of an output that lacks it, so that no trial replaces the files of another.
-fn separate_trials(trial: &mut Value) {
-    let outputs = trial.get_mut("outputs").and_then(Value::as_object_mut);
-    for output in outputs.into_iter().flat_map(|all| all.values_mut()) {
-        if let Some(address) = output["path"].as_str().filter(|it| !it.contains("${{name}}")) {
-            output["path"] = in_own_folder(address, output["type"] == "uri_file").into();
+fn separate_trials(trial: &mut CommandJob) {
+    for output in trial.outputs.values_mut() {
+        if let Some(address) = output.path.as_ref().filter(|address| !address.contains("${{name}}")) {
+            output.path = Some(in_own_folder(address, output.kind() == DataKind::UriFile));
         }
     }
 }
@@ -219,12 +200,9 @@ fn in_own_folder(address: &str, is_file: bool) -> String {
 
 /// Later steps read these outputs by their addresses, so the addresses are fixed now.
 fn name_remote_outputs(step: &mut PlannedStep, parent: &str) {
-    let names: Vec<String> =
-        step.job["outputs"].as_object().into_iter().flatten().map(|it| it.0.clone()).collect();
-    for name in names {
-        if let Some(path) = step.remote_output(&name) {
-            step.job["outputs"][&name]["path"] =
-                path.replace("${{name}}", &format!("{parent}-{}", step.name)).into();
+    for path in step.job.outputs.values_mut().filter_map(|output| output.path.as_mut()) {
+        if DataAddress::own_path(path).is_none() {
+            *path = path.replace("${{name}}", &format!("{parent}-{}", step.name));
         }
     }
 }
@@ -254,10 +232,6 @@ fn cost_is_not_counted(step: &PlannedStep, trial: &Submit, state: &State) -> Opt
     let why =
         "`limits.max_cost` counts only rented VMs, and the pool of the trials has none; set `limits.timeout`";
     (!is_rented).then(|| why.to_owned())
-}
-
-fn wrong(error: SpecError) -> AdmissionError {
-    AdmissionFault::Spec { prefix: "job.", errors: vec![error] }.into()
 }
 
 /// The body of the pipeline's own run, without its plan. `submitted` identifies the request.
@@ -311,7 +285,7 @@ fn check_names(
             "the run of this step is named after the pipeline and the step, which may have {STEP_NAME_LIMIT} characters \
              together; shorten one of these names"
         );
-        return Err(wrong(SpecError::at_key(
+        return Err(AdmissionError::in_job(SpecError::at_key(
             &compiled.key_of(position, ""),
             SpecProblem::Contradiction { what },
         )));

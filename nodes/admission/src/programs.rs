@@ -5,7 +5,7 @@
 
 use crate::admission::Admission;
 use crate::error::AdmissionError;
-use serde_json::{Value, json};
+use tidegate_spec::{CommandJob, DataInput, DataKind, JobInput};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 pub use tidegate_spec::PROGRAMS_INPUT;
@@ -34,12 +34,16 @@ const FILES: &[(&str, &str)] = files![
     "tidegate_worker.py",
 ];
 
-pub(crate) fn are_wanted(job: &Value) -> bool {
-    job["inputs"][PROGRAMS_INPUT.0] == PROGRAMS_INPUT.1
+pub(crate) fn are_wanted(job: &CommandJob) -> bool {
+    job.inputs.get(PROGRAMS_INPUT.0).and_then(JobInput::text) == Some(PROGRAMS_INPUT.1)
 }
 
 /// Stores the programs, and puts their address into the job. A dry run stores them too, as they are not the user's content.
-pub(crate) async fn fill(admission: &Admission, user: &str, job: &mut Value) -> Result<(), AdmissionError> {
+pub(crate) async fn fill(
+    admission: &Admission,
+    user: &str,
+    job: &mut CommandJob,
+) -> Result<(), AdmissionError> {
     let entry = |(name, text): &(&str, &str)| {
         let (digest, size) = (Digest::of(text.as_bytes()), text.len() as u64);
         TreeEntry { path: (*name).to_owned(), kind: TreeKind::File { digest, size, executable: false } }
@@ -48,7 +52,7 @@ pub(crate) async fn fill(admission: &Admission, user: &str, job: &mut Value) -> 
     let blobs = FILES.iter().map(|(_, text)| text.as_bytes().to_vec()).chain([tree.encode()]).collect();
     let stored = admission.controller.blobs().put_many(blobs).await?;
     admission.note_upload(user, None, stored).await?;
-    job["inputs"][PROGRAMS_INPUT.0] =
-        json!({"type": "uri_folder", "path": format!("tree:{}", tree.digest())});
+    let input = DataInput::new(Some(DataKind::UriFolder), &format!("tree:{}", tree.digest()));
+    job.inputs.insert(PROGRAMS_INPUT.0.to_owned(), JobInput::Data(input));
     Ok(())
 }

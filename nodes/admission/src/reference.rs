@@ -32,10 +32,9 @@ pub(crate) fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
     }
     let jobs = match serde_json::from_slice::<PipelinePlan>(body) {
         Ok(plan) => plan.steps.into_iter().map(|step| step.job).collect(),
-        Err(_) => Vec::from_iter(serde_json::from_slice::<Value>(body).ok()),
+        Err(_) => Vec::from_iter(CommandJob::from_json_bytes(body).ok()),
     };
-    let jobs = jobs.iter().filter_map(|job| CommandJob::from_json(job).ok());
-    jobs.flat_map(|job| references(&job)).flatten().map(|reference| reference.content()).collect()
+    jobs.iter().flat_map(references).flatten().map(|reference| reference.content()).collect()
 }
 
 /// The content that a command job, a pipeline or a component names. Keys begin with `prefix`. Addresses outside of the store are

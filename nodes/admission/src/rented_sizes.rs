@@ -1,15 +1,14 @@
 //! Selects the account and its VM sizes for a run that names no pool.
 
 use crate::error::AdmissionError;
+use crate::request::CommandRequest;
 use crate::serverless::suitable_sizes;
-use tidegate_api::SubmitRequest;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 /// The sizes of all accounts on which a workspace may run without a pool.
 pub(crate) struct RentedSizes {
@@ -25,14 +24,12 @@ impl RentedSizes {
     /// `None` if the job names a pool, or if the workspace has no such account.
     pub(crate) async fn of(
         controller: &Controller,
-        request: &SubmitRequest,
+        request: &CommandRequest,
     ) -> Result<Option<RentedSizes>, AdmissionError> {
-        let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE).to_owned();
-        let names_pool =
-            request.job["compute"].as_str().is_some_and(|pool| !pool.to_lowercase().ends_with("serverless"));
+        let workspace = request.workspace.clone();
         let mut open = controller.accounts().clone();
         open.retain(|_, account| account.settings.serverless && account.settings.admits(&workspace));
-        if names_pool || open.is_empty() {
+        if request.job.pool().is_some() || open.is_empty() {
             return Ok(None);
         }
         let state = controller.read(|core| core.state().fork()).await?;

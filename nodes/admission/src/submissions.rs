@@ -2,15 +2,17 @@
 
 use crate::admission::Admission;
 use crate::data::job_paths;
+use crate::earlier_job::EarlierJob;
 use crate::environment::complete_environment;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::gpu_model::meet_gpu_model;
 use crate::gpu_numbers::gpu_warning;
 use crate::image_digest::ImageDigests;
-use crate::job::{self, ParsedSubmission};
+use crate::job::{self, CheckedSubmission};
 use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
+use crate::request::{CommandRequest, JobRequest};
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::choose_this_machine;
 use crate::{local_inputs, model_inputs, programs, serverless};
@@ -23,7 +25,7 @@ use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::job::{AttemptSettings, Job};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::version;
-use tidegate_spec::{PipelineDocument, PipelinePlan};
+use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::HeldContent;
 use tokio::sync::OnceCell;
 
@@ -31,9 +33,6 @@ use tokio::sync::OnceCell;
 const LOCK_KEY: &str = "job.environment.project.lock";
 /// The same holds for the long lists of packages below this key.
 const FILES_KEY: &str = "job.environment.files.";
-
-/// Names a run that has no name. With a generic closure, all steps would be compiled again for each caller.
-type DefaultName<'a> = dyn Fn() -> String + Sync + 'a;
 
 /// What the jobs are admitted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +51,15 @@ pub struct AdmittedJob {
     pub warnings: Vec<String>,
     /// The steps, if it is a pipeline. The job is then their parent.
     pub plan: Option<Box<PipelinePlan>>,
+}
+
+/// The same for a command job.
+#[derive(Debug)]
+pub struct AdmittedCommand {
+    pub job: Box<Job>,
+    /// What the body of `job` holds, so that no caller has to parse it.
+    pub pinned: Box<CommandJob>,
+    pub warnings: Vec<String>,
 }
 
 /// The jobs of one request of a user. They share the checks of their images and their content.
@@ -79,75 +87,80 @@ impl<'a> Submissions<'a> {
         }
     }
 
-    /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
-    pub async fn admit(
+    /// Parses the job of a request. `default_name` names a run that has no name.
+    pub fn parse(
         &self,
         request: SubmitRequest,
-        default_name: impl Fn() -> String + Sync,
-    ) -> Result<AdmittedJob, AdmissionError> {
-        self.admit_job(request, &default_name).await
+        default_name: &dyn Fn() -> String,
+    ) -> Result<JobRequest, AdmissionError> {
+        self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
+        JobRequest::parse(request, default_name)
     }
 
-    async fn admit_job(
-        &self,
-        mut request: SubmitRequest,
-        default_name: &DefaultName<'_>,
-    ) -> Result<AdmittedJob, AdmissionError> {
-        self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
-        // Generated clients send an empty map for one that was not set, also if it belongs to the other kind of job.
-        if let Some(job) = request.job.as_object_mut() {
-            let other = if job.contains_key("command") { "jobs" } else { "environment_variables" };
-            if job.get(other).and_then(|map| map.as_object()).is_some_and(|map| map.is_empty()) {
-                job.remove(other);
+    /// Checks a job, and pins what it refers to.
+    pub async fn admit(&self, request: JobRequest) -> Result<AdmittedJob, AdmissionError> {
+        match request {
+            JobRequest::Command(request) => {
+                let AdmittedCommand { job, warnings, .. } = self.admit_command(request).await?;
+                Ok(AdmittedJob { job, warnings, plan: None })
+            }
+            JobRequest::Pipeline { head, document } => {
+                self.check_role(&head.workspace)?;
+                locked(&self.expansion).take();
+                let slot = Box::pin(budgets::EXPANSIONS.take_midway(1)).await?;
+                let mut admitted = Box::pin(self.admit_pipeline(head, document)).await?;
+                *locked(&self.expansion) = (self.purpose == SubmitPurpose::DryRun).then_some(slot);
+                admitted.job.settings.owner = Some(self.user.to_owned());
+                Ok(admitted)
             }
         }
-        if tidegate_spec::is_spark(&request.job) {
-            let job = tidegate_spec::CommandJob::from_json(&request.job)
-                .map_err(|error| AdmissionFault::Spec { prefix: "job.", errors: vec![error] })?;
-            request.job = serde_json::json!(job);
-        }
-        let mut admitted = if PipelineDocument::is_pipeline(&request.job) {
-            locked(&self.expansion).take();
-            let slot = Box::pin(budgets::EXPANSIONS.take_midway(1)).await?;
-            let admitted = Box::pin(self.admit_pipeline(request, default_name())).await?;
-            *locked(&self.expansion) = (self.purpose == SubmitPurpose::DryRun).then_some(slot);
-            admitted
-        } else {
-            self.admit_command(request, default_name, false).await?
-        };
+    }
+
+    /// The same for a job that is known to be a command, such as a step, a trial or an instance of a deployment.
+    pub async fn admit_command(&self, request: CommandRequest) -> Result<AdmittedCommand, AdmissionError> {
+        self.check_role(&request.workspace)?;
+        let mut admitted = self.pin_and_check(request, false).await?;
         admitted.job.settings.owner = Some(self.user.to_owned());
         Ok(admitted)
     }
 
-    /// The dry run of a step says nothing about missing content: reuse needs the addresses before the upload.
-    pub(crate) async fn admit_command(
-        &self,
-        mut request: SubmitRequest,
-        default_name: &DefaultName<'_>,
-        is_step: bool,
-    ) -> Result<AdmittedJob, AdmissionError> {
-        let (admission, controller) = (self.admission, &self.admission.controller);
-        // Rare steps are in boxes, since their size would count for each run of a batch.
+    /// Replaces the names in a job by what they mean now. Returns warnings.
+    async fn pin(&self, request: &mut CommandRequest, is_step: bool) -> Result<Vec<String>, AdmissionError> {
+        let admission = self.admission;
         let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
+        let mut earlier = EarlierJob::default();
+        // Rare steps are in boxes, since their size would count for each run of a batch.
         if !admission.config.outside.mirrors.is_empty() {
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
         if model_inputs::may_have_models(&request.job) {
-            Box::pin(model_inputs::pin(admission, &mut request, default_name)).await?;
+            Box::pin(model_inputs::pin(admission, request, &mut earlier)).await?;
         }
         if programs::are_wanted(&request.job) {
             Box::pin(programs::fill(admission, self.user, &mut request.job)).await?;
         }
         let mut warnings = Vec::new();
         if job_paths::may_have_data(&request.job) {
-            warnings =
-                Box::pin(job_paths::pin(admission, &mut request, default_name, (uploader, is_step))).await?;
+            warnings = Box::pin(job_paths::pin(admission, request, &mut earlier, uploader, is_step)).await?;
         }
         let password = password_warning(&request.job);
-        let image =
-            complete_environment(admission, &mut request, &self.images, self.purpose, default_name).await?;
-        warnings.extend(image.into_iter().chain(password));
+        warnings.extend(
+            complete_environment(admission, request, &mut earlier, &self.images, self.purpose).await?,
+        );
+        warnings.extend(password);
         warnings.extend(gpu_warning(&request.job));
+        Ok(warnings)
+    }
+
+    /// The dry run of a step says nothing about missing content: reuse needs the addresses before the upload.
+    pub(crate) async fn pin_and_check(
+        &self,
+        mut request: CommandRequest,
+        is_step: bool,
+    ) -> Result<AdmittedCommand, AdmissionError> {
+        let admission = self.admission;
+        let controller = &admission.controller;
+        let mut warnings = self.pin(&mut request, is_step).await?;
         let rented = if controller.accounts().is_empty() {
             None
         } else {
@@ -155,19 +168,19 @@ impl<'a> Submissions<'a> {
         };
         let choices =
             |job: &_, tier, need: &_| serverless::choices(controller, rented.as_ref(), job, tier, need);
-        let ParsedSubmission { mut submit, mut settings, references, secrets } =
-            job::read(request, default_name, choices)?;
+        let CheckedSubmission { mut submit, job: mut pinned, mut settings, references, secrets } =
+            job::convert(request, choices)?;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         admission
             .check_secrets(&submit.workspace, secrets)
             .await
-            .map_err(|it| it.at("job.environment_variables"))?;
+            .map_err(|error| error.at("job.environment_variables"))?;
         let imitated = choose_this_machine(controller, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
-        Box::pin(job_paths::add_pool_mounts(admission, &self.pool_mounts, &mut submit)).await?;
+        Box::pin(job_paths::add_pool_mounts(admission, &self.pool_mounts, &mut submit, &mut pinned)).await?;
         // Imitated nodes have the GPUs and the mounts of the machine's pool.
         if imitated.is_some() {
             submit.pool = None;
@@ -184,7 +197,7 @@ impl<'a> Submissions<'a> {
         if !settings.attempts.is_empty() {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
         }
-        Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: None })
+        Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
     }
 
     /// A run can do without these settings, as it did in earlier releases. Returns a warning if it must.

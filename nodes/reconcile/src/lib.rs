@@ -12,10 +12,12 @@ pub mod sampler;
 pub mod schedules;
 mod services;
 pub mod serving;
+mod submission;
 pub mod trees;
 
 pub use error::{ReconcileError, ReconcileFault, ReconcileResult};
 pub use services::{Services, Trial};
+pub use submission::admit_request;
 
 use leading::while_leading;
 

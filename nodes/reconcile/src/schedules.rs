@@ -6,9 +6,9 @@
 
 pub mod stored;
 
-use crate::assets::models::inputs::pin_logged;
 use crate::error::{ReconcileResult, internal, invalid};
 use crate::services::Services;
+use crate::submission::admit_request;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,9 +144,8 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
         user: schedule.definition.owner.clone(),
         from: format!("schedule {}", schedule.key.name),
     };
-    let request = pin_logged(app, &by, request).await?;
     let submissions = Submissions::new(&app.admission, &schedule.definition.owner, SubmitPurpose::Run);
-    Ok(submissions.admit(request, String::new).await?.job)
+    Ok(admit_request(app, &by, &submissions, request, &String::new).await?.job)
 }
 
 /// Puts a record before those that were read. Returns `false` if the schedule is gone, or has changed before a claim.

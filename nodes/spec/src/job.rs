@@ -2,6 +2,7 @@
 
 mod container_options;
 mod distribution;
+mod edit;
 mod environment;
 mod extension;
 mod identity;

@@ -108,7 +108,7 @@ pub use pool::{
 pub use rest::{
     ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
 };
-pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, Trigger};
+pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, ScheduledRun, Trigger};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use serving::{
     CollectorSpec, DeploymentSpec, EndpointSpec, ModelPlace, ProbeSpec, RequestLimits, TrafficShares,

@@ -77,6 +77,16 @@ impl PipelineDocument {
         }
     }
 
+    /// Replaces `${{name}}` in the pipeline's own literal inputs.
+    pub fn fill_name(&mut self, name: &str) {
+        let Some(Value::Object(inputs)) = self.json.get_mut("inputs") else { return };
+        for input in inputs.values_mut() {
+            if let Value::String(text) = input {
+                *text = text.replace("${{name}}", name);
+            }
+        }
+    }
+
     /// An error with the file and line of a key of the document.
     pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
         let key = &*automl::written_key(&self.json, key);

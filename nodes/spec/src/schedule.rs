@@ -1,10 +1,12 @@
 //! Schedule files: when a job is submitted, and which.
 
 mod cron;
+mod template;
 mod times;
 mod trigger;
 mod zone;
 
+pub use template::ScheduledRun;
 pub use times::{ScheduleAction, ScheduleFacts};
 pub use trigger::Trigger;
 

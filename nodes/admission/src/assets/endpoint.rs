@@ -4,14 +4,16 @@ use super::kind::{CheckedDefinition, Definition};
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::programs::PROGRAMS_INPUT;
 use crate::reference::references_of_any;
-use crate::submissions::{Submissions, SubmitPurpose};
+use crate::request::CommandRequest;
+use crate::submissions::{AdmittedCommand, Submissions, SubmitPurpose};
 use serde_json::{Value, json};
-use tidegate_api::{MODEL_PROPERTY, SubmitRequest};
+use tidegate_api::MODEL_PROPERTY;
 use tidegate_os::env_vars::{AZUREML_ENTRY_SCRIPT, AZUREML_MODEL_DIR, TIDEGATE_INSTANCE};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_scheduler::job::Job;
 use tidegate_spec::shell::quoted;
-use tidegate_spec::{DeploymentSpec, EndpointSpec, ProbeSpec, SpecError, read_conda_text};
+use tidegate_spec::{
+    CommandJob, DataPath, DeploymentSpec, EndpointSpec, JobInput, ProbeSpec, SpecError, read_conda_text,
+};
 use tidegate_store::FolderTree;
 use tidegate_wire::serve::{InstanceSettings, ServerProbe, ServerRoute};
 use utoipa::ToSchema;
@@ -60,50 +62,49 @@ impl Submissions<'_> {
     pub async fn admit_instance(
         &self,
         spec: &DeploymentSpec,
-        mut request: SubmitRequest,
-    ) -> Result<Box<Job>, AdmissionError> {
-        let body = self.admit(request.clone(), String::new).await?.job.submit.body;
-        let mut job: Value = serde_json::from_slice(&body).map_err(AdmissionError::internal)?;
+        request: CommandRequest,
+    ) -> Result<AdmittedCommand, AdmissionError> {
+        let mut job = self.admit_command(request.clone()).await?.pinned;
         let settings = instance_settings(spec, &job);
         let server = match &spec.command {
             Some(command) => format!("\"${{BASH:-sh}}\" -c {}", quoted(command)),
             None if !settings.tells_port => String::new(),
             None => {
                 self.check_files(spec, &mut job).await?;
-                job["inputs"][PROGRAMS_INPUT.0] = PROGRAMS_INPUT.1.into();
+                job.inputs.insert(PROGRAMS_INPUT.0.to_owned(), JobInput::from_text(PROGRAMS_INPUT.1));
                 scoring_server(spec, &settings, &job)
             }
         };
-        job["command"] = format!("exec tidegate inside serve -- {server}").into();
+        job.set_command(&format!("exec tidegate inside serve -- {server}"));
         let variables = [
             (TIDEGATE_INSTANCE, Some(json!(settings).to_string())),
-            (AZUREML_MODEL_DIR, job["inputs"].get("model").map(|_| "${{inputs.model}}".to_owned())),
+            (AZUREML_MODEL_DIR, job.inputs.get("model").map(|_| "${{inputs.model}}".to_owned())),
             (AZUREML_ENTRY_SCRIPT, spec.script.clone()),
         ];
         for (name, value) in variables.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-            job["environment_variables"][name] = value.into();
+            job.set_variable(name, &value).map_err(AdmissionError::in_job)?;
         }
-        request.job = job;
-        Ok(self.admit(request, String::new).await?.job)
+        self.admit_command(CommandRequest { job, ..request }).await
     }
 
     /// Checks that the scoring server has something to serve. An MLflow model brings its environment, if the file names none.
-    async fn check_files(&self, spec: &DeploymentSpec, job: &mut Value) -> Result<(), AdmissionError> {
+    async fn check_files(&self, spec: &DeploymentSpec, job: &mut CommandJob) -> Result<(), AdmissionError> {
         if let Some(script) = &spec.script {
-            let code = self.folder(&job["code"]).await?;
+            let code = self.folder(job.code.as_ref()).await?;
             if code.is_some_and(|code| code.get(script.trim_start_matches("./")).is_none()) {
                 return Err(refuse(
                     "code_configuration.scoring_script",
                     format!("the code has no file `{script:.200}`"),
                 ));
             }
-        } else if job["inputs"].get("model").is_none() {
+        } else if !job.inputs.contains_key("model") {
             return Err(refuse(
                 "model",
                 "a deployment needs a `model`, a `scoring_script`, or a server of its own",
             ));
         }
-        let Some(model) = self.folder(&job["inputs"]["model"]["path"]).await? else { return Ok(()) };
+        let address = job.data_input("model").map(|model| &model.path);
+        let Some(model) = self.folder(address).await? else { return Ok(()) };
         let Some(folder) =
             model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len())
         else {
@@ -115,15 +116,15 @@ impl Submissions<'_> {
         if let Some((_, digest, _)) = conda.filter(|_| spec.keys.get("environment").is_none()) {
             let text = self.admission.controller.blobs().get(digest).await?.unwrap_or_default();
             let conda = read_conda_text(&name, &String::from_utf8_lossy(&text));
-            job["environment"] =
-                json!({"conda_file": conda.map_err(|error| refuse("model", error.to_string()))?});
+            let conda = conda.map_err(|error| refuse("model", error.to_string()))?;
+            job.set_environment(&json!({"conda_file": conda})).map_err(AdmissionError::in_job)?;
         }
         Ok(())
     }
 
     /// `None` for an address outside of the store, and in a dry run before the upload.
-    async fn folder(&self, address: &Value) -> Result<Option<FolderTree>, AdmissionError> {
-        let Some(digest) = address.as_str().and_then(|it| it.strip_prefix("tree:")?.parse().ok()) else {
+    async fn folder(&self, address: Option<&DataPath>) -> Result<Option<FolderTree>, AdmissionError> {
+        let Some(digest) = address.and_then(|path| path.as_str().strip_prefix("tree:")?.parse().ok()) else {
             return Ok(None);
         };
         if self.purpose == SubmitPurpose::DryRun
@@ -135,7 +136,7 @@ impl Submissions<'_> {
     }
 }
 
-fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &Value) -> String {
+fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &CommandJob) -> String {
     let mut line = format!(
         "python3 -u ${{{{inputs.{}}}}}/tidegate_serve.py --port 0 --port-file \"$TMPDIR/tidegate-port\" --concurrency {} --max-body {}",
         PROGRAMS_INPUT.0, spec.limits.concurrency, spec.limits.body_bytes
@@ -143,15 +144,16 @@ fn scoring_server(spec: &DeploymentSpec, settings: &InstanceSettings, job: &Valu
     if let Some(script) = &spec.script {
         line += &format!(" --script {}", quoted(script));
     }
-    if job["inputs"].get("model").is_some() {
+    if job.inputs.contains_key("model") {
         line += &format!(" --model ${{{{inputs.model}}}} --model-name {}", quoted(&settings.model_name));
     }
     line
 }
 
 /// The routes are those of the environment, which may be a registered one.
-fn instance_settings(spec: &DeploymentSpec, job: &Value) -> InstanceSettings {
-    let routes = &job["environment"]["inference_config"];
+fn instance_settings(spec: &DeploymentSpec, job: &CommandJob) -> InstanceSettings {
+    let routes = job.environment.definition().and_then(|definition| definition.inference_config.as_ref());
+    let routes = routes.unwrap_or(&Value::Null);
     let route = |key: &str, usual: &str| {
         let port = &routes[key]["port"];
         let port = port.as_u64().or_else(|| port.as_str()?.trim().parse().ok()).unwrap_or(0);
@@ -166,7 +168,7 @@ fn instance_settings(spec: &DeploymentSpec, job: &Value) -> InstanceSettings {
     };
     let place = &spec.model;
     let registered =
-        job["properties"][format!("{MODEL_PROPERTY}model")].as_str().and_then(|it| it.split_once(':'));
+        job.property(&format!("{MODEL_PROPERTY}model")).and_then(|pinned| pinned.split_once(':'));
     let written = (place.name.as_deref().unwrap_or("model"), place.version.as_deref().unwrap_or("1"));
     let (name, version) = registered.unwrap_or(written);
     let mount = place.mount_path.as_deref().unwrap_or("/var/azureml-app/azureml-models");

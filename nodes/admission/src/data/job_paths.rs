@@ -1,21 +1,22 @@
 //! Pins the data of a job. Stored files get their content address; all else goes into `tidegate.data`, which the node follows.
 
 use super::places::{DataPlace, DataPlaces, wrong};
-use crate::admission::{Admission, blocking};
+use crate::admission::Admission;
+use crate::earlier_job::EarlierJob;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::local_inputs;
-use serde_json::{Map, Value, json};
+use crate::request::CommandRequest;
+use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
-use tidegate_api::SubmitRequest;
 use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::{Core, Refusal, version};
 use tidegate_spec::{
-    CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobOutput, MountMode, MountRequest,
-    OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
+    CommandJob, DataAddress, DataInput, DataKind, DataPath, InputMode, JobInput, JobOutput, MountMode,
+    MountRequest, OWN_DATASTORE, OutputMode, PoolSpec, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 use tidegate_store::{DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 use tokio::sync::OnceCell;
@@ -24,14 +25,19 @@ pub(crate) const REMOTE_MODEL: &str =
     "a registered model keeps its files in the cluster's store; remove `path` or `name`";
 
 /// Whether [`pin`] has anything to do. It is cheap, since every job is asked.
-pub(crate) fn may_have_data(job: &Value) -> bool {
-    let entries = |key| job[key].as_object().into_iter().flat_map(Map::iter);
-    let is_address = |path: &Value| path.as_str().and_then(DataAddress::parse).is_some();
-    entries("inputs").any(|(_, input)| is_address(&input["path"]) || input["mode"] == "direct")
-        || entries("outputs").any(|(_, output)| output.get("path").or(output.get("name")).is_some())
-        || entries("tidegate").any(|(key, _)| key == "data" || key == "mounts" || key == "checkpoint_store")
-        || entries("properties")
-            .any(|(key, _)| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
+pub(crate) fn may_have_data(job: &CommandJob) -> bool {
+    let needs_place = |input: &DataInput| {
+        DataAddress::parse(input.path.as_str()).is_some() || input.mode == Some(InputMode::Direct)
+    };
+    job.inputs.values().filter_map(JobInput::data).any(needs_place)
+        || job.outputs.values().any(|output| output.path.is_some() || output.name.is_some())
+        || job.tidegate.data.is_some()
+        || !job.tidegate.mounts.is_empty()
+        || job.tidegate.checkpoint_store.is_some()
+        || job
+            .properties
+            .keys()
+            .any(|key| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
 }
 
 /// One job that is being pinned.
@@ -39,7 +45,9 @@ struct DataPinner<'a> {
     admission: &'a Admission,
     places: DataPlaces,
     /// The job of the run that has this name already. A request that is sent again means the data that it meant then.
-    earlier: Value,
+    earlier: Option<&'a CommandJob>,
+    /// Whether there is such a run. It may also be a pipeline.
+    is_name_taken: bool,
     /// It runs later, and earlier steps may write what it reads.
     is_step: bool,
     remote: RemoteData,
@@ -49,16 +57,14 @@ struct DataPinner<'a> {
 /// Returns warnings. Without an `uploader`, no local copy of an address is stored.
 pub(crate) async fn pin(
     admission: &Admission,
-    request: &mut SubmitRequest,
-    default_name: impl FnOnce() -> String,
-    (uploader, is_step): (Option<&str>, bool),
+    request: &mut CommandRequest,
+    earlier: &mut EarlierJob,
+    uploader: Option<&str>,
+    is_step: bool,
 ) -> Result<Vec<String>, AdmissionError> {
-    if let Some(settings) = request.job.get_mut("tidegate").and_then(Value::as_object_mut) {
-        settings.shift_remove("data");
-    }
-    // An invalid job is refused later.
-    let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(Vec::new()) };
-    let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
+    let workspace = &request.workspace;
+    let job = &mut *request.job;
+    job.tidegate.data = None;
     let may_be_an_output = |path: &str| {
         matches!(DataAddress::parse(path), Some(DataAddress::Asset { .. }))
             || DataAddress::own_path(path).is_some()
@@ -68,27 +74,27 @@ pub(crate) async fn pin(
     {
         admission.await_published(workspace).await?;
     }
-    let run = request.name.clone().or(job.name.clone()).unwrap_or_else(default_name);
-    let (earlier, places) =
-        (earlier_job(admission, workspace, run).await?, admission.data_places(workspace).await?);
+    let submitted = find_run(admission, workspace.clone(), request.name.clone()).await?;
+    let earlier = earlier.of(admission, submitted).await?;
+    let places = admission.data_places(workspace).await?;
     let remote = RemoteData { allowed: places.allowed.clone(), ..RemoteData::default() };
-    let mut pinner = DataPinner { admission, places, earlier, is_step, remote, warnings: Vec::new() };
-    let (is_array, json) =
-        (request.count.is_some_and(|it| it > 1) || job.tidegate.array.is_some(), &mut request.job);
-    pinner.drop_outdated(json);
+    let is_name_taken = submitted.is_some();
+    let mut pinner =
+        DataPinner { admission, places, earlier, is_name_taken, is_step, remote, warnings: Vec::new() };
+    let is_array = request.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some();
+    pinner.drop_outdated(job);
     let at = |key: String| move |error: AdmissionError| error.at(format!("job.{key}"));
-    for (name, input) in job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
-        pinner.version(json, name, input).map_err(at(format!("inputs.{name}.path")))?;
+    for (name, input) in job.data_inputs() {
+        pinner.version(job, &name, &input).map_err(at(format!("inputs.{name}.path")))?;
     }
     // The address of a version may have a local copy too.
-    local_inputs::fill(admission, uploader, json).await?;
-    let job = CommandJob::from_json(json).map_err(AdmissionError::internal)?;
-    for (name, input) in job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
-        pinner.input(json, name, input).await.map_err(at(format!("inputs.{name}.path")))?;
+    local_inputs::fill(admission, uploader, job).await?;
+    for (name, input) in job.data_inputs() {
+        pinner.input(job, &name, &input).await.map_err(at(format!("inputs.{name}.path")))?;
     }
-    for (name, output) in &job.outputs {
+    for (name, output) in job.outputs.clone() {
         let key = if output.path.is_some() { "path" } else { "name" };
-        pinner.output(json, name, output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
+        pinner.output(job, &name, &output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
     }
     for (name, wanted) in &job.tidegate.mounts {
         let mount = named_command(admission, &pinner.places, wanted)
@@ -102,84 +108,87 @@ pub(crate) async fn pin(
     }
     if pinner.remote.paths().next().is_some() {
         admission.check_secrets(&pinner.places.workspace, pinner.remote.secrets()).await?;
-        json["tidegate"]["data"] = json!(pinner.remote);
+        job.tidegate.data = Some(Box::new(pinner.remote));
     }
     Ok(pinner.warnings)
 }
 
-async fn earlier_job(admission: &Admission, workspace: &str, name: String) -> Result<Value, AdmissionError> {
-    let workspace = workspace.to_owned();
+async fn find_run(
+    admission: &Admission,
+    workspace: String,
+    name: String,
+) -> Result<Option<RunId>, AdmissionError> {
     let find = move |core: &Core| core.state().find_run(&workspace, &name).map(|(run, _)| run);
-    let Some(run) = admission.controller.read(find).await? else { return Ok(Value::Null) };
-    let history = admission.controller.complete_history().await?;
-    let body = blocking(move || Ok(history.body(run)?)).await?;
-    Ok(serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default())
+    Ok(admission.controller.read(find).await?)
 }
 
 /// The name and the version in a job's property for this input.
-fn version_in<'a>(job: &'a Value, input: &str) -> Option<(&'a str, &'a str)> {
-    let pinned = job["properties"][format!("{DATA_PROPERTY}{input}")].as_str();
-    pinned.filter(|pinned| !pinned.contains('/'))?.split_once(':')
+fn version_in<'a>(job: &'a CommandJob, input: &str) -> Option<(&'a str, &'a str)> {
+    split_version(job.property(&format!("{DATA_PROPERTY}{input}"))?)
 }
 
-/// Nodes give the path of a folder's only file for the type `uri_file` alone.
-fn set_kind(json: &mut Value, input: &DataInput, is_file: bool) -> Result<(), AdmissionError> {
-    match (input.kind, is_file) {
+/// Such a property has `NAME:VERSION`, or else an address.
+fn split_version(pinned: &str) -> Option<(&str, &str)> {
+    pinned.split_once(':').filter(|_| !pinned.contains('/'))
+}
+
+/// Makes the type of an input agree with what was found, unless the job says the opposite.
+fn set_kind(job: &mut CommandJob, input: &str, is_file: bool) -> Result<(), AdmissionError> {
+    match (job.data_input(input).and_then(|data| data.kind), is_file) {
         (Some(DataKind::UriFile), false) => {
             Err(wrong("this is a directory, but the input's type is `uri_file`"))
         }
         (Some(kind @ (DataKind::UriFolder | DataKind::Mltable)), true) => {
             Err(wrong(format!("this is a file, but the input's type is `{}`", kind.name())))
         }
-        (_, true) => {
-            json["type"] = DataKind::UriFile.name().into();
-            Ok(())
-        }
+        (_, true) => job.mark_input_as_file(input).map_err(AdmissionError::in_job),
         (_, false) => Ok(()),
     }
 }
 
 impl DataPinner<'_> {
     /// The copy of a run has its properties, but may have other inputs and outputs.
-    fn drop_outdated(&self, job: &mut Value) {
-        let given = job.clone();
-        let holds = |input: &str| {
-            let path = given["inputs"][input]["path"].as_str().unwrap_or_default();
+    fn drop_outdated(&self, job: &mut CommandJob) {
+        let holds = |input: &str, pinned: Option<&str>| {
+            let path = job.inputs.get(input).and_then(JobInput::data).map_or("", |data| data.path.as_str());
             // A local copy of a version's address is stored content too.
             let is_copy = |address: &str| {
                 path.starts_with("tree:") && self.admission.config.outside.mirror(address).is_some()
             };
-            match version_in(&given, input).map(|(name, version)| self.places.data(name, version)) {
+            match pinned.and_then(split_version).map(|(name, version)| self.places.data(name, version)) {
                 Some(Ok((_, data))) => data.path == path || is_copy(&data.path),
                 Some(Err(_)) | None => path.starts_with("tree:"),
             }
         };
-        if let Some(properties) = job.get_mut("properties").and_then(Value::as_object_mut) {
-            properties.retain(|key, _| {
-                !key.starts_with(PUBLISHES_PROPERTY) && key.strip_prefix(DATA_PROPERTY).is_none_or(holds)
-            });
-        }
+        job.properties.retain(|key, pinned| {
+            !key.starts_with(PUBLISHES_PROPERTY)
+                && key.strip_prefix(DATA_PROPERTY).is_none_or(|input| holds(input, pinned.as_deref()))
+        });
     }
 
     /// Gives an input that names a data asset the path of its version.
-    fn version(&self, job: &mut Value, input: &str, wanted: &DataInput) -> Result<(), AdmissionError> {
+    fn version(&self, job: &mut CommandJob, input: &str, wanted: &DataInput) -> Result<(), AdmissionError> {
         let DataPath::Uri(address) = &wanted.path else { return Ok(()) };
         let Some(DataAddress::Asset { name, version }) = DataAddress::parse(address) else { return Ok(()) };
-        let version = match version_in(&self.earlier, input) {
+        let version = match self.earlier.and_then(|earlier| version_in(earlier, input)) {
             Some((was, then)) if was == name && version == LATEST => then,
             _ => &version,
         };
         let (version, data) = self.places.data(&name, version)?;
-        let json = &mut job["inputs"][input];
         if let Some(kind) = &data.kind {
-            set_kind(json, wanted, kind == DataKind::UriFile.name())?;
+            set_kind(job, input, kind == DataKind::UriFile.name())?;
         }
-        json["path"] = data.path.into();
-        job["properties"][format!("{DATA_PROPERTY}{input}")] = format!("{name}:{version}").into();
+        job.set_input_path(input, &data.path);
+        job.set_property(&format!("{DATA_PROPERTY}{input}"), &format!("{name}:{version}"));
         Ok(())
     }
 
-    async fn input(&mut self, job: &mut Value, name: &str, input: &DataInput) -> Result<(), AdmissionError> {
+    async fn input(
+        &mut self,
+        job: &mut CommandJob,
+        name: &str,
+        input: &DataInput,
+    ) -> Result<(), AdmissionError> {
         let address = input.path.as_str();
         let is_address = matches!(input.path, DataPath::Uri(_)) && DataAddress::parse(address).is_some();
         let is_folder = matches!(input.kind, Some(DataKind::UriFolder | DataKind::Mltable));
@@ -208,14 +217,18 @@ impl DataPinner<'_> {
     /// The run gets the files as they are now.
     async fn own_input(
         &mut self,
-        job: &mut Value,
+        job: &mut CommandJob,
         name: &str,
         input: &DataInput,
         path: &str,
     ) -> Result<(), AdmissionError> {
-        let (property, address) = (format!("{DATA_PROPERTY}{name}"), input.path.as_str());
-        if self.earlier["properties"][&property] == address {
-            job["inputs"][name] = self.earlier["inputs"][name].clone();
+        let property = format!("{DATA_PROPERTY}{name}");
+        let address = input.path.as_str();
+        if let Some(earlier) = self.earlier
+            && earlier.property(&property) == Some(address)
+            && let Some(pinned) = earlier.inputs.get(name)
+        {
+            job.inputs.insert(name.to_owned(), pinned.clone());
         } else {
             let (tree, is_file) = match self.admission.own_files(&self.places, path).await {
                 Err(error) if self.is_step && matches!(*error.cause, AdmissionFault::NoData(_)) => {
@@ -227,18 +240,17 @@ impl DataPinner<'_> {
                 Ok(_) if self.is_step => return Ok(()),
                 found => found?,
             };
-            let json = &mut job["inputs"][name];
-            set_kind(json, input, is_file)?;
-            json["path"] =
-                format!("tree:{}", self.admission.store_tree(&self.places.workspace, &tree).await?).into();
+            set_kind(job, name, is_file)?;
+            let stored = self.admission.store_tree(&self.places.workspace, &tree).await?;
+            job.set_input_path(name, &format!("tree:{stored}"));
         }
-        job["properties"][&property] = address.into();
+        job.set_property(&property, address);
         Ok(())
     }
 
     async fn output(
         &mut self,
-        job: &mut Value,
+        job: &mut CommandJob,
         name: &str,
         output: &JobOutput,
         is_array: bool,
@@ -276,7 +288,7 @@ impl DataPinner<'_> {
                 }
                 DataPlace::Own(_) => targets.push(address.clone()),
             }
-            job["outputs"][name]["path"] = address.into();
+            job.outputs.insert(name.to_owned(), JobOutput { path: Some(address), ..output.clone() });
         }
         if let Some(asset) = &output.name {
             let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
@@ -284,7 +296,7 @@ impl DataPinner<'_> {
             {
                 return Err(wrong("the version of a model is a number from 1 on"));
             }
-            if self.earlier.is_null() {
+            if !self.is_name_taken {
                 let key = AssetKey::new(&self.places.workspace, kind, asset);
                 self.admission.check_free(key, output.version.clone()).await?;
             }
@@ -296,7 +308,7 @@ impl DataPinner<'_> {
                     "each element of an array has its own outputs, so they cannot share this place; remove the key",
                 ));
             }
-            job["properties"][format!("{PUBLISHES_PROPERTY}{name}")] = targets.join(", ").into();
+            job.set_property(&format!("{PUBLISHES_PROPERTY}{name}"), &targets.join(", "));
         }
         Ok(())
     }
@@ -403,11 +415,12 @@ type PoolMounts = Arc<OnceCell<Option<PoolData>>>;
 /// By the workspace and the pool that a job names. So a batch asks the core once, and not for each run.
 pub(crate) type KnownPoolMounts = Mutex<HashMap<(String, Option<String>), PoolMounts>>;
 
-/// Adds the mounts and the checkpoint store of the run's pool to its body. Those of the job take precedence.
+/// Adds the mounts and the checkpoint store of the run's pool to its job and its body. Those of the job take precedence.
 pub(crate) async fn add_pool_mounts(
     admission: &Admission,
     known: &KnownPoolMounts,
     submit: &mut Submit,
+    job: &mut CommandJob,
 ) -> Result<(), AdmissionError> {
     if submit.scheduling.serverless.is_some() {
         return Ok(());
@@ -434,7 +447,6 @@ pub(crate) async fn add_pool_mounts(
         return Ok(());
     };
     let places = admission.data_places(&submit.workspace).await?;
-    let mut job = CommandJob::from_json_bytes(&submit.body).map_err(AdmissionError::internal)?;
     let remote = job.tidegate.data.get_or_insert_default();
     remote.allowed = places.allowed.clone();
     if let Some(address) = checkpoints.filter(|_| remote.checkpoints.is_none()) {
@@ -451,7 +463,7 @@ pub(crate) async fn add_pool_mounts(
         }
     }
     admission.check_secrets(&submit.workspace, remote.secrets()).await?;
-    submit.body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
+    submit.body = serde_json::to_vec(job).map_err(AdmissionError::internal)?;
     submit.digest = Digest::of(&submit.body).into();
     Ok(())
 }

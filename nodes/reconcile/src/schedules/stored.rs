@@ -10,13 +10,10 @@ use tidegate_scheduler::asset::{AssetKey, LATEST, PAUSED};
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, Refusal};
-use tidegate_spec::{ScheduleFacts, Trigger};
+use tidegate_spec::{ScheduleFacts, ScheduledRun, Trigger};
 
 /// The label with the last times. Its dot leaves the time of the asset's last change as it is.
 pub(super) const TIMES: &str = "times.last";
-
-/// The tag by which the runs of a schedule are found.
-const TAG: &str = "tidegate.schedule";
 
 /// What was done at one time. Times are seconds since 1970.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -152,26 +149,8 @@ pub fn now() -> i64 {
 pub fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
     let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
     // A name that is cut here is still refused as too long, but without a whole copy for each macro.
-    let (name, mut job) =
-        (format!("{:.300}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], ""))), job.clone());
-    let fill = |value: &mut Value| {
-        if let Value::String(text) = value {
-            *text = text.replace("${{name}}", &name).replace("${{creation_context.trigger_time}}", &time);
-        }
-    };
-    for (key, value) in job.as_object_mut().into_iter().flatten() {
-        match (key.as_str(), value) {
-            ("display_name", text) => fill(text),
-            ("inputs" | "tags" | "environment_variables", Value::Object(map)) => {
-                map.values_mut().for_each(fill)
-            }
-            _ => {}
-        }
-    }
-    // Admission refuses a job of any other form.
-    if job.is_object() && (job["tags"].is_object() || job["tags"].is_null()) {
-        job["tags"][TAG] = key.name.as_str().into();
-    }
+    let name = format!("{:.300}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], "")));
+    let job = ScheduledRun { schedule: &key.name, name: &name, trigger_time: &time }.job(job);
     SubmitRequest {
         name: Some(name),
         job,

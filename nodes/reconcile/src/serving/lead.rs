@@ -11,8 +11,8 @@ use crate::schedules::stored::user_created;
 use crate::services::Services;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_api::{DeploymentFailure, SubmitRequest, Timestamp};
+use tidegate_admission::{CommandRequest, Submissions, SubmitPurpose};
+use tidegate_api::{DeploymentFailure, Timestamp};
 use tidegate_controller::wall;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::AssetKey;
@@ -21,6 +21,7 @@ use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::serving::{DeploymentFacts, InstanceFacts, InstancePhase, RecentNeed};
 use tidegate_scheduler::time::Millis;
+use tidegate_spec::OnDisconnect;
 use tokio::time::Instant;
 
 /// A request that waits says so every second. In microseconds.
@@ -205,13 +206,12 @@ async fn admit(
         return Err(invalid(why));
     }
     let mut job = version.pinned.job.clone();
-    job["tidegate"]["on_disconnect"] = "continue".into();
-    job["tags"]["tidegate.endpoint"] = stored.endpoint.name.as_str().into();
-    job["tags"][tidegate_api::DEPLOYMENT_TAG] = stored.name.as_str().into();
-    let (experiment, workspace) = (Some(stored.endpoint.name.clone()), Some(stored.key.workspace.clone()));
-    let request = SubmitRequest { name: Some(name), job, count: None, experiment, workspace };
-    let job =
-        Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit(request, String::new).await?.job;
+    job.tidegate.on_disconnect = Some(OnDisconnect::Continue);
+    job.set_tag("tidegate.endpoint", &stored.endpoint.name);
+    job.set_tag(tidegate_api::DEPLOYMENT_TAG, &stored.name);
+    let mut request = CommandRequest::new(&stored.key.workspace, &name, job);
+    request.experiment = Some(stored.endpoint.name.clone());
+    let job = Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit_command(request).await?.job;
     let by = Requester { user: owner.clone(), from: format!("deployment {}", stored.key.name) };
     app.try_out(&by, ClientCommand::SubmitJob(job.clone())).await?;
     Ok(ClientCommand::SubmitJob(job).requested_by(Some(by)))

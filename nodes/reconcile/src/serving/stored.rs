@@ -7,7 +7,7 @@ use serde_json::Value;
 use tidegate_api::DeploymentFailure;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
-use tidegate_spec::{DeploymentSpec, EndpointSpec, TrafficShares};
+use tidegate_spec::{CommandJob, DeploymentSpec, EndpointSpec, TrafficShares};
 use tidegate_store::Digest;
 
 /// Labels of an endpoint. That of a key goes on with its id, and holds its digest.
@@ -57,7 +57,7 @@ impl StoredEndpoint {
 /// What the server adds to the definition of a deployment.
 #[derive(Serialize, Deserialize)]
 pub struct PinnedInstance {
-    pub job: Value,
+    pub job: CommandJob,
     /// The user whose runs the instances are, and when that user was created.
     pub owner: String,
     pub owner_created: Option<u64>,
@@ -101,7 +101,8 @@ impl StoredDeployment {
         let version = |version: &AssetVersion| {
             let keys = keys_of(version)?;
             let pinned = PinnedInstance::deserialize(&keys["pinned"]).map_err(internal)?;
-            let digest = Digest::of(pinned.job.to_string().as_bytes());
+            // This is the text that was stored, so a release that writes jobs in another way replaces no instance.
+            let digest = Digest::of(keys["pinned"]["job"].to_string().as_bytes());
             let build = digest.as_bytes()[..6].iter().fold(0, |build, byte| build << 8 | u64::from(*byte));
             let spec = DeploymentSpec::from_json(&keys, None).map_err(internal)?;
             Ok(DeploymentVersion { version: version.version.clone(), build, spec, pinned })

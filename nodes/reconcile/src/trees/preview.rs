@@ -10,7 +10,7 @@ use tidegate_api::StepPreview;
 use tidegate_scheduler::command::{RunResult, Submit};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::PipelinePlan;
+use tidegate_spec::{CommandJob, DataAddress, JobInput, PipelinePlan, PlannedStep};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A step of unknown duration is simulated with this one, which gives the earliest end.
@@ -26,7 +26,7 @@ pub async fn as_array(
 ) -> ReconcileResult<Option<Box<Job>>> {
     let Some((sweep, trial)) = plan.sweep() else { return Ok(None) };
     let Submit { workspace, name, .. } = parent.submit.clone();
-    let mut job = step::admit_below(submissions, &parent.submit, (&name, trial.job.clone())).await?;
+    let mut job = step::admit_below(submissions, &parent.submit, &name, trial.job.clone()).await?.job;
     if job.submit.count > 1
         || app.read(move |core| core.state().find_run(&workspace, &name).is_some()).await?
     {
@@ -63,14 +63,14 @@ pub async fn admit_steps(
             if unknown.is_empty() { step::fill(plan, planned, &reused)?.0 } else { before_its_turn(planned) };
         let name = step::free_name(app, parent, planned).await?;
         let (mut job, record, result) =
-            step::admit(app, submissions, (parent, plan), position as u32, (&name, job)).await?;
+            step::admit(app, submissions, parent, plan, position as u32, &name, job).await?;
         let mut view = StepPreview { step: planned.name.clone(), ..StepPreview::default() };
         if let Some(result) = &result {
             reused.insert(position, Artifacts::decode(&result.artifacts).map_err(internal)?);
         } else {
             // Without an expected time, the core has the time limit in its place.
             let time = &mut job.submit.scheduling.expected_time;
-            let stated = time.filter(|_| !planned.job["tidegate"]["expected_time"].is_null());
+            let stated = time.filter(|_| planned.job.tidegate.expected_time.is_some());
             let takes = stated.or(reuse::last_duration(app, &record).await?).or(*time);
             (view.takes_ms, *time) = (takes.map(|time| time.0), takes.or(Some(LEAST)));
         }
@@ -85,11 +85,11 @@ pub async fn admit_steps(
 }
 
 /// The job of a step whose paths in the workspace's own datastore may not be written yet.
-fn before_its_turn(step: &tidegate_spec::PlannedStep) -> serde_json::Value {
+fn before_its_turn(step: &PlannedStep) -> CommandJob {
     let mut job = step.job.clone();
-    for input in job["inputs"].as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
-        if input["path"].as_str().and_then(tidegate_spec::DataAddress::own_path).is_some() {
-            *input = input["path"].take();
+    for (name, data) in job.data_inputs() {
+        if DataAddress::own_path(data.path.as_str()).is_some() {
+            job.inputs.insert(name, JobInput::from_text(data.path.as_str()));
         }
     }
     job

@@ -42,9 +42,9 @@ pub(crate) async fn look_up(
     plan: &PipelinePlan,
     position: u32,
     submit: &Submit,
+    job: &CommandJob,
 ) -> ReconcileResult<(StepRecord, Option<RunResult>)> {
     let (step, workspace) = (&plan.steps[position as usize], submit.workspace.clone());
-    let job = CommandJob::from_json_bytes(&submit.body).map_err(internal)?;
     let (parts, secrets) = (content(&submit.body)?, job.secrets());
     let mut table = app.controller.settings().environments();
     let provided = job.environment.lookup_keys().iter().find_map(|key| table.remove(key));
@@ -76,13 +76,13 @@ pub(crate) async fn look_up(
         "it has `is_deterministic: false`".to_owned()
     } else if let Some(why) = step.why_it_differs() {
         why.to_owned()
-    } else if let Some(why) = outside_data(&job) {
+    } else if let Some(why) = outside_data(job) {
         why
-    } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
+    } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, job).await? {
         format!("the digest of the image {image} is not known, so it may have changed")
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
         format!("run {} has submitted children, which a reused step would not", earlier.name)
-    } else if let Some((earlier, artifacts)) = first_with_outputs(app, &job, &completed).await? {
+    } else if let Some((earlier, artifacts)) = first_with_outputs(app, job, &completed).await? {
         let result = RunResult {
             artifacts: Artifacts { usage: None, ..artifacts }.encode(),
             reused: Some(earlier.id),

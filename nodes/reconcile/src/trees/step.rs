@@ -8,13 +8,12 @@ use crate::error::{ReconcileResult, internal, not_found};
 use crate::services::Services;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_api::SubmitRequest;
+use tidegate_admission::{AdmittedCommand, CommandRequest, Submissions, SubmitPurpose};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::resources::Need;
-use tidegate_spec::{PipelinePlan, PlannedStep, StepOutput};
+use tidegate_spec::{CommandJob, PipelinePlan, PlannedStep, StepOutput};
 use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
@@ -58,15 +57,15 @@ pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String 
 
 async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) -> ReconcileResult<()> {
     let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
-    let job = (name, filled(pipeline, step).await?);
+    let job = filled(pipeline, step).await?;
     if step.sweep.is_some() {
-        let (job, record) =
-            (sweep_run(pipeline, step, job).await?, StepRecord { position, ..StepRecord::default() });
+        let job = sweep_run(pipeline, step, name, job).await?;
+        let record = StepRecord { position, ..StepRecord::default() };
         return send(app, TreeCommand::Step { parent: pipeline.id, job, record, result: None }).await;
     }
     let submissions = Submissions::new(&app.admission, &pipeline.owner, SubmitPurpose::Run);
     let (job, record, result) =
-        admit(app, &submissions, (&pipeline.submit, &pipeline.plan), position, job).await?;
+        admit(app, &submissions, &pipeline.submit, &pipeline.plan, position, name, job).await?;
     send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
 }
 
@@ -74,18 +73,20 @@ async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) 
 pub(super) async fn admit(
     app: &Services,
     submissions: &Submissions<'_>,
-    (parent, plan): (&Submit, &PipelinePlan),
+    parent: &Submit,
+    plan: &PipelinePlan,
     position: u32,
-    (name, mut job): (&str, Value),
+    name: &str,
+    mut job: CommandJob,
 ) -> ReconcileResult<(Box<Job>, StepRecord, Option<RunResult>)> {
-    tidegate_admission::fill_name(&mut job, name);
-    let mut job = admit_below(submissions, parent, (name, job)).await?;
+    job.fill_name(name);
+    let AdmittedCommand { mut job, pinned, .. } = admit_below(submissions, parent, name, job).await?;
     // The dry run of a sweep shows one trial.
     if plan.steps[position as usize].sweep.is_some() {
         let why_run = Some("it is a sweep, whose trials are reused one by one".to_owned());
         return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
     }
-    let (record, result) = reuse::look_up(app, plan, position, &job.submit).await?;
+    let (record, result) = reuse::look_up(app, plan, position, &job.submit, &pinned).await?;
     if result.is_some() {
         take_off_queue(&mut job.submit);
     }
@@ -95,12 +96,13 @@ pub(super) async fn admit(
 pub(super) async fn admit_below(
     submissions: &Submissions<'_>,
     parent: &Submit,
-    (name, mut job): (&str, Value),
-) -> ReconcileResult<Box<Job>> {
-    job["parent_job_name"] = parent.name.as_str().into();
-    let (workspace, experiment) = (Some(parent.workspace.clone()), Some(parent.experiment.clone()));
-    let request = SubmitRequest { name: Some(name.to_owned()), job, count: None, experiment, workspace };
-    Ok(submissions.admit(request, || name.to_owned()).await?.job)
+    name: &str,
+    mut job: CommandJob,
+) -> ReconcileResult<AdmittedCommand> {
+    job.parent_job_name = Some(parent.name.clone());
+    let mut request = CommandRequest::new(&parent.workspace, name, job);
+    request.experiment = Some(parent.experiment.clone());
+    Ok(submissions.admit_command(request).await?)
 }
 
 /// A run that is reused needs no node.
@@ -113,12 +115,11 @@ pub(super) fn take_off_queue(submit: &mut Submit) {
 async fn sweep_run(
     pipeline: &OpenPipeline<'_>,
     step: &PlannedStep,
-    (name, trial): (&str, Value),
+    name: &str,
+    trial: CommandJob,
 ) -> ReconcileResult<Box<Job>> {
     let mut body = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
-    let labels = ["display_name", "description", "tags", "compute", "outputs"];
-    body.extend(labels.iter().filter_map(|key| Some(((*key).to_owned(), trial.get(key)?.clone()))));
-    body.insert("trial".to_owned(), json!({"command": trial["command"]}));
+    body.extend(shown_of_trial(&trial));
     let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
     let (holes, depends_on, models, outputs) = Default::default();
     let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
@@ -139,12 +140,26 @@ async fn sweep_run(
     Ok(Box::new(job))
 }
 
+/// What the run of a sweep shows of its trials.
+fn shown_of_trial(trial: &CommandJob) -> Vec<(String, Value)> {
+    let keys = [
+        ("display_name", json!(trial.display_name)),
+        ("description", json!(trial.description)),
+        ("tags", json!(trial.tags)),
+        ("compute", json!(trial.compute)),
+        ("outputs", json!(trial.outputs)),
+        ("trial", json!({"command": trial.command})),
+    ];
+    let is_set = |value: &Value| !value.is_null() && *value != json!({});
+    keys.into_iter().filter(|(_, value)| is_set(value)).map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
 /// The step's job with the addresses of the outputs that it reads. No file is copied.
-async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<Value> {
+async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<CommandJob> {
     let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.results(step.needs()).await?)?;
     for (input, hole) in &step.holes {
         if let Some(address) = address_of_best(pipeline, &hole.from).await? {
-            job["inputs"][input]["path"] = address.into();
+            job.set_input_path(input, &address);
         }
     }
     if needs_empty {
@@ -178,17 +193,14 @@ pub(super) fn fill(
     plan: &PipelinePlan,
     step: &PlannedStep,
     results: &BTreeMap<usize, Artifacts>,
-) -> ReconcileResult<(Value, bool)> {
+) -> ReconcileResult<(CommandJob, bool)> {
     let (empty, mut needs_empty) = (FolderTree::default(), false);
     let job = step.fill(|StepOutput { step, output }| {
         if let Some(address) = output.as_ref().and_then(|output| plan.steps[*step].remote_output(output)) {
             return Ok(address.to_owned());
         }
         match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
-            (Some(tree), Some(output))
-                if tree == empty.digest()
-                    && plan.steps[*step].job["outputs"][output]["type"] == "uri_file" =>
-            {
+            (Some(tree), Some(output)) if tree == empty.digest() && plan.steps[*step].writes_file(output) => {
                 let step = &plan.steps[*step].name;
                 Err(not_found(format!(
                     "step {step} did not write its output `{output}`; mend it, and submit again"

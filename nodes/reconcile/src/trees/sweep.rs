@@ -153,7 +153,7 @@ async fn result(
     let value = words::number(values[best as usize].0);
     why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
     for trial in &parent.plan.steps {
-        for (output, _) in trial.job["outputs"].as_object().into_iter().flatten() {
+        for output in trial.job.outputs.keys() {
             let address = trial.remote_output(output).map(|it| it.replace("${{name}}", &now.name(best)));
             why.extend(address.map(|address| format!("the output `{output}` is at {address}")));
         }

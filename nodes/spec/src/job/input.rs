@@ -86,6 +86,10 @@ impl DataKind {
         ("triton_model", DataKind::TritonModel),
     ];
 
+    pub(crate) fn named(name: &str) -> Option<DataKind> {
+        DataKind::WORDS.into_iter().find(|(word, _)| *word == name).map(|(_, kind)| kind)
+    }
+
     /// The name in YAML and in the REST API.
     pub fn name(self) -> &'static str {
         match self {
@@ -96,6 +100,12 @@ impl DataKind {
             DataKind::MlflowModel => "mlflow_model",
             DataKind::TritonModel => "triton_model",
         }
+    }
+}
+
+impl InputMode {
+    pub(crate) fn named(name: &str) -> Option<InputMode> {
+        TABLE_MODES.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(name)).map(|(_, mode)| mode)
     }
 }
 

@@ -84,16 +84,14 @@ impl PlanCompiler<'_> {
                     below("path").contradiction("`artifacts` stay with their run; write to a named output")
                 );
             };
-            let of_job = &mut self.steps[from.step].job["outputs"][name];
-            if of_job["path"].as_str().is_some_and(|other| other != path) {
+            let of_job = self.steps[from.step].job.outputs.entry(name.clone()).or_default();
+            if of_job.path.as_ref().is_some_and(|other| other != path) {
                 return Err(
                     below("path").contradiction("the step gives this output another `path`; remove one")
                 );
             }
-            of_job["path"] = path.as_str().into();
-            if let Some(mode) = output.mode {
-                of_job["mode"] = serde_json::json!(mode);
-            }
+            of_job.path = Some(path.clone());
+            of_job.mode = output.mode.or(of_job.mode);
             self.origins[from.step].moved.push((format!("outputs.{name}.path"), below("path").key));
         } else if output.mode == Some(OutputMode::Direct) {
             return Err(not_yet(
@@ -113,8 +111,7 @@ impl PlanCompiler<'_> {
             );
         }
         let step = &mut self.steps[from.step];
-        let is_file =
-            from.output.as_ref().is_some_and(|name| step.job["outputs"][name]["type"] == "uri_file");
+        let is_file = from.output.as_ref().is_some_and(|name| step.writes_file(name));
         let (version, kind_name) = (output.version, model.name().to_owned());
         step.models.push(ModelToRegister {
             output: from.output.clone(),

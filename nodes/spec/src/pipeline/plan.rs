@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 use tidegate_scheduler::asset::AssetKind;
 
 use super::expression::expressions;
 use super::sweep::SweepSettings;
+use crate::job::{CommandJob, DataInput, DataKind, InputMode, JobInput};
 
 /// The most steps of a pipeline, with those of the pipelines in it.
 pub const STEP_LIMIT: usize = 2000;
@@ -35,7 +36,8 @@ pub struct PlannedStep {
     /// Its key under `jobs`. In a pipeline that is a step itself, it is `OUTER-INNER`.
     pub name: String,
     /// A command job without a name. An input that is a hole has a text as its value.
-    pub job: Value,
+    #[serde(serialize_with = "stored_job")]
+    pub job: CommandJob,
     /// The inputs that are outputs of earlier steps, by name.
     pub holes: IndexMap<String, StepInput>,
     /// The positions of the steps that it waits for without reading their outputs.
@@ -50,6 +52,17 @@ pub struct PlannedStep {
     /// The step is a sweep, and `job` is its first trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sweep: Option<Box<SweepSettings>>,
+}
+
+/// A plan is named by the digest of its text, in which `array` is the last of a step's settings.
+fn stored_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut keys = json!(job);
+    if let Some(Value::Object(settings)) = keys.get_mut("tidegate")
+        && let Some((key, array)) = settings.shift_remove_entry("array")
+    {
+        settings.insert(key, array);
+    }
+    keys.serialize(serializer)
 }
 
 /// An output of a step.
@@ -121,12 +134,22 @@ impl PlannedStep {
     /// The address of an output that its node writes to a datastore, and that is not stored with the run.
     /// That of a sweep has `${{name}}` for the trial.
     pub fn remote_output(&self, name: &str) -> Option<&str> {
-        self.job["outputs"][name]["path"].as_str().filter(|path| crate::DataAddress::own_path(path).is_none())
+        self.job
+            .outputs
+            .get(name)?
+            .path
+            .as_deref()
+            .filter(|path| crate::DataAddress::own_path(path).is_none())
+    }
+
+    /// Whether the output of this name is a single file.
+    pub fn writes_file(&self, output: &str) -> bool {
+        self.job.outputs.get(output).is_some_and(|output| output.kind() == DataKind::UriFile)
     }
 
     /// Why the same job may have another effect, if its file shows that.
     pub fn why_it_differs(&self) -> Option<&'static str> {
-        let texts = json!([self.job["command"], self.job["environment_variables"], self.job["tidegate"]]);
+        let texts = json!([self.job.command, self.job.environment_variables, self.job.tidegate]);
         if expressions(&texts.to_string()).any(|(_, words)| words == ["name"]) {
             return Some("it uses `${{name}}`, which is new in each run");
         }
@@ -138,14 +161,16 @@ impl PlannedStep {
     ///
     /// # Errors
     /// The first error of `address`.
-    pub fn fill<E>(&self, mut address: impl FnMut(&StepOutput) -> Result<String, E>) -> Result<Value, E> {
+    pub fn fill<E>(
+        &self,
+        mut address: impl FnMut(&StepOutput) -> Result<String, E>,
+    ) -> Result<CommandJob, E> {
         let mut job = self.job.clone();
         for (name, hole) in &self.holes {
-            let mut input = json!({"type": hole.kind, "path": address(&hole.from)?});
-            if let Some(mode) = &hole.mode {
-                input["mode"] = mode.as_str().into();
-            }
-            job["inputs"][name] = input;
+            // Compiling has checked the type and the mode.
+            let mut input = DataInput::new(DataKind::named(&hole.kind), &address(&hole.from)?);
+            input.mode = hole.mode.as_deref().and_then(InputMode::named);
+            job.inputs.insert(name.clone(), JobInput::Data(input));
         }
         Ok(job)
     }

@@ -19,7 +19,7 @@ use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
 use crate::fields::{Field, Fields, dotted};
 use crate::job::spark::is_spark;
-use crate::job::{CommandJob, DataKind};
+use crate::job::{CommandJob, DataKind, JobInput};
 use crate::nearest::nearest;
 use crate::supported::{inputs_from_addresses, unsupported};
 use crate::tree::shorten;
@@ -253,31 +253,33 @@ impl PlanCompiler<'_> {
         if draft.origin.is_spark {
             self.spark_as_command(step, &mut draft)?;
         }
-        let (holes, made) = (draft.add_inputs(&self.steps), draft.add_outputs(self.steps.len()));
-        let mut planned = PlannedStep {
-            name: draft.inherited.name.clone(),
-            job: Value::Object(std::mem::take(&mut draft.job)),
+        let holes = draft.add_inputs();
+        let made = draft.add_outputs(self.steps.len());
+        let in_document = |error: SpecError| {
+            let key = draft.origin.key_of(error.place().key.as_deref().unwrap_or_default());
+            SpecError::at_key(&key, error.problem().clone())
+        };
+        let mut job = parse_job(&Value::Object(draft.job), &draft.inputs).map_err(in_document)?;
+        for unused in crate::ignored::of_access(&job) {
+            self.warn(in_document(unused));
+        }
+        for (name, hole) in &holes {
+            let source = &self.steps[hole.from.step].name;
+            let output = hole.from.output.as_deref().unwrap_or(ARTIFACTS);
+            let expression = format!("${{{{parent.jobs.{source}.outputs.{output}}}}}");
+            job.inputs.insert(name.clone(), JobInput::from_text(&expression));
+        }
+        self.size = self.size.plus(ExpandedSize::of(&json!(job))).checked(step)?;
+        self.steps.push(PlannedStep {
+            name: draft.inherited.name,
+            job,
             holes,
-            depends_on: draft.inherited.depends_on.iter().copied().collect(),
+            depends_on: draft.inherited.depends_on.into_iter().collect(),
             is_deterministic: !draft.inherited.always_runs,
-            component: draft.component.take(),
+            component: draft.component,
             models: Vec::new(),
             sweep: None,
-        };
-        check(&planned, &draft.inputs).map_err(|error| {
-            SpecError::at_key(
-                &draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()),
-                error.problem().clone(),
-            )
-        })?;
-        let job = CommandJob::from_json(&planned.job)?;
-        for unused in crate::ignored::of_access(&job) {
-            let key = draft.origin.key_of(unused.place().key.as_deref().unwrap_or_default());
-            self.warn(SpecError::at_key(&key, unused.problem().clone()));
-        }
-        planned.job = json!(job);
-        self.size = self.size.plus(ExpandedSize::of(&planned.job)).checked(step)?;
-        self.steps.push(planned);
+        });
         self.origins.push(draft.origin);
         Ok([draft.inputs, made])
     }
@@ -311,10 +313,10 @@ fn output_kind(output: &Field<'_>, pipeline: &PipelineDraft) -> Result<Option<Da
     Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::bound_to(output)?)?))
 }
 
-/// Checks the job as it will be once its holes are filled. The keys of errors are those of the job.
-fn check(step: &PlannedStep, inputs: &InputValues) -> Result<(), SpecError> {
+/// Parses and checks the job of a step. The keys of errors are those of the job.
+fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError> {
     let refuse = |key: &str, what: String| Err(SpecError::at_key(key, SpecProblem::Contradiction { what }));
-    let template = step.job["command"].as_str().and_then(|command| Template::parse_parts(command).ok());
+    let template = keys["command"].as_str().and_then(|command| Template::parse_parts(command).ok());
     for (absent, _) in inputs.iter().filter(|(_, value)| matches!(value, InputValue::Absent)) {
         let others = inputs.keys().filter(|name| *name != absent).map(String::as_str);
         let error = template.as_ref().and_then(|template| template.check_inputs(others).err());
@@ -324,15 +326,15 @@ fn check(step: &PlannedStep, inputs: &InputValues) -> Result<(), SpecError> {
             return refuse("command", what);
         }
     }
-    if let Some(key) = ["after", "hold", "array"].iter().find(|key| !step.job["tidegate"][key].is_null()) {
+    if let Some(key) = ["after", "hold", "array"].iter().find(|key| !keys["tidegate"][key].is_null()) {
         let what = "a step is one run, which starts when the steps that make its inputs, and those in its `depends_on: [STEP]`, have completed; remove this key";
         return refuse(&format!("tidegate.{key}"), what.to_owned());
     }
-    let job = CommandJob::from_json(&step.fill(|_| Ok::<_, SpecError>(format!("tree:sha256-{:064}", 0)))?)?;
+    let job = CommandJob::from_json(keys)?;
     // Only the server knows whether it has content for an address.
     let addresses = inputs_from_addresses(&job);
     let is_address = |error: &SpecError| addresses.iter().any(|input| input.error.place() == error.place());
-    unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(()), Err)
+    unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(job), Err)
 }
 
 impl StepDraft {
@@ -362,7 +364,7 @@ impl StepDraft {
     }
 
     /// Puts the inputs into the job. Returns those that earlier steps make.
-    fn add_inputs(&mut self, earlier: &[PlannedStep]) -> IndexMap<String, StepInput> {
+    fn add_inputs(&mut self) -> IndexMap<String, StepInput> {
         let (mut inputs, mut holes) = (Map::new(), IndexMap::new());
         for (name, value) in &self.inputs {
             let input = match value {
@@ -378,10 +380,13 @@ impl StepDraft {
                 }
                 InputValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
                     let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
+                    // With any address, the job can be checked as it will be once the hole is filled.
+                    let mut input = json!({"type": kind, "path": format!("tree:sha256-{:064}", 0)});
+                    if let Some(mode) = mode {
+                        input["mode"] = mode.as_str().into();
+                    }
                     holes.insert(name.clone(), StepInput { from: from.clone(), kind, mode: mode.clone() });
-                    let (step, output) =
-                        (&earlier[from.step].name, from.output.as_deref().unwrap_or(ARTIFACTS));
-                    json!(format!("${{{{parent.jobs.{step}.outputs.{output}}}}}"))
+                    input
                 }
             };
             inputs.insert(name.clone(), input);

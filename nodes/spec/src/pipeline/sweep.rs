@@ -12,6 +12,7 @@ use super::present;
 use super::search_space::{SpaceReader, number, positive};
 use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
+use crate::literal::Literal;
 use crate::snake_case::snake_case;
 use crate::tree;
 
@@ -94,10 +95,9 @@ impl SweepSettings {
     }
 
     /// The inputs of the trial at a point. A value that is no literal reaches the command as JSON.
-    pub fn inputs(point: &Value) -> impl Iterator<Item = (&String, Value)> {
-        point.as_object().into_iter().flatten().map(|(name, value)| match value {
-            Value::Null | Value::Array(_) | Value::Object(_) => (name, value.to_string().into()),
-            literal => (name, literal.clone()),
+    pub fn inputs(point: &Value) -> impl Iterator<Item = (&String, Literal)> {
+        point.as_object().into_iter().flatten().map(|(name, value)| {
+            (name, Literal::deserialize(value).unwrap_or_else(|_| Literal::Text(value.to_string())))
         })
     }
 

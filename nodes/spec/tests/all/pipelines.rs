@@ -77,9 +77,10 @@ jobs:
     .unwrap();
     let [prep, fit, score] = &compiled.plan.steps[..] else { panic!("three steps") };
     assert_eq!([&prep.name, &fit.name, &score.name], ["prep", "nested-fit", "score"]);
-    assert_eq!([&prep.job["compute"], &fit.job["compute"]], ["azureml:small", "big"]);
-    assert_eq!(prep.job["environment_variables"]["SIZE"], "n=3");
+    assert_eq!([prep, fit].map(|step| step.job.compute.as_deref()), [Some("azureml:small"), Some("big")]);
+    assert_eq!(prep.job.environment_variables["SIZE"].to_text(), "n=3");
     let filled = fit.fill(|from| Ok::<_, SpecError>(format!("{}/{:?}", from.step, from.output))).unwrap();
+    let filled = json!(filled);
     let data = json!({"type": "uri_folder", "path": "0/Some(\"out\")", "mode": "download"});
     assert_eq!(filled["inputs"], json!({"data": data, "rate": 0.1, "nodes": 2}));
     assert_eq!([&filled["code"], &filled["resources"]["instance_count"]], [&json!("parts/src"), &json!(2)]);
@@ -110,8 +111,8 @@ jobs:
     .unwrap();
     let [first, fit, last, reader] = &compiled.plan.steps[..] else { panic!("four steps") };
     assert_eq!([fit, last, reader].map(|step| Vec::from_iter(step.needs())), [[0], [1], [0]]);
-    assert_eq!(last.job["environment_variables"], json!({"A": "all", "B": "own"}));
-    assert_eq!([first, fit].map(|step| step.job["limits"]["timeout"].clone()), [9, 5]);
+    assert_eq!(json!(last.job.environment_variables), json!({"A": "all", "B": "own"}));
+    assert_eq!([first, fit].map(|step| step.job.limits.unwrap().timeout), [Some(9), Some(5)]);
     assert_eq!([first, last, reader].map(|step| step.why_it_differs().is_some()), [true, true, false]);
     assert_eq!(reader.holes["i"].from.output, None);
 }

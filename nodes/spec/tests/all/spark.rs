@@ -76,7 +76,7 @@ fn a_step_overrides_the_settings_of_its_component_one_by_one() {
       conf: {spark.executor.instances: 1, spark.executor.cores: 3}
 ";
     let Ok(Document::Pipeline(document)) = read_str(text, "p.yml", "/") else { panic!("not a pipeline") };
-    let job = &document.compile(&mut |_, _| None).unwrap().plan.steps[0].job;
+    let job = json!(document.compile(&mut |_, _| None).unwrap().plan.steps[0].job);
     assert_eq!([&job["resources"]["instance_count"], &job["resources"]["cpus"]], [4, 3]);
     assert!(!job.to_string().contains("direct"), "{job}");
 }

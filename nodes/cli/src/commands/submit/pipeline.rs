@@ -14,9 +14,7 @@ use std::path::Path;
 use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{
-    CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest,
-};
+use tidegate_spec::{CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest};
 
 /// So many different environments of steps are compared with what the server can make.
 const CHECKED_ENVIRONMENTS: usize = 10;
@@ -38,8 +36,9 @@ impl SubmitArgs {
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
         // Without a file, the options have made the sweep. AutoML brings packages of its own.
         if is_sweep && (self.environment.is_some() || self.file.is_none()) {
-            let mut trials = plan.steps.iter().filter_map(|step| CommandJob::from_json(&step.job).ok());
-            trials.try_for_each(|trial| super::buildable::require(&client, &trial, self.dry_run))?;
+            for trial in &plan.steps {
+                super::buildable::require(&client, &trial.job, self.dry_run)?;
+            }
         }
         let is_changed =
             |key: &str| changed.iter().any(|it| format!("{it}.").starts_with(&format!("{key}.")));
@@ -307,9 +306,9 @@ pub(super) fn located(document: &PipelineDocument, error: CliError) -> CliError 
 pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
     let mut seen = BTreeSet::new();
     let jobs = plan.steps.iter().map(|step| &step.job);
-    let jobs = jobs.filter(|job| seen.insert(json!([job["environment"], job["compute"]]).to_string()));
-    let jobs = jobs.filter_map(|job| CommandJob::from_json(job).ok()).take(CHECKED_ENVIRONMENTS);
+    let jobs = jobs.filter(|job| seen.insert(json!([job.environment, job.compute]).to_string()));
+    let jobs = jobs.take(CHECKED_ENVIRONMENTS);
     let warnings: BTreeSet<String> =
-        jobs.filter_map(|job| run_warnings::about_environment(client, &job)).collect();
+        jobs.filter_map(|job| run_warnings::about_environment(client, job)).collect();
     warnings.into_iter().for_each(note);
 }

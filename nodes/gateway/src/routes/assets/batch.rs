@@ -12,8 +12,8 @@ use actix_web::{HttpResponse, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, BatchInvocation, SubmitAnswer, SubmitRequest};
+use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
-use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;
@@ -97,10 +97,9 @@ pub(crate) async fn invoke(
     let mut job =
         PipelineDocument::from_json(found.ok_or_else(|| endpoint.lacks(Some(chosen)))?["job"].take());
     job.invoke(&endpoint.key.name, chosen, inputs).map_err(|error| bad_spec("", &[error]))?;
-    let request =
-        pin_logged(&app, &caller, SubmitRequest { name: run, ..request(&endpoint.key, job) }).await?;
+    let request = SubmitRequest { name: run, ..request(&endpoint.key, job) };
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let admitted = submissions.admit(request, || key.run_name(0)).await?;
+    let admitted = admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
     Ok(HttpResponse::Ok().json(queue_run(&app, &caller, key, admitted).await?))
 }
 
@@ -181,22 +180,21 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
     if !PipelineDocument::is_parallel(job) || document.check_deployment().is_err() {
         return Ok(());
     }
-    let request = pin_logged(app, caller, request(&endpoint.key, document.with_any_data())).await?;
+    let request = request(&endpoint.key, document.with_any_data());
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     // A run of the same name would be taken for an earlier submission of this job.
-    let name = tidegate_api::friendly_name();
-    let admitted = submissions.admit(request, || name.clone()).await?;
+    let admitted = admit_request(app, caller, &submissions, request, &tidegate_api::friendly_name).await?;
     let steps = admitted.plan.map(|plan| plan.steps).unwrap_or_default();
-    let shards = steps.iter().map(|step| &step.job).find(|job| !job["outputs"][SHARDS].is_null());
+    let shards = steps.iter().map(|step| &step.job).find(|job| job.outputs.contains_key(SHARDS));
     let shards = shards.ok_or_else(|| internal("a parallel job has no shards"))?;
     for (name, input) in job["inputs"].as_object_mut().into_iter().flatten().filter(|it| it.1.is_object()) {
-        *input = shards["inputs"][name].clone();
+        *input = json!(shards.inputs.get(name));
     }
     if !job["task"]["environment"].is_null() {
-        job["task"]["environment"] = shards["environment"].clone();
+        job["task"]["environment"] = json!(shards.environment);
     }
-    if !shards["properties"].is_null() {
-        job["properties"] = shards["properties"].clone();
+    if !shards.properties.is_empty() {
+        job["properties"] = json!(shards.properties);
     }
     complete_from_model(app, caller, job).await.map_err(|problem| problem.at("job.inputs.model.path"))
 }

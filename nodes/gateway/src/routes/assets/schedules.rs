@@ -10,8 +10,8 @@ use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{AssetPut, Page, ScheduleStatus, ScheduleTriggered};
+use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
-use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_reconcile::assets::owners::require_owner;
 use tidegate_reconcile::schedules::stored::{StoredSchedule, now, request, user_created};
 use tidegate_scheduler::Refusal;
@@ -108,7 +108,7 @@ pub(crate) async fn run_now(
     // A request that is sent again has the same name, but another time.
     if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-        let job = submissions.admit(pin_logged(&app, &caller, wanted).await?, String::new).await?.job;
+        let job = admit_request(&app, &caller, &submissions, wanted, &String::new).await?.job;
         app.ask(&caller, key, ClientCommand::SubmitJob(job)).await?;
     }
     Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
@@ -206,8 +206,8 @@ pub(super) async fn complete(
     let try_out = async {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
         // No run has the name of a time so far away.
-        let request = pin_logged(app, caller, request(asset, job, now() + (1 << 31), None)).await?;
-        let job = submissions.admit(request, String::new).await?.job;
+        let request = request(asset, job, now() + (1 << 31), None);
+        let job = admit_request(app, caller, &submissions, request, &String::new).await?.job;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await?;
         Ok(())
     };

@@ -17,7 +17,7 @@ use std::fmt;
 use tidegate_admission::shares::budgets;
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
-use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::admit_request;
 
 pub(crate) const PATH: &str = "/api/v1/runs:batch";
 /// Largest number of runs in a batch.
@@ -53,8 +53,8 @@ pub(crate) async fn submit_batch(
     });
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {
-            let run = pin_logged(app, caller, scope.of_run(run?.parse(position)?)).await?;
-            Ok::<_, ApiError>(submissions.admit(run, || key.run_name(position)).await?)
+            let run = scope.of_run(run?.parse(position)?);
+            Ok::<_, ApiError>(admit_request(app, caller, submissions, run, &|| key.run_name(position)).await?)
         };
         (check.await, memory)
     });

@@ -10,7 +10,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
-use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::admit_request;
 use tidegate_reconcile::trees::preview;
 use tidegate_scheduler::State;
 use tidegate_scheduler::forecast::{self, Price};
@@ -31,9 +31,10 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = pin_logged(&app, &caller, scope.of_run(request.into_inner().0)).await?;
+    let request = scope.of_run(request.into_inner().0);
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    let AdmittedJob { mut job, mut warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
+    let AdmittedJob { mut job, mut warnings, plan } =
+        admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
     if let Some(plan) = plan {
         let Some(trials) = preview::as_array(&app, &submissions, (&job, &plan), &mut warnings).await? else {
             let preview = pipeline_preview::preview(&app, &submissions, (*job, &plan), warnings).await?;

@@ -10,7 +10,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
-use tidegate_reconcile::assets::models::inputs::pin_logged;
+use tidegate_reconcile::admit_request;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::ClientCommand;
 
@@ -33,9 +33,8 @@ pub(crate) async fn submit_run(
     let request = scope.of_run(request.into_inner().0);
     let parent = (request.workspace.as_deref().unwrap_or_default(), request.job["parent_job_name"].as_str());
     run_token::check_below(&app, &caller, parent, true).await?;
-    let request = pin_logged(&app, &caller, request).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let admitted = submissions.admit(request, || key.run_name(0)).await?;
+    let admitted = admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))

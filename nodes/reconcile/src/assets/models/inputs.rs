@@ -2,36 +2,38 @@
 
 use super::source;
 use crate::assets::data::source::remote_output;
-use crate::error::{ReconcileResult, internal};
+use crate::error::ReconcileResult;
 use crate::rights::require_role;
 use crate::runs::artifacts::folder_of;
 use crate::services::Services;
-use serde_json::{Value, json};
-use tidegate_api::{MODEL_PROPERTY, ModelDefinition, SubmitRequest};
+use tidegate_admission::{AdmissionError, CommandRequest};
+use tidegate_api::{MODEL_PROPERTY, ModelDefinition};
 use tidegate_scheduler::access::{AccessRole, Requester};
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_spec::{CommandJob, DataKind, PipelineDocument, is_logged_address};
+use tidegate_spec::{CommandJob, JobInput, PipelineDocument, is_logged_address};
 
 /// It is cheap for a command without such inputs, since every job is asked.
 pub async fn pin_logged(
     app: &Services,
     caller: &Requester,
-    mut request: SubmitRequest,
-) -> ReconcileResult<SubmitRequest> {
-    let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
-    if !PipelineDocument::is_pipeline(&request.job) {
-        pin(app, caller, workspace, &mut request.job, "job").await?;
-        return Ok(request);
-    }
-    let mut document = PipelineDocument::from_json(request.job.take());
-    for mut part in document.parts().into_iter().filter(|part| !part.job.inputs.is_empty()) {
-        let (mut job, key) = (json!(part.job), format!("job.{}", part.key));
-        if pin(app, caller, workspace, &mut job, key.trim_end_matches('.')).await? {
-            part.job = CommandJob::from_json(&job).map_err(internal)?;
+    request: &mut CommandRequest,
+) -> ReconcileResult<()> {
+    pin(app, caller, &request.workspace, &mut request.job, "job").await.map(drop)
+}
+
+/// The same for the inputs of a pipeline and of its steps.
+pub(crate) async fn pin_logged_in_pipeline(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    document: &mut PipelineDocument,
+) -> ReconcileResult<()> {
+    for mut part in document.parts() {
+        let key = format!("job.{}", part.key);
+        if pin(app, caller, workspace, &mut part.job, key.trim_end_matches('.')).await? {
             document.set_part(&part);
         }
     }
-    Ok(SubmitRequest { job: document.json, ..request })
+    Ok(())
 }
 
 /// Returns whether it has changed the command job, which stands at `key`.
@@ -39,29 +41,27 @@ async fn pin(
     app: &Services,
     caller: &Requester,
     workspace: &str,
-    job: &mut Value,
+    job: &mut CommandJob,
     key: &str,
 ) -> ReconcileResult<bool> {
-    let logged = |(name, input): (&String, &Value)| {
-        let address = input["path"].as_str().filter(|path| is_logged_address(path))?;
-        app.outside.mirror(address).is_none().then(|| (name.clone(), address.to_owned()))
+    let logged = |(name, input): (&String, &JobInput)| {
+        let address = input.data()?.path.as_str();
+        let is_logged = is_logged_address(address) && app.outside.mirror(address).is_none();
+        is_logged.then(|| (name.clone(), address.to_owned()))
     };
-    let inputs: Vec<_> = job["inputs"].as_object().into_iter().flatten().filter_map(logged).collect();
-    // Admission refuses an invalid job.
-    if inputs.is_empty() || CommandJob::from_json(job).is_err() {
+    let inputs: Vec<_> = job.inputs.iter().filter_map(logged).collect();
+    if inputs.is_empty() {
         return Ok(false);
     }
     require_role(&app.controller.users(), &caller.user, AccessRole::Contributor, Some(workspace))?;
     for (name, address) in inputs {
         let found = Box::pin(content(app, caller, workspace, &address)).await;
         let (path, is_file) = found.map_err(|problem| problem.at(format!("{key}.inputs.{name}.path")))?;
-        let input = &mut job["inputs"][&name];
-        input["path"] = path.into();
-        // Nodes give the path of a folder's only file for this type alone.
+        job.set_input_path(&name, &path);
         if is_file {
-            input["type"] = DataKind::UriFile.name().into();
+            job.mark_input_as_file(&name).map_err(AdmissionError::in_job)?;
         }
-        job["properties"][format!("{MODEL_PROPERTY}{name}")] = address.into();
+        job.set_property(&format!("{MODEL_PROPERTY}{name}"), &address);
     }
     Ok(true)
 }

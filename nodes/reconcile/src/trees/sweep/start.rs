@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
-use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_admission::{AdmittedCommand, Submissions, SubmitPurpose};
 use tidegate_sampler::{Sampler, Sampling, TrialOutcome};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
@@ -18,7 +18,7 @@ use tidegate_scheduler::ids::{ContentId, RunId};
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::tree::stopping::Curve;
 use tidegate_scheduler::tree::sweep::TrialPhase;
-use tidegate_spec::{CommandJob, PlannedStep, SweepSettings, TRIAL_LIMIT};
+use tidegate_spec::{CommandJob, JobInput, PlannedStep, SweepSettings, TRIAL_LIMIT};
 use tidegate_store::Digest;
 use tidegate_wire::artifacts::Artifacts;
 
@@ -37,8 +37,7 @@ pub(super) struct TrialStarter {
 struct AdmittedTrial {
     at: Instant,
     job: Box<Job>,
-    body: Value,
-    read: CommandJob,
+    pinned: Box<CommandJob>,
     /// What decides a result beside the job. `None` if no earlier trial may stand for one.
     circumstances: Option<Value>,
     /// Sweeps with this mark differ only in their limits and policies.
@@ -111,26 +110,25 @@ impl AdmittedTrial {
     ) -> ReconcileResult<AdmittedTrial> {
         let (app, workspace) = (parent.app, &parent.submit.workspace);
         let mut job = planned.job.clone();
-        job.as_object_mut().and_then(|job| job.shift_remove("display_name"));
+        job.display_name = None;
         let submissions = Submissions::new(&app.admission, &parent.owner, SubmitPurpose::Run);
         let name = step::unused_name(state, &parent.submit, &planned.name);
-        let job = step::admit_below(&submissions, &parent.submit, (&name, job)).await?;
-        let read = CommandJob::from_json_bytes(&job.submit.body).map_err(internal)?;
+        let AdmittedCommand { job, pinned, .. } =
+            step::admit_below(&submissions, &parent.submit, &name, job).await?;
         let is_reusable = planned.is_deterministic
             && !parent.plan.force_rerun
             && planned.why_it_differs().is_none()
-            && reuse::outside_data(&read).is_none()
-            && app.admission.unpinned_image(workspace, &read).await?.is_none();
+            && reuse::outside_data(&pinned).is_none()
+            && app.admission.unpinned_image(workspace, &pinned).await?.is_none();
         let secrets = Vec::from_iter(
-            read.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
+            pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
         );
         let mut table = app.controller.settings().environments();
-        let provided = read.environment.lookup_keys().iter().find_map(|key| table.remove(key));
+        let provided = pinned.environment.lookup_keys().iter().find_map(|key| table.remove(key));
         let circumstances = is_reusable.then(|| json!([workspace, provided, secrets]));
         let objective = json!([sweep.metric, sweep.rules.goal]);
         Ok(AdmittedTrial {
             at: Instant::now(),
-            body: serde_json::from_slice(&job.submit.body).map_err(internal)?,
             family: reuse::mark(json!([
                 circumstances,
                 reuse::content(&job.submit.body)?,
@@ -140,7 +138,7 @@ impl AdmittedTrial {
             ])),
             policy: reuse::mark(json!([objective, sweep.rules.policy])),
             job,
-            read,
+            pinned,
             circumstances,
         })
     }
@@ -177,11 +175,14 @@ impl AdmittedTrial {
         state: &State,
         (position, point): (u32, Value),
     ) -> ReconcileResult<TreeCommand> {
-        let (mut job, mut body) = (self.job.clone(), self.body.clone());
+        let mut job = self.job.clone();
         job.submit.name = step::unused_name(state, &parent.submit, &(position + 1).to_string());
-        SweepSettings::inputs(&point).for_each(|(name, value)| body["inputs"][name] = value);
-        tidegate_admission::fill_name(&mut body, &job.submit.name);
-        job.submit.body = body.to_string().into_bytes();
+        let mut command = self.pinned.clone();
+        for (name, value) in SweepSettings::inputs(&point) {
+            command.inputs.insert(name.clone(), JobInput::Literal(value));
+        }
+        command.fill_name(&job.submit.name);
+        job.submit.body = serde_json::to_vec(&command).map_err(internal)?;
         job.submit.digest = Digest::of(&job.submit.body).into();
         let trial = Some(TrialRecord { values: point.to_string(), verdict: None });
         let (mut record, mut result) = (StepRecord { position, trial, ..StepRecord::default() }, None);
@@ -212,7 +213,7 @@ impl AdmittedTrial {
             .filter_map(|run| EarlierStep::of(state, run))
             .filter(|it| !it.has_children)
             .collect();
-        let Some((earlier, artifacts)) = reuse::first_with_outputs(app, &self.read, &earlier).await? else {
+        let Some((earlier, artifacts)) = reuse::first_with_outputs(app, &self.pinned, &earlier).await? else {
             return Ok(None);
         };
         let is_completed = earlier.ending == Some(Ending::Completed);

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::{DEFAULTS, OF_STEP, STRUCTURE, StepDraft, output_kind};
 use crate::error::SpecError;
 use crate::fields::{Field, Fields};
-use crate::job::{DataKind, malformed};
+use crate::job::{ArrayElements, DataKind, malformed};
 use crate::keys::JOB_KEYS;
 use crate::literal::Literal;
 use crate::pipeline::compile::{COMPONENT_KEYS, PipelineDraft, PlanCompiler};
@@ -82,7 +82,7 @@ impl PlanCompiler<'_> {
         let [_, mut made] = self.finish(step, shards)?;
         // A file cannot make a step an array, so this comes after the check.
         if let Some(planned) = self.steps.last_mut() {
-            planned.job["tidegate"]["array"] = format!("0-{}", task.shards - 1).into();
+            planned.job.tidegate.array = Some(ArrayElements::Indices(format!("0-{}", task.shards - 1)));
         }
         merge.inputs.extend(made.shift_remove_entry(SHARDS));
         let [_, made] = self.finish(step, merge)?;

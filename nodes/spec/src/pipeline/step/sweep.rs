@@ -9,7 +9,6 @@ use crate::expand::double_braces;
 use crate::fields::{Field, Fields, dotted};
 use crate::job::malformed;
 use crate::keys::JOB_KEYS;
-use crate::literal::Literal;
 use crate::pipeline::compile::{PipelineDraft, PlanCompiler};
 use crate::pipeline::expression::{InputValue, InputValues, expressions};
 use crate::pipeline::keys::{SEARCH, SWEEP_KEYS};
@@ -40,8 +39,7 @@ impl PlanCompiler<'_> {
         let (settings, trial_timeout) = self.sweep_settings(sweep, pipeline)?;
         let first = settings.sampler().propose(0, &[]);
         for (name, value) in SweepSettings::inputs(&first) {
-            let value = InputValue::Literal(Literal::deserialize(value).map_err(malformed)?);
-            if draft.inputs.insert(name.clone(), value).is_some() {
+            if draft.inputs.insert(name.clone(), InputValue::Literal(value)).is_some() {
                 let problem = SpecProblem::NoEffect { why: "the parameter of this name replaces it" };
                 self.warn(SpecError::at_key(&dotted(&sweep.map.key, &format!("inputs.{name}")), problem));
             }

@@ -3,11 +3,11 @@
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
-use crate::problem::{ApiError, ApiResult, bad_request, bad_spec, internal};
+use crate::problem::{ApiError, ApiResult, bad_request, bad_spec};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tidegate_admission::{AdmittedKind, Submissions, SubmitPurpose};
-use tidegate_api::{AssetPut, PutEffect, SubmitRequest};
+use tidegate_admission::{AdmittedCommand, AdmittedKind, CommandRequest, Submissions, SubmitPurpose};
+use tidegate_api::{AssetPut, PutEffect};
 use tidegate_reconcile::assets::models::LabelChanges;
 use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_reconcile::assets::owners::require_owner;
@@ -142,26 +142,19 @@ async fn complete_deployment(
     if let Some(data) = spec.collector.as_ref().and_then(|it| it.data.as_ref()) {
         check_name(data).map_err(|problem| problem.at("definition.data_collector"))?;
     }
-    let mut job = json!(spec.job);
+    let mut job = spec.job.clone();
     if let Some(pool) = endpoint.spec.compute.as_ref().filter(|_| spec.job.pool().is_none()) {
-        job["compute"] = pool.as_str().into();
+        job.set_compute(pool).map_err(|error| bad_spec("definition.", &[error]))?;
     }
     // No run has this name, so `@latest` means what is the latest now.
-    let run = Some(format!("{of}-{name}-{:x}", rand::random::<u64>()));
-    let request = SubmitRequest {
-        name: run,
-        job,
-        count: None,
-        experiment: None,
-        workspace: Some(asset.workspace.clone()),
-    };
+    let run = format!("{of}-{name}-{:x}", rand::random::<u64>());
+    let mut request = CommandRequest::new(&asset.workspace, &run, job);
     let admit = async {
-        let request = pin_logged(app, caller, request).await?;
-        let job =
+        pin_logged(app, caller, &mut request).await?;
+        let AdmittedCommand { job, pinned, .. } =
             Submissions::new(&app.admission, caller.user(), purpose).admit_instance(&spec, request).await?;
-        let pinned: Value = serde_json::from_slice(&job.submit.body).map_err(internal)?;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await?;
-        ApiResult::Ok(pinned)
+        ApiResult::Ok(*pinned)
     };
     let job = admit.await.map_err(|mut problem: ApiError| {
         let renamed =

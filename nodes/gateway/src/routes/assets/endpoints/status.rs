@@ -92,7 +92,7 @@ fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
     DeploymentStatus {
         name: stored.name.clone(),
         state: state(it),
-        model: serving.pinned.job["properties"][format!("{MODEL_PROPERTY}model")].as_str().map(str::to_owned),
+        model: serving.pinned.job.property(&format!("{MODEL_PROPERTY}model")).map(str::to_owned),
         min_instances: serving.spec.scale.min,
         max_instances: serving.spec.scale.max,
         instances: it.instances.iter().filter_map(instance).collect(),

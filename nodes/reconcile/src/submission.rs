@@ -1,0 +1,27 @@
+//! Takes a job that a user has written through parsing and admission.
+
+use crate::assets::models::inputs::{pin_logged, pin_logged_in_pipeline};
+use crate::error::ReconcileResult;
+use crate::services::Services;
+use tidegate_admission::{AdmittedJob, JobRequest, Submissions};
+use tidegate_api::SubmitRequest;
+use tidegate_scheduler::access::Requester;
+
+/// Parses a request, pins the inputs that other runs have made, and admits it. `default_name` names a run that has no name.
+pub async fn admit_request(
+    app: &Services,
+    caller: &Requester,
+    submissions: &Submissions<'_>,
+    request: SubmitRequest,
+    default_name: &(dyn Fn() -> String + Sync),
+) -> ReconcileResult<AdmittedJob> {
+    let mut request = submissions.parse(request, default_name)?;
+    match &mut request {
+        JobRequest::Command(command) => pin_logged(app, caller, command).await?,
+        JobRequest::Pipeline { head, document } => {
+            // In a box, since its size would count for each run of a batch.
+            Box::pin(pin_logged_in_pipeline(app, caller, &head.workspace, document)).await?;
+        }
+    }
+    Ok(submissions.admit(request).await?)
+}

@@ -1,0 +1,177 @@
+//! Reads and edits of a parsed job, for those who pin it or make runs from it.
+//!
+//! A node parses the stored job again, so no edit may leave a job that a file could not hold. An edit that could break a rule
+//! passes the one key that it changes through that key's reader.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    CommandJob, DataInput, DataKind, EnvironmentRef, InlineEnvironment, JobInput, compute, input, malformed,
+    variables,
+};
+use crate::data_path::DataPath;
+use crate::error::SpecError;
+use crate::expand::double_braces;
+use crate::fields::Field;
+use crate::literal::Literal;
+use crate::source::SourceText;
+use crate::tree::YamlNode;
+
+impl CommandJob {
+    /// The input of this name, if it is a file or a directory.
+    pub fn data_input(&self, name: &str) -> Option<&DataInput> {
+        self.inputs.get(name)?.data()
+    }
+
+    /// The inputs that are files or directories. They are copies, so that the caller can edit the job meanwhile.
+    pub fn data_inputs(&self) -> Vec<(String, DataInput)> {
+        self.inputs.iter().filter_map(|(name, input)| Some((name.clone(), input.data()?.clone()))).collect()
+    }
+
+    pub fn property(&self, key: &str) -> Option<&str> {
+        self.properties.get(key)?.as_deref()
+    }
+
+    pub fn set_property(&mut self, key: &str, value: &str) {
+        self.properties.insert(key.to_owned(), Some(value.to_owned()));
+    }
+
+    pub fn set_tag(&mut self, key: &str, value: &str) {
+        self.tags.insert(key.to_owned(), Some(value.to_owned()));
+    }
+
+    /// As in a file, `{inputs.NAME}` means `${{inputs.NAME}}`. [`CommandJob::template`] checks the expressions.
+    pub fn set_command(&mut self, command: &str) {
+        self.command = double_braces(command);
+    }
+
+    /// Sets the pool.
+    ///
+    /// # Errors
+    /// When the name is empty.
+    pub fn set_compute(&mut self, pool: &str) -> Result<(), SpecError> {
+        self.compute = Some(read_key("compute", &pool.into(), compute)?);
+        Ok(())
+    }
+
+    /// Sets an environment variable.
+    ///
+    /// # Errors
+    /// When no variable can have this name or this value.
+    pub fn set_variable(&mut self, name: &str, value: &str) -> Result<(), SpecError> {
+        let variable = read_key("environment_variables", &json!({name: value}), variables)?;
+        self.environment_variables.extend(variable);
+        Ok(())
+    }
+
+    /// Replaces the environment by a definition, such as that of a registered one.
+    ///
+    /// # Errors
+    /// When the definition is not valid.
+    pub fn set_environment(&mut self, definition: &Value) -> Result<(), SpecError> {
+        self.environment = read_key("environment", definition, |field| EnvironmentRef::read(field, None))?;
+        Ok(())
+    }
+
+    /// Points an input at other files, and keeps its other keys. A literal becomes an input with nothing but this path.
+    pub fn set_input_path(&mut self, name: &str, path: &str) {
+        match self.inputs.get_mut(name) {
+            Some(JobInput::Data(data)) => data.path = DataPath::parse(path),
+            Some(JobInput::Literal(_)) | None => {
+                self.inputs.insert(name.to_owned(), JobInput::Data(DataInput::new(None, path)));
+            }
+        }
+    }
+
+    /// Gives an input the type `uri_file`. Only then does a node pass the path of a directory's only file to the command.
+    ///
+    /// # Errors
+    /// When the input has a mode that a file cannot have.
+    pub fn mark_input_as_file(&mut self, name: &str) -> Result<(), SpecError> {
+        if let Some(data) = self.data_input(name) {
+            let file = DataInput { kind: Some(DataKind::UriFile), ..data.clone() };
+            self.inputs.extend(read_key("inputs", &json!({name: file}), input::INPUTS.read)?);
+        }
+        Ok(())
+    }
+
+    /// Replaces `${{name}}` in the literal inputs.
+    pub fn fill_name(&mut self, name: &str) {
+        for input in self.inputs.values_mut() {
+            if let JobInput::Literal(Literal::Text(text)) = input {
+                *text = text.replace("${{name}}", name);
+            }
+        }
+    }
+}
+
+impl JobInput {
+    pub fn from_text(text: &str) -> JobInput {
+        JobInput::Literal(Literal::Text(text.to_owned()))
+    }
+
+    /// The value, if the input is a literal text.
+    pub fn text(&self) -> Option<&str> {
+        match self {
+            JobInput::Literal(Literal::Text(text)) => Some(text),
+            JobInput::Literal(_) | JobInput::Data(_) => None,
+        }
+    }
+}
+
+impl DataInput {
+    pub fn new(kind: Option<DataKind>, path: &str) -> DataInput {
+        DataInput { kind, path: DataPath::parse(path), mode: None, path_on_compute: None, datastore: None }
+    }
+}
+
+impl EnvironmentRef {
+    /// `None` for a reference.
+    pub fn definition(&self) -> Option<&InlineEnvironment> {
+        match self {
+            EnvironmentRef::Inline(definition) => Some(definition),
+            EnvironmentRef::Reference(_) => None,
+        }
+    }
+
+    /// The image of a definition that has one.
+    pub fn image_mut(&mut self) -> Option<&mut String> {
+        match self {
+            EnvironmentRef::Inline(definition) => definition.image.as_mut(),
+            EnvironmentRef::Reference(_) => None,
+        }
+    }
+}
+
+fn read_key<T>(
+    key: &str,
+    value: &Value,
+    read: fn(&Field<'_>) -> Result<T, SpecError>,
+) -> Result<T, SpecError> {
+    let node = YamlNode::deserialize(value).map_err(malformed)?;
+    let source = SourceText::new("", "");
+    let mut field = Field::root(&node, &source);
+    key.clone_into(&mut field.key);
+    read(&field)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_that_a_node_could_not_read_is_refused_and_changes_nothing() {
+        let table = json!({"type": "mltable", "path": "models:/m/1", "mode": "eval_mount"});
+        let original = CommandJob::from_json(&json!({"command": "x", "inputs": {"table": table}})).unwrap();
+        let mut job = original.clone();
+        for (edit, key) in [
+            (job.mark_input_as_file("table"), "inputs.table.mode"),
+            (job.set_variable("SCRIPT", "a\0b"), "environment_variables.SCRIPT"),
+            (job.set_environment(&json!({"name": "empty"})), "environment"),
+        ] {
+            assert_eq!(edit.unwrap_err().place().key.as_deref(), Some(key));
+        }
+        assert_eq!(job, original);
+    }
+}
