@@ -171,3 +171,19 @@ fn each_client_is_told_its_own_way_to_a_workspace_of_the_user() {
     let advice = "name a workspace of yours with `/mlflow/vision` at the end of the tracking URI";
     assert_eq!(error["message"], format!("user ann has no role in the workspace default; {advice}"));
 }
+
+#[test]
+fn switching_a_schedule_through_azure_never_takes_it_from_its_owner() {
+    let server = TestGateway::with_pool();
+    make_things(&server, &UserClient::new(&server, "ann", "contributor", "default"));
+    let provider = "/~/subscriptions/s/resourceGroups/g/providers/Microsoft.MachineLearningServices";
+    let path = format!("{provider}/workspaces/default/schedules/a");
+    let mut fetched = server.get(&path).json();
+    fetched["properties"]["isEnabled"] = false.into();
+    let mut changed = fetched.clone();
+    changed["properties"]["description"] = "mine".into();
+    assert_eq!(server.put(&path, &changed).status, 400);
+    assert_eq!(server.put(&path, &fetched).status, 200);
+    let status = server.get("/schedules/a/status").json();
+    assert_eq!((&status["owner"], &status["paused"]), (&json!("ann"), &json!(true)));
+}

@@ -111,17 +111,36 @@ fn restore_addresses(value: &mut Value) {
 /// Azure's bodies have no place for some keys, so a part that comes back as it was shown stays as it is stored.
 async fn with_changes(call: &ArmCall, mut sent: Value) -> ApiResult<Option<Value>> {
     let name = call.part("name");
-    let shown = read(call, &view(call, name).await?).await?;
-    if says_the_same(&sent, &shown) {
+    let shown = comparable(read(call, &view(call, name).await?).await?);
+    let returned = comparable(sent.clone());
+    if says_the_same(&returned, &shown) {
         return Ok(None);
     }
     let (mut stored, _) = latest(call, "schedules", name).await?;
     for part in ["trigger", "create_job"] {
-        if says_the_same(&sent[part], &shown[part]) {
+        if says_the_same(&returned[part], &shown[part]) {
             sent[part] = remove(&mut stored, part);
         }
     }
     Ok(Some(sent))
+}
+
+/// A definition without what the SDK itself drops from the steps of a fetched pipeline, or adds to them.
+fn comparable(mut keys: Value) -> Value {
+    let steps = keys.pointer_mut("/create_job/jobs").and_then(Value::as_object_mut);
+    for step in steps.into_iter().flat_map(|steps| steps.values_mut()) {
+        remove(step, "description");
+        if step["type"] == "spark" {
+            remove(step, "identity");
+        }
+        if let Some(Value::Object(policy)) = step.get_mut("early_termination") {
+            policy.retain(|_, value| *value != 0);
+        }
+        if let Some(size) = step.get_mut("mini_batch_size").filter(|size| size.is_number()) {
+            *size = size.to_string().into();
+        }
+    }
+    keys
 }
 
 /// Whether two values are equal but for empty maps and lists, which the SDK adds and drops.
