@@ -93,3 +93,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.scope }} {{ $labels.pool }}{{ $labels.provider }} has spent nine tenths of its money for this month."
+      - alert: TidegateReconcilerFails
+        expr: increase(tidegate_reconciler_failures_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.reconciler }} reconciler at {{ $labels.instance }} has panicked or ended."
+      - alert: TidegateReconcilerStalled
+        expr: tidegate_reconciler_stalls > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.reconciler }} reconciler at {{ $labels.instance }} makes no progress on some of its work."

@@ -3,6 +3,10 @@
 use crate::{ConfigDifference, ControllerView, NodeState, PoolView, ProviderView, QuotaView, WebhookStatus};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
+use tidegate_scheduler::asset::AssetKey;
+use tidegate_scheduler::duration::span;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use utoipa::ToSchema;
 
 /// What one controller observes. Without a leader, all that it tells of the cluster is as it last knew it.
@@ -57,6 +61,88 @@ pub struct VitalsView {
     /// The webhooks whose last delivery has failed.
     #[serde(default)]
     pub failing_webhooks: Vec<WebhookStatus>,
+    /// Its reconcilers.
+    #[serde(default)]
+    pub reconcilers: Vec<ReconcilerView>,
+    /// What they have not been able to move for a minute or more, the oldest first.
+    #[serde(default)]
+    pub stalls: Vec<StallView>,
+}
+
+/// One of a controller's background loops, such as the one that submits the runs of schedules.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReconcilerView {
+    /// Its name, such as `schedules`.
+    pub name: String,
+    /// False while it waits to be restarted.
+    pub up: bool,
+    /// How often it has failed since the controller started, as a whole or for one run or asset.
+    pub failures: u64,
+    /// What happened at the last failure.
+    pub last_failure: Option<String>,
+    /// How long ago that was.
+    pub seconds_since_failure: Option<u64>,
+}
+
+/// Work that a reconciler keeps trying without success.
+// The leader also sends this to its followers, by position. So a new field comes last, with a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StallView {
+    /// The reconciler's name.
+    pub reconciler: String,
+    /// What is held up. Absent if it is all the work of the reconciler.
+    pub subject: Option<StallSubject>,
+    /// For how long it has made no progress.
+    pub seconds: u64,
+    /// Why the last try has failed.
+    pub reason: String,
+}
+
+/// A run or an asset that a reconciler works on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct StallSubject {
+    /// The workspace that has it.
+    pub workspace: String,
+    /// `run`, or a kind of asset such as `deployment`.
+    pub kind: String,
+    /// Its name. That of a deployment is `ENDPOINT.DEPLOYMENT`.
+    pub name: String,
+}
+
+impl StallSubject {
+    /// The run with this name.
+    pub fn run(workspace: &str, name: &str) -> StallSubject {
+        StallSubject { workspace: workspace.to_owned(), kind: "run".to_owned(), name: name.to_owned() }
+    }
+
+    /// The asset with this key.
+    pub fn asset(key: &AssetKey) -> StallSubject {
+        StallSubject {
+            workspace: key.workspace.clone(),
+            kind: key.kind.name.to_owned(),
+            name: key.name.clone(),
+        }
+    }
+}
+
+impl fmt::Display for StallSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)?;
+        if self.workspace != DEFAULT_WORKSPACE {
+            write!(f, " of workspace {}", self.workspace)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for StallView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the `{}` reconciler has made no progress", self.reconciler)?;
+        if let Some(subject) = &self.subject {
+            write!(f, " on {subject}")?;
+        }
+        write!(f, " for {}: {}", span(self.seconds as f64), self.reason)
+    }
 }
 
 /// The space of a file system.

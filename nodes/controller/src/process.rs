@@ -1,11 +1,15 @@
 //! What the processes of this controller and of the leader say about themselves, beside their cores.
 
+pub(crate) mod stalls;
+
 use crate::vitals::EventCounters;
 use serde::{Deserialize, Serialize};
+use stalls::PendingWork;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
+use tidegate_api::StallView;
 use tokio::sync::watch;
 
 /// What a controller's process says about itself.
@@ -22,7 +26,13 @@ pub struct ProcessView {
     /// The commit that the program was built from, if it is known.
     #[serde(default)]
     pub commit: Option<String>,
+    /// The oldest stalls of its reconcilers.
+    #[serde(default)]
+    pub stalls: Vec<StallView>,
 }
+
+/// A follower gets the leader's view before each read, in one frame.
+const SHARED_STALLS: usize = 100;
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
@@ -35,6 +45,7 @@ pub(crate) struct Process {
     started: Instant,
     data: PathBuf,
     pub(crate) events: EventCounters,
+    pending: PendingWork,
     /// The server ends when the present drain is done, so no client may end the drain.
     pub(crate) is_ending: AtomicBool,
     /// What the leader's process has said last, while this controller follows.
@@ -47,6 +58,7 @@ impl Process {
             started: Instant::now(),
             data: data.to_owned(),
             events: EventCounters::default(),
+            pending: PendingWork::default(),
             is_ending: AtomicBool::new(false),
             leader: watch::Sender::new(ProcessView::default()),
         }
@@ -60,6 +72,7 @@ impl Process {
             environments,
             shortage,
             commit: COMMIT.get().map(|commit| (*commit).to_owned()),
+            stalls: self.pending.stalls().into_iter().take(SHARED_STALLS).collect(),
         }
     }
 }

@@ -17,13 +17,14 @@ use actix_web::http::{KeepAlive, header};
 use actix_web::middleware::{self, Next};
 use actix_web::{Error, HttpMessage, HttpServer, ResponseError, web};
 use futures_util::future::LocalBoxFuture;
+use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_controller::Controller;
-use tidegate_reconcile::Services;
+use tidegate_reconcile::{CertificateRenewal, Services};
 use tracing::Instrument;
 
 /// Two threads are enough, since slow work runs on others.
@@ -136,6 +137,8 @@ pub struct Gateway {
     pub handle: ServerHandle,
     /// What the routes work with. No pipeline, schedule or deployment moves until the caller starts the reconcilers on it.
     pub services: Arc<Services>,
+    /// For the reconcilers too, if the port serves HTTPS.
+    pub renewal: Option<CertificateRenewal>,
 }
 
 impl Gateway {
@@ -153,7 +156,7 @@ impl Gateway {
         }
         let (url, secure) = (socket.url(), socket.is_secure());
         let GatewaySocket { listener, address, https, startup_responder } = socket;
-        let (ca, https_files) = (controller.watch_authority(), https.files.clone());
+        let https_files = https.files.clone();
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));
         let certificates = certificates.transpose().map_err(io::Error::other)?;
         let app = web::Data::new(App {
@@ -190,16 +193,16 @@ impl Gateway {
                 .run(),
         };
         let handle = server.handle();
-        let renewal = certificates.map(|certificates| certificates.keep_valid(ca));
+        let renewal = certificates.map(|certificates| -> CertificateRenewal {
+            let certificates = RefCell::new(certificates);
+            Box::new(move |ca| certificates.borrow_mut().renew(ca))
+        });
         let server = async move {
-            let ended = match renewal {
-                Some(renewal) => tokio::select! { ended = server => ended, () = renewal => Ok(()) },
-                None => server.await,
-            };
+            let ended = server.await;
             forwarded_requests.stop();
             ended
         };
-        Ok(Gateway { address, url, handle, services, server: Box::pin(server) })
+        Ok(Gateway { address, url, handle, services, renewal, server: Box::pin(server) })
     }
 }
 

@@ -2,6 +2,8 @@
 
 use crate::error::ReconcileResult;
 use crate::services::{Services, blocking};
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_controller::{Controller, wall};
@@ -33,15 +35,12 @@ pub fn attempt_series(fence: Fence) -> String {
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn keep_sampling(app: &Services) {
-    let (mut last, mut has_failed) = (LastSamples::default(), false);
+pub(crate) async fn keep_sampling(app: &Services, monitor: &LoopMonitor) {
+    let mut last = LastSamples::default();
+    let mut reconciliation = Reconciliation::new(monitor, None);
     loop {
         sleep(TICK).await;
-        let taken = sample(app, &mut last).await;
-        if let (Err(problem), false) = (&taken, has_failed) {
-            tracing::debug!(%problem, "no samples for charts are kept for now");
-        }
-        has_failed = taken.is_err();
+        reconciliation.attempt(Box::pin(sample(app, &mut last))).await;
     }
 }
 

@@ -9,6 +9,8 @@ pub mod stored;
 use crate::error::{ReconcileResult, internal, invalid};
 use crate::services::Services;
 use crate::submission::admit_request;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +26,19 @@ use tidegate_spec::ScheduleAction;
 
 /// How often the leader looks at its wall clock, which may jump.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RETRY_SECONDS: i64 = 5;
 
 /// So many times of a schedule are remembered, with so many characters of each reason. Together they fit into a label.
 const KEPT_TIMES: usize = 10;
 const REASON_LENGTH: usize = 300;
 
 /// A slow admission delays no other schedule. Returns when the controller stops.
-pub(crate) async fn lead(app: &Services) {
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     // For each schedule, the revision that has nothing to do before a time.
     let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
-    let (mut busy, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut failing: BTreeMap<AssetKey, Reconciliation<'_>> = BTreeMap::new();
+    let mut busy = BTreeSet::new();
+    let mut tasks = FuturesUnordered::new();
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -41,19 +46,24 @@ pub(crate) async fn lead(app: &Services) {
             _ = looks.tick() => {
                 let Ok(all) = app.controller.read(revisions).await else { return };
                 waits.retain(|key, (revision, until)| all.get(key) == Some(revision) && now() < *until);
+                failing.retain(|key, _| all.contains_key(key));
                 for (key, revision) in all {
                     if !waits.contains_key(&key) && busy.insert(key.clone()) {
-                        tasks.push(async move { (advance(app, &key).await, key, revision) });
+                        let mut reconciliation =
+                            failing.remove(&key).unwrap_or_else(|| Reconciliation::of_asset(monitor, &key));
+                        tasks.push(async move {
+                            let until = reconciliation.attempt(Box::pin(advance(app, &key))).await;
+                            (key, revision, until, reconciliation)
+                        });
                     }
                 }
             }
-            Some((done, key, revision)) = tasks.next() => {
+            Some((key, revision, until, reconciliation)) = tasks.next() => {
                 busy.remove(&key);
-                let until = done.unwrap_or_else(|problem| {
-                    tracing::warn!(schedule = key.name, reason = %problem, "a schedule cannot make progress now");
-                    now() + 5
-                });
-                waits.insert(key, (revision, until));
+                if until.is_none() {
+                    failing.insert(key.clone(), reconciliation);
+                }
+                waits.insert(key, (revision, until.unwrap_or(now() + RETRY_SECONDS)));
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::error::{ReconcileResult, internal};
 use crate::serving::table::Serving;
+use crate::supervision::health::ReconcilerHealth;
 use std::sync::Arc;
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_admission::{Admission, AdmissionConfig};
@@ -18,6 +19,7 @@ pub struct Services {
     pub controller: Controller,
     pub admission: Admission,
     pub serving: Serving,
+    pub health: ReconcilerHealth,
     /// This controller's samples for charts.
     pub series: Arc<SeriesStore>,
     /// The addresses for which this server has local content.
@@ -30,6 +32,7 @@ impl Services {
             outside: config.outside.clone(),
             admission: Admission::new(controller.clone(), config),
             serving: Serving::default(),
+            health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
             controller,
         }

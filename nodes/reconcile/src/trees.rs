@@ -15,6 +15,7 @@ mod step;
 pub mod sweep;
 
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
 /// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
-pub(crate) async fn lead(app: &Services) {
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut events = app.controller.watch_events();
     let mut revisions: BTreeMap<RunId, watch::Sender<Option<u64>>> = BTreeMap::new();
     let mut tasks = FuturesUnordered::new();
@@ -44,7 +45,7 @@ pub(crate) async fn lead(app: &Services) {
         for (parent, revision) in parents {
             let known = revisions.entry(parent).or_insert_with(|| {
                 let (sender, changes) = watch::channel(revision);
-                tasks.push(pipeline::follow(app, parent, changes));
+                tasks.push(pipeline::follow(app, monitor, parent, changes));
                 sender
             });
             known.send_if_modified(|known| std::mem::replace(known, revision) != revision);

@@ -1,4 +1,4 @@
-//! Starts and stops a controller with its gateway, inside an actix system.
+//! Starts and stops a controller with its gateway and its reconcilers, inside an actix system.
 
 use crate::agents_address::agents_address;
 use crate::config::ServerConfig;
@@ -18,7 +18,9 @@ use tidegate_controller::disk::LogError;
 use tidegate_controller::{CloudConfig, ControllerConfig, Membership, RunningController, StartError};
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
 use tidegate_os::program;
+use tidegate_reconcile::Reconcilers;
 use tidegate_worker::{Machine, PreparationSettings};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The name of a standalone server's cluster in certificates.
@@ -72,6 +74,9 @@ pub struct RunningServer {
     /// Stops the gateway when it is awaited.
     stop_gateway: Pin<Box<dyn Future<Output = ()>>>,
     serving: JoinHandle<io::Result<()>>,
+    /// Closes when the gateway's task ends, also by a panic.
+    gateway_alive: watch::Sender<()>,
+    reconcilers: Reconcilers,
 }
 
 impl RunningServer {
@@ -150,12 +155,18 @@ impl RunningServer {
 
     /// Waits for an error that the controller cannot recover from.
     pub async fn failure(&self) -> ServerError {
-        ServerError::Fatal(self.running.fatal.happened().await)
+        tokio::select! {
+            fatal = self.running.fatal.happened() => ServerError::Fatal(fatal),
+            () = self.gateway_alive.closed() => {
+                ServerError::GatewayFailed(io::Error::other("it has stopped serving; restart the server"))
+            }
+        }
     }
 
     /// Answers the last requests, and stops. Nodes that still run belong to the next start on the same directory.
     pub async fn stop(self) -> Result<(), ServerError> {
         self.stop_gateway.await;
+        self.reconcilers.stop().await;
         self.running.stop().await;
         self.serving.await.map_err(io::Error::other).flatten().map_err(ServerError::GatewayFailed)
     }
@@ -227,7 +238,7 @@ async fn start(config: ControllerConfig) -> Result<RunningController, StartError
     Ok(running)
 }
 
-/// Starts the gateway. If that fails, the controller is stopped.
+/// Starts the gateway and the reconcilers. If that fails, the controller is stopped.
 async fn serve(
     running: RunningController,
     socket: GatewaySocket,
@@ -235,7 +246,7 @@ async fn serve(
     public_url: String,
 ) -> Result<RunningServer, ServerError> {
     let token = config.token.clone();
-    let Gateway { address, url, server, handle, services } =
+    let Gateway { address, url, server, handle, services, renewal } =
         match Gateway::start(socket, config, running.controller.clone()) {
             Ok(gateway) => gateway,
             Err(error) => {
@@ -243,14 +254,15 @@ async fn serve(
                 return Err(ServerError::GatewayStart(error));
             }
         };
-    let serving = actix_rt::spawn(server);
-    let loops = actix_rt::spawn(tidegate_reconcile::reconcile(services));
-    let stop_gateway = Box::pin(async move {
-        handle.stop(true).await;
-        loops.abort();
+    let reconcilers = Reconcilers::start(&services, renewal);
+    let (gateway_alive, held_by_gateway) = watch::channel(());
+    let serving = actix_rt::spawn(async move {
+        let _held = held_by_gateway;
+        server.await
     });
+    let stop_gateway = Box::pin(async move { handle.stop(true).await });
     let public_url = (!address.ip().is_loopback()).then_some(public_url);
-    Ok(RunningServer { running, url, public_url, token, stop_gateway, serving })
+    Ok(RunningServer { running, url, public_url, token, stop_gateway, serving, gateway_alive, reconcilers })
 }
 
 /// Recognises the errors of a data directory that has lost data.

@@ -31,6 +31,9 @@ pub struct EndpointStatus {
     pub mirror_traffic: BTreeMap<String, u32>,
     /// Its deployments, by name.
     pub deployments: Vec<DeploymentStatus>,
+    /// Names the deployments that this controller cannot read, and therefore neither lists nor serves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A deployment with its instances.
@@ -66,6 +69,9 @@ pub struct DeploymentStatus {
     pub mean_latency_micros: u64,
     /// The requests that wait at this controller.
     pub waiting: u32,
+    /// Why the server has not been able to start or stop its instances for a minute or more.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a deployment does.

@@ -66,6 +66,9 @@ pub struct ScheduleStatus {
     pub next_times: Vec<String>,
     /// The last ten times, the newest first, and the last one with a run.
     pub last_times: Vec<ScheduledTime>,
+    /// Why the server has not been able to act on it for a minute or more.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a schedule has done at one of its times.

@@ -1,4 +1,4 @@
-//! Fails an attempt whose outputs cannot be published, before the core learns that it has succeeded. The gateway decides that.
+//! Fails an attempt whose outputs cannot be published, before the core learns that it has succeeded. A reconciler decides that.
 
 use crate::controller::Controller;
 use crate::handles::Handles;

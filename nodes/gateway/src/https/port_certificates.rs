@@ -5,16 +5,10 @@ use crate::config::HttpsConfig;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use tidegate_transport::error::TlsError;
 use tidegate_transport::tls::ClusterCa;
 use tidegate_transport::tls::web::{WebAcceptor, WebIdentity};
-use tokio::sync::watch;
-use tokio::time::timeout;
-
-/// How often files and addresses are compared, and how soon a certificate is replaced after the clock was set.
-const CHECK_EVERY: Duration = Duration::from_secs(15);
 
 pub(crate) struct PortCertificates {
     acceptor: WebAcceptor,
@@ -43,21 +37,13 @@ impl PortCertificates {
         self.acceptor.clone()
     }
 
-    /// Replaces the certificates whenever that is due. Runs as long as the server.
-    pub(crate) async fn keep_valid(mut self, mut ca: watch::Receiver<Arc<ClusterCa>>) {
-        loop {
-            // A time-out is no error: it repeats the checks.
-            if let Ok(Err(_)) = timeout(CHECK_EVERY, ca.changed()).await {
-                // The controller has stopped, and the server ends by itself.
-                return std::future::pending().await;
-            }
-            let present = ca.borrow_and_update().clone();
-            if let Err(error) = self.issue(&present) {
-                tracing::error!(%error, "the certificate for HTTPS cannot be renewed; the present one stays in use");
-            }
-            if let Err(error) = self.read_files() {
-                tracing::error!(%error, "the configured certificate cannot be read again; the present one stays in use");
-            }
+    /// Replaces the certificates if that is due.
+    pub(crate) fn renew(&mut self, ca: &ClusterCa) {
+        if let Err(error) = self.issue(ca) {
+            tracing::error!(%error, "the certificate for HTTPS cannot be renewed; the present one stays in use");
+        }
+        if let Err(error) = self.read_files() {
+            tracing::error!(%error, "the configured certificate cannot be read again; the present one stays in use");
         }
     }
 

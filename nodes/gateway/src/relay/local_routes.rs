@@ -45,13 +45,13 @@ pub(crate) enum ControllerReply {
 type Serve = dyn Fn(Request) -> LocalBoxFuture<'static, Result<ServiceResponse<BoxBody>, Error>>;
 
 /// The services of the routes that were used, by method and path template.
-type Services = HashMap<(&'static Method, &'static str), Rc<Serve>>;
+type RouteServices = HashMap<(&'static Method, &'static str), Rc<Serve>>;
 
 /// This controller's routes. Clones share them, within one thread.
 #[derive(Clone)]
 pub(crate) struct LocalRoutes {
     pub(super) app: web::Data<App>,
-    services: Rc<RefCell<Services>>,
+    services: Rc<RefCell<RouteServices>>,
     /// This thread serves a single request.
     pub(super) has_own_thread: bool,
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use tidegate_controller::{Controller, ControllerConfig, start};
 use tidegate_gateway::{BodyLimits, Gateway, GatewayConfig, GatewaySocket, HttpsConfig};
 use tidegate_provider::Catalogue;
+use tidegate_reconcile::Reconcilers;
 use tidegate_scheduler::Limits;
 use tokio::sync::oneshot;
 
@@ -95,11 +96,11 @@ async fn serve(
     ready.send((gateway.address, running.controller.clone())).unwrap();
     let handle = gateway.handle.clone();
     let serving = actix_rt::spawn(gateway.server);
-    let loops = actix_rt::spawn(tidegate_reconcile::reconcile(gateway.services));
+    let reconcilers = Reconcilers::start(&gateway.services, gateway.renewal);
     drop(stop.await);
     handle.stop(true).await;
     serving.await.unwrap().unwrap();
-    loops.abort();
+    reconcilers.stop().await;
     running.stop().await;
 }
 

@@ -26,6 +26,7 @@ mod sessions;
 mod several;
 mod shares;
 mod soak;
+mod stalls;
 mod starting;
 mod static_pools;
 mod tracking;

@@ -7,10 +7,12 @@ use crate::assets::{added, command, owners};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::artifacts::tree_of;
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::ReconcileRounds;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_admission::{KINDS, SubmitPurpose};
-use tidegate_api::{AssetPut, format_wall};
+use tidegate_api::{AssetPut, StallSubject, format_wall};
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
@@ -22,8 +24,9 @@ const FILES_OF_VERSION: usize = 1000;
 const DESCRIPTION: &str = "Requests and answers of an online endpoint, one line of JSON each";
 
 /// Runs until it is dropped.
-pub(crate) async fn keep_storing(app: &Services) {
+pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
     let buffers = &app.serving.samples;
+    let mut rounds = ReconcileRounds::new(monitor);
     loop {
         sleep(Duration::from_secs(1)).await;
         let due: Vec<_> = (buffers.all().iter())
@@ -33,12 +36,8 @@ pub(crate) async fn keep_storing(app: &Services) {
         for (key, lines, depth) in due {
             let length = lines.len();
             // The lines stay in the buffer until they are stored.
-            if let Err(problem) = store(app, &key, lines, depth).await {
-                tracing::warn!(
-                    data = key.name,
-                    reason = %problem,
-                    "collected requests are not stored yet"
-                );
+            let work = Box::pin(store(app, &key, lines, depth));
+            if rounds.attempt(Some(StallSubject::asset(&key)), work).await.is_none() {
                 sleep(Duration::from_millis(rand::random_range(0..3000))).await;
                 continue;
             }
@@ -48,6 +47,7 @@ pub(crate) async fn keep_storing(app: &Services) {
             }
             all.retain(|_, buffer| !buffer.lines.is_empty());
         }
+        rounds.end_round();
     }
 }
 

@@ -9,6 +9,8 @@ use crate::error::{ReconcileError, ReconcileResult, internal, invalid};
 use crate::runs::history;
 use crate::schedules::stored::user_created;
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use tidegate_admission::{CommandRequest, Submissions, SubmitPurpose};
@@ -30,31 +32,27 @@ const WOKEN_FOR: u64 = 2_000_000;
 const FORGIVEN_AFTER: u64 = 1_200_000_000;
 
 /// Returns when the controller stops.
-pub(crate) async fn lead(app: &Services) {
-    let (began, mut tables) = (Instant::now(), app.serving.table.subscribe());
-    let mut needs: BTreeMap<AssetKey, RecentNeed> = BTreeMap::new();
-    while tables.wait_for(|table| !table.deployments.is_empty()).await.is_ok() {
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let began = Instant::now();
+    let mut tables = app.serving.table.subscribe();
+    let mut known: BTreeMap<AssetKey, (RecentNeed, Reconciliation<'_>)> = BTreeMap::new();
+    // One more round after the last deployment has gone takes its warning away.
+    while tables.wait_for(|table| !table.deployments.is_empty() || !known.is_empty()).await.is_ok() {
         // Each round begins with a table that shows all that the round before has done.
         let Ok(table) = app.serving.refresh(&app.controller).await else { return };
-        needs = table
-            .deployments
-            .keys()
-            .map(|key| (key.clone(), needs.remove(key).unwrap_or_default()))
-            .collect();
-        let now = Millis(began.elapsed().as_millis() as u64);
-        let all = table.deployments.values().zip(needs.values_mut()).filter(|_| !table.is_standby);
-        for (done, key) in join_all(all.map(|(it, need)| advance(app, &table, it, (now, need))))
-            .await
-            .iter()
-            .zip(needs.keys())
-        {
-            if let Err(problem) = done {
-                tracing::debug!(
-                    deployment = key.name,
-                    reason = %problem,
-                    "a deployment cannot make progress now"
-                );
+        known.retain(|key, _| table.deployments.contains_key(key));
+        for key in table.deployments.keys() {
+            known
+                .entry(key.clone())
+                .or_insert_with(|| (RecentNeed::default(), Reconciliation::of_asset(monitor, key)));
+        }
+        if !table.is_standby {
+            let now = Millis(began.elapsed().as_millis() as u64);
+            let mut tries = Vec::new();
+            for (deployment, (need, reconciliation)) in table.deployments.values().zip(known.values_mut()) {
+                tries.push(reconciliation.attempt(Box::pin(advance(app, &table, deployment, (now, need)))));
             }
+            join_all(tries).await;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -5,10 +5,13 @@ use super::instance::WatchedInstance;
 use super::meters::RequestMeter;
 use super::samples::SampleBuffers;
 use super::stored::{StoredDeployment, StoredEndpoint};
-use crate::error::ReconcileResult;
+use crate::error::{ReconcileResult, internal};
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::ReconcileRounds;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_api::StallSubject;
 use tidegate_controller::Controller;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -33,6 +36,8 @@ pub struct Serving {
 pub struct RoutingTable {
     pub endpoints: BTreeMap<AssetKey, RoutedEndpoint>,
     pub deployments: BTreeMap<AssetKey, Arc<RoutedDeployment>>,
+    /// Why an endpoint or a deployment is left out.
+    pub unreadable: BTreeMap<AssetKey, String>,
     /// The whole cluster is drained; or it is restored, and has not taken over.
     pub(super) is_draining: bool,
     pub(super) is_standby: bool,
@@ -113,6 +118,24 @@ impl RoutingTable {
         from_first.take_while(|it| it.stored.endpoint == endpoint.key)
     }
 
+    /// Says which deployments of an endpoint are left out, and why.
+    pub fn unreadable_deployments_of(&self, endpoint: &StoredEndpoint) -> Vec<String> {
+        let names = endpoint.deployment_key("")..endpoint.deployment_key(&char::MAX.to_string());
+        self.unreadable.range(names).map(|(_, why)| why.clone()).collect()
+    }
+
+    /// One that a later release has written must not take the others down.
+    fn readable<T>(&mut self, key: &AssetKey, read: ReconcileResult<T>) -> Option<Arc<T>> {
+        if let Err(error) = &read {
+            let why = format!(
+                "{} {} is not served, because this controller cannot read it: {error}",
+                key.kind, key.name
+            );
+            self.unreadable.insert(key.clone(), why);
+        }
+        read.ok().map(Arc::new)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.endpoints.is_empty() && self.deployments.is_empty()
     }
@@ -142,7 +165,8 @@ impl Serving {
         for (key, asset) in all(AssetKind::ENDPOINT) {
             let known = earlier.endpoints.get(&key);
             let same = known.map(|it| it.stored.clone()).filter(|it| it.asset.revision() == asset.revision());
-            let Some(stored) = same.or_else(|| readable(&key, StoredEndpoint::read(&key, asset))) else {
+            let Some(stored) = same.or_else(|| table.readable(&key, StoredEndpoint::read(&key, asset)))
+            else {
                 continue;
             };
             table.endpoints.insert(
@@ -154,7 +178,7 @@ impl Serving {
             .filter_map(|(key, asset)| {
                 let known = earlier.deployments.get(&key).map(|it| it.stored.clone());
                 let same = known.filter(|it| it.asset.revision() == asset.revision());
-                same.or_else(|| readable(&key, StoredDeployment::read(&key, asset)))
+                same.or_else(|| table.readable(&key, StoredDeployment::read(&key, asset)))
             })
             .collect();
         if !stored.is_empty() {
@@ -171,25 +195,17 @@ impl Serving {
     }
 
     /// Returns when the controller stops.
-    async fn keep_fresh(&self, controller: &Controller) {
+    pub(crate) async fn follow_state(&self, controller: &Controller, monitor: &LoopMonitor) {
+        let mut rounds = ReconcileRounds::new(monitor);
         while let Ok(table) = self.refresh(controller).await {
+            for (key, why) in &table.unreadable {
+                let read = Box::pin(std::future::ready(Err(internal(why))));
+                rounds.attempt::<()>(Some(StallSubject::asset(key)), read).await;
+            }
+            rounds.end_round();
             tokio::time::sleep(if table.is_empty() { LOOK_EVERY * 10 } else { LOOK_EVERY }).await;
         }
     }
-
-    /// Runs until it is dropped.
-    pub(crate) async fn follow_state(&self, controller: &Controller) {
-        self.keep_fresh(controller).await;
-        // The server answers its last requests.
-        std::future::pending::<()>().await;
-    }
-}
-
-/// One that a later release has written must not take the others down.
-fn readable<T>(key: &AssetKey, read: ReconcileResult<T>) -> Option<Arc<T>> {
-    read.inspect_err(|problem| tracing::debug!(name = key.name, reason = %problem, "it is not served"))
-        .ok()
-        .map(Arc::new)
 }
 
 fn with_runs(

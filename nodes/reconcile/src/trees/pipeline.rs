@@ -6,6 +6,8 @@ use super::{models, step};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::{Reconciliation, run_subject};
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,33 +42,56 @@ pub(super) struct OpenPipeline<'a> {
     registered: BTreeMap<(usize, usize), String>,
 }
 
+/// What the leader has read and computed for a parent. All of it can be made again.
+#[derive(Default)]
+struct ParentMemory<'a> {
+    pipeline: Option<OpenPipeline<'a>>,
+    sweep: SweepMemory,
+}
+
 /// Acts after each change of the pipeline, until no more changes are sent.
-pub(super) async fn follow(app: &Services, id: RunId, mut changes: watch::Receiver<Option<u64>>) {
-    let (mut pipeline, mut memory, mut last_problem) = (None, SweepMemory::default(), None);
+pub(super) async fn follow(
+    app: &Services,
+    monitor: &LoopMonitor,
+    id: RunId,
+    mut changes: watch::Receiver<Option<u64>>,
+) {
+    let Ok(subject) = run_subject(app, id).await else { return };
+    let mut reconciliation = Reconciliation::new(monitor, Some(subject));
+    let mut memory = ParentMemory::default();
     while changes.has_changed().is_ok() {
         let revision = *changes.borrow_and_update();
-        let done = match (advance(app, id, &mut pipeline, &mut memory).await, revision) {
-            // An accepted pipeline always ends.
-            (Err(problem), Some(revision)) if !problem.is_transient() => {
-                let result = RunResult::new(Ending::Failed, problem.to_string());
-                send(app, TreeCommand::End { parent: id, revision, result }).await
-            }
-            (done, _) => done,
-        };
-        if let Err(problem) = done {
-            if last_problem != Some(problem.to_string()) {
-                tracing::warn!(run = %id, reason = %problem, "a pipeline cannot make progress now");
-            }
-            last_problem = Some(problem.to_string());
+        if reconciliation.attempt(Box::pin(advance_or_end(app, id, revision, &mut memory))).await.is_none() {
             tokio::time::sleep(RETRY_AFTER).await;
-        } else {
-            let ticks =
-                pipeline.as_ref().and_then(|it| it.plan.sweep()).is_some_and(|(it, _)| sweep::ticks(it));
-            tokio::select! {
-                _ = changes.changed() => {}
-                () = tokio::time::sleep(sweep::TICK), if ticks => {}
-            }
+            continue;
         }
+        let sweep = memory.pipeline.as_ref().and_then(|pipeline| pipeline.plan.sweep());
+        let ticks = sweep.is_some_and(|(settings, _)| sweep::ticks(settings));
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(sweep::TICK), if ticks => {}
+        }
+    }
+}
+
+async fn advance_or_end<'a>(
+    app: &'a Services,
+    id: RunId,
+    revision: Option<u64>,
+    kept: &mut ParentMemory<'a>,
+) -> ReconcileResult<()> {
+    // It is taken out, so that a panic leaves nothing half changed.
+    let mut memory = std::mem::take(kept);
+    let done = advance(app, id, &mut memory.pipeline, &mut memory.sweep).await;
+    *kept = memory;
+    match (done, revision) {
+        // An accepted pipeline always ends.
+        (Err(problem), Some(revision)) if !problem.is_transient() => {
+            tracing::warn!(reason = %problem, "a pipeline cannot be continued, so it fails");
+            let result = RunResult::new(Ending::Failed, problem.to_string());
+            send(app, TreeCommand::End { parent: id, revision, result }).await
+        }
+        (done, _) => done,
     }
 }
 

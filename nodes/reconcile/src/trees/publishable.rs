@@ -3,6 +3,8 @@
 use crate::assets::data;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::{Reconciliation, run_subject};
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
 use tidegate_api::DataDefinition;
@@ -11,6 +13,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_spec::{CommandJob, DataAddress, DataKind, JobOutput};
+use tokio::sync::Semaphore;
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// Each may hold the trees of an output and of the workspace's own datastore.
@@ -28,21 +31,34 @@ struct EndingRun<'a> {
 }
 
 /// Returns when the controller stops.
-pub(crate) async fn lead(app: &Services) {
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let checks =
         stream::unfold((), |()| async move { Some((app.controller.next_output_check().await?, ())) });
-    checks.for_each_concurrent(AT_ONCE, |check| answer(app, check)).await;
+    let turns = Semaphore::new(AT_ONCE);
+    checks.for_each_concurrent(None, |check| answer(app, monitor, &turns, check)).await;
 }
 
-async fn answer(app: &Services, check: OutputCheck) {
-    let found = loop {
-        match reasons(app, &check).await {
-            Ok(found) => break found,
-            Err(problem) if problem.is_transient() => tokio::time::sleep(PAUSE).await,
-            Err(problem) => break vec![format!("the outputs cannot be published: {problem}")],
+async fn answer(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, check: OutputCheck) {
+    let Ok(subject) = run_subject(app, check.run).await else { return };
+    let mut reconciliation = Reconciliation::new(monitor, Some(subject));
+    while !check.reasons.is_closed() {
+        let work = async {
+            // A turn lasts for one try, so checks that keep failing hold up no others.
+            let _turn = turns.acquire().await.map_err(internal)?;
+            match Box::pin(reasons(app, &check)).await {
+                Err(problem) if !problem.is_transient() => {
+                    Ok(vec![format!("the outputs cannot be published: {problem}")])
+                }
+                found => found,
+            }
+        };
+        let found = reconciliation.attempt(Box::pin(work)).await;
+        if let Some(found) = found {
+            let _controller_has_stopped = check.reasons.send(found);
+            return;
         }
-    };
-    let _controller_has_stopped = check.reasons.send(found);
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 async fn reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<String>> {

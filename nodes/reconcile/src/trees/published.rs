@@ -8,11 +8,13 @@ use crate::assets::{added, command, data, models, owners};
 use crate::error::{ReconcileResult, internal, not_found};
 use crate::runs::history;
 use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::{ReconcileRounds, Reconciliation, run_subject};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_admission::{AdmittedKind, OwnDatastore, SubmitPurpose};
-use tidegate_api::AssetPut;
+use tidegate_api::{AssetPut, StallSubject};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::ids::RunId;
@@ -24,43 +26,81 @@ use tokio::sync::broadcast::error::RecvError;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns when the controller stops.
-pub(crate) async fn lead(app: &Services) {
-    let (mut events, mut seen) = (app.controller.watch_events(), BTreeMap::new());
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let mut events = app.controller.watch_events();
+    let mut seen = BTreeMap::new();
+    let mut reading = Reconciliation::new(monitor, None);
+    let mut rounds = ReconcileRounds::new(monitor);
     loop {
-        match look(app, &mut seen).await {
-            Ok(()) if matches!(events.recv().await, Err(RecvError::Closed)) => return,
-            Ok(()) => {}
-            Err(problem) => tracing::debug!(reason = %problem, "outputs cannot be published now"),
+        let waiting = reading.attempt(Box::pin(next_runs(app, &mut seen))).await;
+        let is_idle = waiting.as_ref().is_some_and(Vec::is_empty);
+        for first in waiting.unwrap_or_default() {
+            publish_from(app, &mut rounds, first).await;
+        }
+        rounds.end_round();
+        if is_idle && matches!(events.recv().await, Err(RecvError::Closed)) {
+            return;
         }
         tokio::time::sleep(PAUSE).await;
         events = events.resubscribe();
     }
 }
 
-/// `seen` has, for each workspace, the last change of such a run that is dealt with.
-async fn look(app: &Services, seen: &mut BTreeMap<String, u64>) -> ReconcileResult<()> {
+struct UnpublishedRun {
+    subject: StallSubject,
+    id: RunId,
+    /// The index of the log entry with which it ended.
+    index: u64,
+}
+
+/// The next run of each workspace. `seen` has, for each workspace, the last change of such a run that is dealt with.
+async fn next_runs(app: &Services, seen: &mut BTreeMap<String, u64>) -> ReconcileResult<Vec<UnpublishedRun>> {
+    let mut runs = Vec::new();
     for (workspace, changed) in history::query(app, |history| Ok(history.publishing_workspaces()?)).await? {
         if seen.get(&workspace) == Some(&changed) {
             continue;
         }
-        while let Some((index, run)) = app.admission.next_to_publish(&workspace).await? {
-            let problem = match publish(app, &workspace, (index, run)).await {
-                Err(problem) if !problem.is_transient() => problem.to_string(),
-                done => {
-                    done?;
-                    continue;
-                }
-            };
-            tracing::warn!(%run, workspace, reason = problem, "the outputs of a run were not published");
-            let pass = |store: &mut OwnDatastore, tree| {
-                (store.published, store.last_problem) = ((index, run.0), Some(format!("{problem:.1000}")));
-                Ok(tree)
-            };
-            app.admission.change_own_files(&workspace, None, pass).await?;
+        if let Some(run) = next_run(app, &workspace).await? {
+            runs.push(run);
+        } else {
+            seen.insert(workspace, changed);
         }
-        seen.insert(workspace, changed);
     }
-    Ok(())
+    Ok(runs)
+}
+
+async fn next_run(app: &Services, workspace: &str) -> ReconcileResult<Option<UnpublishedRun>> {
+    let Some((index, id)) = app.admission.next_to_publish(workspace).await? else { return Ok(None) };
+    let subject = StallSubject { workspace: workspace.to_owned(), ..run_subject(app, id).await? };
+    Ok(Some(UnpublishedRun { subject, id, index }))
+}
+
+/// Publishes the runs of one workspace, until none is left or one has to be tried again.
+async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: UnpublishedRun) {
+    let mut next = Some(first);
+    while let Some(run) = next {
+        let work = async {
+            publish_or_pass(app, &run).await?;
+            next_run(app, &run.subject.workspace).await
+        };
+        next = rounds.attempt(Some(run.subject.clone()), Box::pin(work)).await.flatten();
+    }
+}
+
+/// A run that can never be published is passed over, and the datastore notes why.
+async fn publish_or_pass(app: &Services, run: &UnpublishedRun) -> ReconcileResult<()> {
+    let workspace = &run.subject.workspace;
+    let problem = match publish(app, workspace, (run.index, run.id)).await {
+        Err(problem) if !problem.is_transient() => problem.to_string(),
+        done => return done,
+    };
+    tracing::warn!(reason = problem, "the outputs of a run were not published");
+    let pass = |store: &mut OwnDatastore, tree| {
+        store.published = (run.index, run.id.0);
+        store.last_problem = Some(format!("{problem:.1000}"));
+        Ok(tree)
+    };
+    Ok(app.admission.change_own_files(workspace, None, pass).await?)
 }
 
 /// One output that cannot be published keeps no other from it.

@@ -224,5 +224,6 @@ fn show(status: &ScheduleStatus) -> String {
     let mut lines = vec![format!("{} of {}: {}", status.name, status.owner, outlook(status))];
     lines.extend(status.last_times.iter().rev().map(|time| format!("  {}  {}", time.due, outcome(time))));
     lines.extend(status.next_times.iter().map(|time| format!("  {time}  to come")));
+    lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
 }

@@ -1,6 +1,7 @@
 //! `tidegate doctor` asks each controller what it observes, and prints what is wrong.
 
 mod checks;
+mod reconcilers;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;

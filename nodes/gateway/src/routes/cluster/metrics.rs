@@ -14,7 +14,7 @@ const STATES: [NodeState; 9] = {
 };
 
 /// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
-const FAMILIES: [(&str, &str); 30] = [
+const FAMILIES: [(&str, &str); 33] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
     ("is_leader", "Whether this controller leads"),
@@ -25,6 +25,9 @@ const FAMILIES: [(&str, &str); 30] = [
     ("disk_size_bytes", "Size of the disk of the data directory"),
     ("certificate_expiry_timestamp_seconds", "When a certificate of this controller expires"),
     ("events_total", "Events that this controller has applied as the leader"),
+    ("reconciler_up", "Whether a reconciler runs, rather than waiting to be restarted"),
+    ("reconciler_failures_total", "Panics and unexpected ends of a reconciler"),
+    ("reconciler_stalls", "Runs and assets on which a reconciler has made no progress for a minute"),
     ("refusing", "Whether new runs are refused for lack of disk space"),
     ("draining", "Whether the whole cluster is drained"),
     ("controller_up", "Whether the leader hears a controller"),
@@ -97,6 +100,16 @@ impl MetricSeries {
         }
         for (kind, count) in &it.events {
             self.add("events_total", &[("kind", kind)], *count as f64);
+        }
+    }
+
+    fn add_reconcilers(&mut self, vitals: &VitalsView) {
+        for reconciler in &vitals.reconcilers {
+            let labels = [("reconciler", &*reconciler.name)];
+            let stalls = vitals.stalls.iter().filter(|stall| stall.reconciler == reconciler.name);
+            self.add("reconciler_up", &labels, reconciler.up.into());
+            self.add("reconciler_failures_total", &labels, reconciler.failures as f64);
+            self.add("reconciler_stalls", &labels, stalls.count() as f64);
         }
     }
 
@@ -178,6 +191,7 @@ impl MetricSeries {
 fn render(it: &VitalsView) -> String {
     let mut all = MetricSeries::default();
     all.add_own(it);
+    all.add_reconcilers(it);
     // From one controller alone, so that sums are right.
     if it.leader == Some(it.controller) {
         all.add_members(it);

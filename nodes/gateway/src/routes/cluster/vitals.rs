@@ -52,6 +52,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         quotas: limited.map(|key| quotas::view(&state, &key)).collect(),
         config_differences: super::configuration::view(app).await?.differences,
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
+        reconcilers: app.health.views(),
+        stalls: app.controller.pending_work().stalls(),
         clock: unix_seconds(SystemTime::now()),
         ..cluster
     })

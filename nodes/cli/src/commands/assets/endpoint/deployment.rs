@@ -245,6 +245,9 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
         let is_due = explained.elapsed() > Duration::from_secs(2).max(began.elapsed() / 2);
         if is_due {
             explained = Instant::now();
+            for warning in &it.warnings {
+                note(format_args!("warning: {warning}"));
+            }
         }
         if let Some(text) =
             text.or_else(|| view::waiting(&status, is_due.then_some(it)?, client)).filter(|it| *it != told)

@@ -14,7 +14,15 @@ pub(super) fn list(all: &[EndpointStatus]) -> String {
         }
         rows.extend(endpoint.deployments.iter().map(|it| row(endpoint, it)));
     }
-    table(["ENDPOINT", "DEPLOYMENT", "STATE", "TRAFFIC", "READY", "SCALE", "MODEL", "OWNER"], rows)
+    let mut text =
+        table(["ENDPOINT", "DEPLOYMENT", "STATE", "TRAFFIC", "READY", "SCALE", "MODEL", "OWNER"], rows);
+    for endpoint in all {
+        let of_deployments = endpoint.deployments.iter().flat_map(|deployment| &deployment.warnings);
+        text.extend(
+            endpoint.warnings.iter().chain(of_deployments).map(|warning| format!("\nwarning: {warning}")),
+        );
+    }
+    text
 }
 
 fn row(endpoint: &EndpointStatus, it: &DeploymentStatus) -> [String; 8] {
@@ -34,8 +42,11 @@ fn row(endpoint: &EndpointStatus, it: &DeploymentStatus) -> [String; 8] {
 
 pub(super) fn deployment(endpoint: &EndpointStatus, name: &str) -> String {
     let fields = ["endpoint", "name", "state", "traffic", "ready", "scale", "model", "owner"];
-    let values = endpoint.deployments.iter().filter(|it| it.name == name).flat_map(|it| row(endpoint, it));
-    pairs(fields.into_iter().zip(values.map(Some)))
+    let named = || endpoint.deployments.iter().filter(|deployment| deployment.name == name);
+    let values = named().flat_map(|deployment| row(endpoint, deployment));
+    let warnings =
+        named().flat_map(|deployment| &deployment.warnings).map(|warning| ("warning", Some(warning.clone())));
+    pairs(fields.into_iter().zip(values.map(Some)).chain(warnings))
 }
 
 pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Client) -> Result<(), CliError> {

@@ -9,7 +9,7 @@ use tidegate_api::{
 };
 use tidegate_scheduler::sorting::CompactSort;
 
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 13] = [
     "majority",
     "ports",
     "versions",
@@ -22,6 +22,7 @@ const CHECKS: [&str; 12] = [
     "providers",
     "config",
     "webhooks",
+    "reconcilers",
 ];
 
 /// Readings have whole seconds, and take time to arrive.
@@ -112,6 +113,7 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     it.nodes();
     it.capacity();
     it.configuration();
+    it.findings.extend(it.answers.iter().copied().flat_map(super::reconcilers::findings));
     it.findings.compact_sort_by_key(|finding| finding.result);
     let rest = CHECKS.into_iter().filter(|check| it.findings.iter().all(|finding| finding.check != *check));
     let (passed, unknown) = rest.partition(|_| has_leader);

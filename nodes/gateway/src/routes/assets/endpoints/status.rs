@@ -1,12 +1,14 @@
 //! Shows endpoints with their deployments and instances, to people and to Prometheus.
 
 use crate::app::App;
-use crate::problem::ApiResult;
+use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::serving::proxy::SERVED_PATH;
 use actix_web::{HttpResponse, get, web};
 use std::sync::atomic::Ordering;
-use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page};
+use tidegate_api::{
+    DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page, StallSubject,
+};
 use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts};
 use tidegate_reconcile::serving::stored::StoredEndpoint;
 use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
@@ -33,7 +35,8 @@ const FAMILIES: [(&str, &str, &str); 7] = [
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
     let (table, workspace) = (app.serving.refresh(&app.controller).await?, scope.name());
     let all = table.endpoints.values().filter(|it| it.stored.key.workspace == workspace);
-    Ok(HttpResponse::Ok().json(Page::whole(all.map(|it| endpoint(&table, &it.stored)).collect())))
+    Ok(HttpResponse::Ok()
+        .json(Page::whole(all.map(|routed| endpoint(&app, &table, &routed.stored)).collect())))
 }
 
 /// Shows an endpoint with its deployments and instances.
@@ -55,11 +58,14 @@ pub(super) async fn answer(app: &App, scope: &WorkspaceQuery, name: &str) -> Api
         app.serving.refresh(&app.controller).await?,
         AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name),
     );
+    if let Some(why) = table.unreadable.get(&key) {
+        return Err(ApiError::new(404, "unknown-asset", "There is no such asset", why));
+    }
     let found = table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?;
-    Ok(HttpResponse::Ok().json(endpoint(&table, &found.stored)))
+    Ok(HttpResponse::Ok().json(endpoint(app, &table, &found.stored)))
 }
 
-fn endpoint(table: &RoutingTable, stored: &StoredEndpoint) -> EndpointStatus {
+fn endpoint(app: &App, table: &RoutingTable, stored: &StoredEndpoint) -> EndpointStatus {
     let AssetKey { workspace, name, .. } = stored.key.clone();
     EndpointStatus {
         scoring_path: format!("{SERVED_PATH}{workspace}/{name}/score"),
@@ -70,11 +76,12 @@ fn endpoint(table: &RoutingTable, stored: &StoredEndpoint) -> EndpointStatus {
         keys: stored.key_ids().map(str::to_owned).collect(),
         traffic: stored.traffic.clone(),
         mirror_traffic: stored.mirror.clone(),
-        deployments: table.deployments_of(stored).map(|it| deployment(it)).collect(),
+        deployments: table.deployments_of(stored).map(|routed| deployment(app, routed)).collect(),
+        warnings: table.unreadable_deployments_of(stored),
     }
 }
 
-fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
+fn deployment(app: &App, it: &RoutedDeployment) -> DeploymentStatus {
     let (stored, counts) = (&it.stored, it.meter.counts().clone());
     let instance = |instance: &RoutedInstance| {
         let was_ready = instance.link.as_ref().is_some_and(|link| link.was_ready());
@@ -103,6 +110,7 @@ fn deployment(it: &RoutedDeployment) -> DeploymentStatus {
         errors: errors(&counts),
         mean_latency_micros: counts.latency.as_micros() as u64 / counts.total().max(1),
         waiting: it.meter.waiting.load(Ordering::Relaxed),
+        warnings: app.controller.stall_warnings(&StallSubject::asset(&stored.key)),
     }
 }
 

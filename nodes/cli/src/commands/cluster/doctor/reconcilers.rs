@@ -1,0 +1,48 @@
+//! Finds the reconcilers of a controller that have failed, and the work that they cannot move.
+
+use super::checks::{DoctorFinding, Severity};
+use crate::table::{count, span};
+use tidegate_api::{ReconcilerView, VitalsView};
+
+const CHECK: &str = "reconcilers";
+/// A reconciler that runs again is named for so long after its last failure.
+const REMEMBERED_SECONDS: u64 = 3600;
+/// Many stalls usually have one cause, so only the oldest are named.
+const NAMED_STALLS: usize = 5;
+
+pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {
+    let controller = vitals.controller;
+    let mut found: Vec<_> =
+        vitals.reconcilers.iter().filter_map(|reconciler| failure(controller, reconciler)).collect();
+    let warning = |text: String, remedy: &str| DoctorFinding {
+        check: CHECK,
+        result: Severity::Warning,
+        text: format!("c{controller}: {text}"),
+        remedy: remedy.to_owned(),
+    };
+    for stall in vitals.stalls.iter().take(NAMED_STALLS) {
+        found.push(warning(stall.to_string(), "remove that cause; the work then continues by itself"));
+    }
+    if vitals.stalls.len() > NAMED_STALLS {
+        let text = format!("{} runs and assets are held up in all", vitals.stalls.len());
+        found.push(warning(text, "`GET /api/v1/vitals` there lists them under `stalls`"));
+    }
+    found
+}
+
+fn failure(controller: u64, reconciler: &ReconcilerView) -> Option<DoctorFinding> {
+    let ago = reconciler.seconds_since_failure.filter(|ago| *ago < REMEMBERED_SECONDS)?;
+    let state = if reconciler.up { "runs" } else { "is down" };
+    Some(DoctorFinding {
+        check: CHECK,
+        result: if reconciler.up { Severity::Warning } else { Severity::Failed },
+        text: format!(
+            "c{controller}: the `{}` reconciler {state} after {}; {} ago {}",
+            reconciler.name,
+            count(reconciler.failures as usize, "failure"),
+            span(ago as f64),
+            reconciler.last_failure.as_deref()?
+        ),
+        remedy: format!("it tries again by itself; please report this bug with the log of c{controller}"),
+    })
+}

@@ -1,0 +1,31 @@
+//! What the leader cannot move is a warning at every controller.
+
+use crate::cluster::{GatewayCluster, submit};
+use std::time::Duration;
+use tidegate_api::StallSubject;
+use tokio::time::Instant;
+
+#[test]
+fn every_controller_shows_a_stall_on_its_run_until_it_is_over() {
+    let cluster = GatewayCluster::start();
+    submit(cluster.any(), "stuck", 1);
+    submit(cluster.any(), "fine", 1);
+    let leader = cluster.server(cluster.leader());
+    let subject = Some(StallSubject::run("default", "stuck"));
+    let since = Instant::now() - Duration::from_secs(60);
+    let pending = leader.controller().pending_work().begin("pipelines", subject, since);
+    pending.set_reason("the disk is full");
+    let warns = |path: &str| {
+        [1, 2, 3].map(|id| {
+            let answer = cluster.server(id).get(path);
+            assert_eq!(answer.status, 200, "{answer:?}");
+            answer.json()["notes"].to_string().contains("the disk is full")
+        })
+    };
+    assert_eq!(warns("/runs/stuck"), [true; 3]);
+    assert_eq!(warns("/runs/stuck/explain"), [true; 3]);
+    assert_eq!(warns("/runs/fine"), [false; 3]);
+    assert_eq!(leader.get("/vitals").json()["stalls"][0]["subject"]["name"], "stuck");
+    drop(pending);
+    assert_eq!(warns("/runs/stuck"), [false; 3]);
+}

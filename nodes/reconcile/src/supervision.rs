@@ -1,0 +1,107 @@
+//! Names the loops, and starts an actor for each.
+
+mod actor;
+pub(crate) mod health;
+pub(crate) mod reconciliation;
+#[cfg(test)]
+mod tests;
+
+use crate::certificates::{self, CertificateRenewal};
+use crate::services::Services;
+use crate::{sampler, schedules, serving, trees};
+use actix::Addr;
+use actor::ReconcilerActor;
+use futures_util::future::LocalBoxFuture;
+use health::LoopMonitor;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_os::restarts::RestartPolicy;
+use tokio::sync::watch;
+
+/// For a whole loop, and for a run or an asset whose reconciliation panics.
+const BACK_OFF: RestartPolicy = RestartPolicy {
+    stable_after: Duration::from_secs(60),
+    immediate: 0,
+    first_pause: Duration::from_secs(1),
+    longest_pause: Duration::from_secs(60),
+};
+
+/// A loop keeps nothing that it cannot read again, so it may be dropped and started anew at any time.
+type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, ()>;
+
+const ON_THE_LEADER: [(&str, LoopBody); 5] = [
+    ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
+    ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
+    ("publishing", |app, monitor| Box::pin(trees::published::lead(app, monitor))),
+    ("schedules", |app, monitor| Box::pin(schedules::lead(app, monitor))),
+    ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
+];
+
+const ON_EVERY_CONTROLLER: [(&str, LoopBody); 3] = [
+    ("routing", |app, monitor| Box::pin(app.serving.follow_state(&app.controller, monitor))),
+    ("collector", |app, monitor| Box::pin(serving::collector::keep_storing(app, monitor))),
+    ("sampler", |app, monitor| Box::pin(sampler::keep_sampling(app, monitor))),
+];
+
+/// The reconcilers of one controller. They run until this is stopped or dropped.
+#[must_use]
+#[derive(Default)]
+pub struct Reconcilers {
+    /// An actor is restarted as long as its address is held.
+    actors: Vec<Addr<ReconcilerActor>>,
+    stop: watch::Sender<()>,
+}
+
+impl Reconcilers {
+    /// Must be called inside an actix system. `renewal` is that of the port for clients, if it has TLS.
+    pub fn start(services: &Arc<Services>, renewal: Option<CertificateRenewal>) -> Reconcilers {
+        let mut all = Reconcilers::default();
+        for (name, body) in ON_THE_LEADER {
+            let app = services.clone();
+            all.add(services.health.register(name), async move |monitor| {
+                while_leading(&app, &monitor, body).await
+            });
+        }
+        for (name, body) in ON_EVERY_CONTROLLER {
+            let app = services.clone();
+            all.add(services.health.register(name), async move |monitor| body(&app, &monitor).await);
+        }
+        if let Some(renewal) = renewal {
+            let controller = services.controller.clone();
+            all.add(services.health.register("certificates"), async move |_| {
+                certificates::keep_valid(&controller, &renewal).await
+            });
+        }
+        all
+    }
+
+    fn add(&mut self, monitor: LoopMonitor, body: impl AsyncFn(LoopMonitor) + 'static) {
+        let body = Rc::new(body);
+        let start = move |monitor: LoopMonitor| -> LocalBoxFuture<'static, ()> {
+            let body = body.clone();
+            Box::pin(async move { (*body)(monitor).await })
+        };
+        self.actors.push(ReconcilerActor::supervise(monitor, Box::new(start), self.stop.subscribe()));
+    }
+
+    /// Returns when all loops have ended. Call it before the controller stops, which they would take for a failure.
+    pub async fn stop(self) {
+        drop(self.actors);
+        self.stop.send_replace(());
+        self.stop.closed().await;
+    }
+}
+
+/// Starts a loop each time this controller wins the lead. Returns when the loop does, or the controller stops.
+async fn while_leading(app: &Services, monitor: &LoopMonitor, body: LoopBody) {
+    let mut leadership = app.controller.leadership();
+    while leadership.wait_for(|now| now.leading).await.is_ok() {
+        tracing::debug!("a reconciler takes the lead");
+        // Any change ends all work, since this controller may have lost the lead and won it again.
+        tokio::select! {
+            _ = leadership.changed() => {}
+            () = body(app, monitor) => return,
+        }
+    }
+}
