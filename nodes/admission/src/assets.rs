@@ -1,40 +1,40 @@
-//! Admits versions of assets, and lists their kinds.
+//! Admits versions of assets, and reads the definitions that jobs and the leader's loops need.
 
-mod batch;
-mod component;
 pub(crate) mod data;
 mod endpoint;
 pub(crate) mod environment;
-pub(crate) mod kind;
 pub mod model;
-mod schedule;
-mod webhook;
-
-pub use kind::AdmittedKind;
 
 use crate::admission::Admission;
 use crate::error::AdmissionError;
 use crate::passwords::check_passwords;
 use crate::reference::ContentReference;
 use crate::submissions::SubmitPurpose;
-use tidegate_api::{AssetPut, WebhookDefinition};
+use serde::Serialize;
+use serde_json::Value;
+use tidegate_api::AssetPut;
 use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
-/// Every kind that has routes.
-pub const KINDS: &[AdmittedKind] = &[
-    AdmittedKind::of::<environment::Environment>(),
-    AdmittedKind::of::<WebhookDefinition>(),
-    AdmittedKind::of::<data::Datastore>(),
-    AdmittedKind::DATA,
-    AdmittedKind::MODEL,
-    AdmittedKind::of::<component::Component>(),
-    AdmittedKind::of::<endpoint::OnlineEndpoint>(),
-    AdmittedKind::of::<endpoint::OnlineDeployment>(),
-    AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
-    AdmittedKind::of::<tidegate_api::BatchEndpointDefinition>(),
-    AdmittedKind::of::<tidegate_api::BatchDeploymentDefinition>(),
-];
+/// A definition as it is stored.
+pub struct CheckedDefinition {
+    /// JSON without name and version. Equal definitions must have equal bytes, or each repetition would add a version.
+    pub(crate) text: Vec<u8>,
+    /// The content that it names. The store keeps it, and the workspace may read it.
+    pub(crate) references: Vec<ContentReference>,
+}
+
+impl CheckedDefinition {
+    pub fn new(
+        definition: &impl Serialize,
+        references: Vec<ContentReference>,
+    ) -> Result<Self, AdmissionError> {
+        Ok(CheckedDefinition {
+            text: serde_json::to_vec(definition).map_err(AdmissionError::internal)?,
+            references,
+        })
+    }
+}
 
 impl Admission {
     /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A
@@ -42,12 +42,12 @@ impl Admission {
     pub async fn admit_asset(
         &self,
         user: &str,
-        kind: &AdmittedKind,
+        check: &(dyn Fn(&Value) -> Result<CheckedDefinition, AdmissionError> + Sync),
         wanted: AssetPut,
         purpose: SubmitPurpose,
     ) -> Result<AssetChange, AdmissionError> {
         check_passwords(&wanted.definition, "definition")?;
-        let checked = (kind.check)(&wanted.definition)?;
+        let checked = check(&wanted.definition)?;
         if purpose == SubmitPurpose::Run {
             for reference in &checked.references {
                 self.check_content(user, reference).await?;
@@ -61,15 +61,4 @@ impl Admission {
 fn kept_blob(reference: &ContentReference) -> KeptBlob {
     let content = reference.digest.into();
     if reference.tree { KeptBlob::Folder(content) } else { KeptBlob::File(content) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tidegate_scheduler::asset::AssetKind;
-
-    #[test]
-    fn every_kind_of_the_core_is_admitted() {
-        assert_eq!(KINDS.iter().map(|kind| kind.rules).collect::<Vec<_>>(), AssetKind::ALL);
-    }
 }

@@ -3,8 +3,7 @@
 //! run's workspace.
 
 use crate::admission::{Admission, blocking};
-use crate::assets::environment::Environment;
-use crate::assets::kind::Definition;
+use crate::assets::environment::check_environment;
 use crate::error::AdmissionError;
 use crate::reference::{ContentReference, content_of_job};
 use crate::request_scope::RequestScope;
@@ -133,7 +132,7 @@ fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldConten
     // Environments of machine version 2 have no list of blobs.
     if kind.is_in_version_2() && version.blobs.is_empty() {
         let checked =
-            serde_json::from_slice(&version.definition).ok().and_then(|text| Environment::check(&text).ok());
+            serde_json::from_slice(&version.definition).ok().and_then(|text| check_environment(&text).ok());
         return checked
             .iter()
             .flat_map(|checked| &checked.references)

@@ -40,7 +40,7 @@ impl AdmissionError {
         AdmissionError { key: Some(key.into()), ..self }
     }
 
-    pub(crate) fn new(cause: impl Into<AdmissionFault>, key: impl Into<String>) -> AdmissionError {
+    pub fn new(cause: impl Into<AdmissionFault>, key: impl Into<String>) -> AdmissionError {
         AdmissionError::from(cause).at(key)
     }
 

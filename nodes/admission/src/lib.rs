@@ -6,7 +6,7 @@
 //! what they mean now (environments, models, tags of images, mirrored inputs), and checks secrets and content. Only the core can
 //! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
 //!
-//! Versions of assets go through [`Admission::admit_asset`]. [`KINDS`] lists their kinds.
+//! Versions of assets go through [`Admission::admit_asset`].
 //!
 //! [`shares`] admits work of any kind to the memory and the threads of the server.
 
@@ -41,8 +41,10 @@ mod this_machine;
 mod try_out;
 
 pub use admission::{Admission, AdmissionConfig};
-pub use assets::data::read_data;
-pub use assets::{AdmittedKind, KINDS, model};
+pub use assets::data::{check_data, read_data, read_datastore};
+pub use assets::environment::check_environment;
+pub use assets::model::check_model;
+pub use assets::{CheckedDefinition, model};
 pub use data::own_store::OwnDatastore;
 pub use data::places::{DataPlace, DataPlaces};
 pub use data::rules::DataRules;
@@ -50,7 +52,7 @@ pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use programs::PROGRAMS_INPUT;
-pub use reference::{ContentReference, references_of_any};
+pub use reference::{ContentReference, reference, references_of_any};
 pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
 pub use submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};

@@ -19,7 +19,7 @@ pub struct ContentReference {
 }
 
 impl ContentReference {
-    pub(crate) fn content(&self) -> HeldContent {
+    pub fn content(&self) -> HeldContent {
         if self.tree { HeldContent::Folder(self.digest) } else { HeldContent::File(self.digest) }
     }
 }
@@ -99,7 +99,8 @@ pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(Strin
         .collect()
 }
 
-pub(crate) fn reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
+/// The content at a path, which must be a content address.
+pub fn reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
     let error = match path {
         DataPath::Blob(address) => {
             match address.split_once(':').map(|(kind, digest)| (kind, Digest::from_str(digest))) {

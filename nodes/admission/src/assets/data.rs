@@ -1,50 +1,28 @@
 //! Datastores and data assets.
 
-use super::kind::{CheckedDefinition, Definition};
+use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::reference::reference;
 use serde_json::Value;
 use tidegate_api::DataDefinition;
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{DataAddress, DataPath, DatastoreSpec};
-use utoipa::ToSchema;
 
 const TYPES: [&str; 3] = ["uri_file", "uri_folder", "mltable"];
 
-/// The keys of a datastore's file. `type` is `folder`, `nfs`, `s3`, `gcs`, `sftp`, `azure_blob`, `azure_file` or
-/// `azure_data_lake_gen2`. Each value below `credentials` is `${{secrets.NAME}}`.
-#[derive(ToSchema)]
-#[schema(value_type = Object)]
-#[expect(dead_code, reason = "only its schema is used; the reader of datastores checks the keys")]
-pub(crate) struct Datastore(Value);
-
-impl Definition for Datastore {
-    const KIND: AssetKind = AssetKind::DATASTORE;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        read_datastore(definition)?;
-        let mut keys = definition.as_object().cloned().unwrap_or_default();
-        keys.retain(|key, _| !["$schema", "name", "id"].contains(&key.as_str()));
-        CheckedDefinition::new(&keys, Vec::new())
-    }
-}
-
-pub(crate) fn read_datastore(definition: &Value) -> Result<DatastoreSpec, AdmissionError> {
+/// Reads the keys of a datastore.
+pub fn read_datastore(definition: &Value) -> Result<DatastoreSpec, AdmissionError> {
     let wrong = |error| AdmissionFault::Spec { prefix: "definition.", errors: vec![error] };
     Ok(DatastoreSpec::from_json(definition).map_err(wrong)?)
 }
 
-impl Definition for DataDefinition {
-    const KIND: AssetKind = AssetKind::DATA;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let data = read_data(definition)?;
-        let references = match DataAddress::parse(&data.path) {
-            Some(_) => Vec::new(),
-            None => vec![reference("definition.path".to_owned(), &DataPath::parse(&data.path))?],
-        };
-        CheckedDefinition::new(&data, references)
-    }
+/// Checks the definition of a data asset.
+pub fn check_data(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+    let data = read_data(definition)?;
+    let references = match DataAddress::parse(&data.path) {
+        Some(_) => Vec::new(),
+        None => vec![reference("definition.path".to_owned(), &DataPath::parse(&data.path))?],
+    };
+    CheckedDefinition::new(&data, references)
 }
 
 /// Reads the keys of a data asset. What a server adds to a shown or downloaded file is left out.

@@ -1,57 +1,16 @@
-//! Online endpoints and their deployments. A deployment keeps the admitted job of its instances, so all of them serve the same bytes.
+//! Admits the job of a deployment's instances. The deployment keeps it, so all of them serve the same bytes.
 
-use super::kind::{CheckedDefinition, Definition};
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::programs::PROGRAMS_INPUT;
-use crate::reference::references_of_any;
 use crate::request::CommandRequest;
 use crate::submissions::{AdmittedCommand, Submissions, SubmitPurpose};
 use serde_json::{Value, json};
 use tidegate_api::MODEL_PROPERTY;
 use tidegate_os::env_vars::{AZUREML_ENTRY_SCRIPT, AZUREML_MODEL_DIR, TIDEGATE_INSTANCE};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::shell::quoted;
-use tidegate_spec::{
-    CommandJob, DataPath, DeploymentSpec, EndpointSpec, JobInput, ProbeSpec, SpecError, read_conda_text,
-};
+use tidegate_spec::{CommandJob, DataPath, DeploymentSpec, JobInput, ProbeSpec, read_conda_text};
 use tidegate_store::FolderTree;
 use tidegate_wire::serve::{InstanceSettings, ServerProbe, ServerRoute};
-use utoipa::ToSchema;
-
-/// The keys of Azure ML's file of an online endpoint. Without `traffic` and `mirror_traffic`, these stay as they are.
-#[derive(ToSchema)]
-#[schema(value_type = Object)]
-#[expect(dead_code, reason = "only its schema is used; the reader of endpoints checks the keys")]
-pub(crate) struct OnlineEndpoint(Value);
-
-/// The keys of Azure ML's file of an online deployment, with content addresses in place of local paths. Its name is
-/// `ENDPOINT.NAME`. The server adds `pinned`, with the job of its instances.
-#[derive(ToSchema)]
-#[schema(value_type = Object)]
-#[expect(dead_code, reason = "only its schema is used; the reader of deployments checks the keys")]
-pub(crate) struct OnlineDeployment(Value);
-
-impl Definition for OnlineEndpoint {
-    const KIND: AssetKind = AssetKind::ENDPOINT;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        EndpointSpec::from_json(definition).map_err(wrong)?;
-        CheckedDefinition::new(definition, Vec::new())
-    }
-}
-
-impl Definition for OnlineDeployment {
-    const KIND: AssetKind = AssetKind::DEPLOYMENT;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        DeploymentSpec::from_json(definition, None).map_err(wrong)?;
-        CheckedDefinition::new(definition, references_of_any(&definition["pinned"]["job"], "definition")?)
-    }
-}
-
-fn wrong(error: SpecError) -> AdmissionFault {
-    AdmissionFault::Spec { prefix: "definition.", errors: vec![error] }
-}
 
 fn refuse(key: &str, why: impl Into<String>) -> AdmissionError {
     AdmissionError::new(AdmissionFault::Definition(why.into()), format!("job.{key}"))

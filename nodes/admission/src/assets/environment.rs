@@ -1,48 +1,35 @@
 //! Environments that jobs can name.
 
-use super::kind::{CheckedDefinition, Definition};
+use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::reference::{environment_contents, reference};
 use serde_json::{Value, json};
-use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment};
-use utoipa::ToSchema;
 
-/// What the environment is, as jobs write it under `environment`. Jobs name it as `azureml:NAME:VERSION`, or as
-/// `azureml:NAME` for the version that was added last, and keep the definition that it had when they were submitted.
-#[derive(ToSchema)]
-#[schema(value_type = Object)]
-#[expect(dead_code, reason = "only its schema is used; the reader of jobs checks the keys")]
-pub(crate) struct Environment(Value);
-
-impl Definition for Environment {
-    const KIND: AssetKind = AssetKind::ENVIRONMENT;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let job = CommandJob::from_json(&json!({"command": "true", "environment": definition})).map_err(
-            |error| {
-                AdmissionError::new(AdmissionFault::Spec { prefix: "", errors: vec![error] }, "definition")
-            },
-        )?;
-        let EnvironmentRef::Inline(environment) = &job.environment else {
-            let keys = "`image`, `build`, `conda_file` or `project`";
-            return Err(AdmissionError::new(AdmissionFault::NoDefinition(keys), "definition"));
-        };
-        if let Some(CondaFile::Path(path)) = &environment.conda_file {
-            return Err(AdmissionError::new(
-                PathError::CondaFile(path.as_str().to_owned()),
-                "definition.conda_file",
-            ));
-        }
-        if let Some(path @ DataPath::Local(_)) = job.build_path() {
-            reference("definition.build.path".to_owned(), path)?;
-        }
-        let references = environment_contents(&job, "definition");
-        let references =
-            references.iter().map(|(key, path)| reference(key.clone(), path)).collect::<Result<_, _>>()?;
-        let nameless = InlineEnvironment { name: None, version: None, ..environment.as_ref().clone() };
-        CheckedDefinition::new(&nameless, references)
+/// Checks the definition of an environment.
+pub fn check_environment(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+    let job =
+        CommandJob::from_json(&json!({"command": "true", "environment": definition})).map_err(|error| {
+            AdmissionError::new(AdmissionFault::Spec { prefix: "", errors: vec![error] }, "definition")
+        })?;
+    let EnvironmentRef::Inline(environment) = &job.environment else {
+        let keys = "`image`, `build`, `conda_file` or `project`";
+        return Err(AdmissionError::new(AdmissionFault::NoDefinition(keys), "definition"));
+    };
+    if let Some(CondaFile::Path(path)) = &environment.conda_file {
+        return Err(AdmissionError::new(
+            PathError::CondaFile(path.as_str().to_owned()),
+            "definition.conda_file",
+        ));
     }
+    if let Some(path @ DataPath::Local(_)) = job.build_path() {
+        reference("definition.build.path".to_owned(), path)?;
+    }
+    let references = environment_contents(&job, "definition");
+    let references =
+        references.iter().map(|(key, path)| reference(key.clone(), path)).collect::<Result<_, _>>()?;
+    let nameless = InlineEnvironment { name: None, version: None, ..environment.as_ref().clone() };
+    CheckedDefinition::new(&nameless, references)
 }
 
 #[cfg(test)]
@@ -52,7 +39,7 @@ mod tests {
     #[test]
     fn a_definition_is_complete_and_has_no_name() {
         let text = |definition: Value| {
-            let read = Environment::check(&definition);
+            let read = check_environment(&definition);
             read.map(|definition| String::from_utf8(definition.text).unwrap())
                 .map_err(|problem| (problem.to_string(), problem.key.unwrap_or_default()))
         };

@@ -1,12 +1,12 @@
 //! Models: their definitions, and the labels that hold their aliases, stages, tags and descriptions.
 
-use super::kind::{CheckedDefinition, Definition};
+use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::reference::reference;
 use serde::Deserialize;
 use serde_json::Value;
 use tidegate_api::ModelDefinition;
-use tidegate_scheduler::asset::{AssetKind, LATEST, Labels};
+use tidegate_scheduler::asset::{LATEST, Labels};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_spec::{DataKind, DataPath, ModelChoice};
 
@@ -21,30 +21,27 @@ pub const DESCRIPTION: &str = "description";
 /// The stages of MLflow. A version without the label is in the first.
 pub const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 
-impl Definition for ModelDefinition {
-    const KIND: AssetKind = AssetKind::MODEL;
-
-    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let mut model = read(definition)?;
-        let kinds = [DataKind::CustomModel, DataKind::MlflowModel, DataKind::TritonModel].map(DataKind::name);
-        let kind = model.kind.get_or_insert_with(|| kinds[0].to_owned());
-        kind.make_ascii_lowercase();
-        if !kinds.contains(&kind.as_str()) {
-            return Err(wrong(".type", format!("the type of a model is one of {}", kinds.join(", "))));
-        }
-        let mut references = Vec::new();
-        if let Some(path) = &model.path {
-            references.push(reference("definition.path".to_owned(), &DataPath::parse(path))?);
-            if !references[0].tree {
-                let why = "a model is a directory, `tree:sha256-…`; for one file upload a directory with it, and set `is_file`";
-                return Err(wrong(".path", why.to_owned()));
-            }
-        }
-        if let Some(code) = model.lineage.as_ref().and_then(|lineage| lineage.code.as_ref()) {
-            references.push(reference("definition.lineage.code".to_owned(), &DataPath::parse(code))?);
-        }
-        CheckedDefinition::new(&model, references)
+/// Checks the definition of a model.
+pub fn check_model(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+    let mut model = read(definition)?;
+    let kinds = [DataKind::CustomModel, DataKind::MlflowModel, DataKind::TritonModel].map(DataKind::name);
+    let kind = model.kind.get_or_insert_with(|| kinds[0].to_owned());
+    kind.make_ascii_lowercase();
+    if !kinds.contains(&kind.as_str()) {
+        return Err(wrong(".type", format!("the type of a model is one of {}", kinds.join(", "))));
     }
+    let mut references = Vec::new();
+    if let Some(path) = &model.path {
+        references.push(reference("definition.path".to_owned(), &DataPath::parse(path))?);
+        if !references[0].tree {
+            let why = "a model is a directory, `tree:sha256-…`; for one file upload a directory with it, and set `is_file`";
+            return Err(wrong(".path", why.to_owned()));
+        }
+    }
+    if let Some(code) = model.lineage.as_ref().and_then(|lineage| lineage.code.as_ref()) {
+        references.push(reference("definition.lineage.code".to_owned(), &DataPath::parse(code))?);
+    }
+    CheckedDefinition::new(&model, references)
 }
 
 /// Reads a definition as a client sent it.

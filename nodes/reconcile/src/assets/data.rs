@@ -8,7 +8,7 @@ use crate::error::{ReconcileResult, internal, invalid};
 use crate::services::Services;
 use serde_json::json;
 use source::FoundFiles;
-use tidegate_admission::{AdmissionError, AdmissionFault, AdmittedKind, SubmitPurpose, read_data};
+use tidegate_admission::{AdmissionError, AdmissionFault, SubmitPurpose, check_data, read_data};
 use tidegate_api::{AssetPut, DataDefinition, DataOrigin};
 use tidegate_remote::{ListDepth, RemoteFault};
 use tidegate_scheduler::access::Requester;
@@ -133,8 +133,7 @@ pub(crate) async fn register_output(
         }
     }
     let put = AssetPut { definition: json!(data), ..put };
-    let change =
-        app.admission.admit_asset(&caller.user, &AdmittedKind::DATA, put, SubmitPurpose::Run).await?;
+    let change = app.admission.admit_asset(&caller.user, &check_data, put, SubmitPurpose::Run).await?;
     let change = command(key.clone(), change).requested_by(Some(caller.clone()));
     let (version, _) = added(app.controller.ask_leader(None, change).await?)?;
     super::owners::sign(app, caller, key, &version).await?;

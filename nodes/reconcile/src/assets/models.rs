@@ -11,7 +11,7 @@ use tidegate_admission::SubmitPurpose;
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
 use tidegate_api::{AssetPut, ModelChange};
 use tidegate_scheduler::access::Requester;
-use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::asset::AssetKey;
 
 /// Labels to set, and those without a value to remove.
 pub type LabelChanges = BTreeMap<String, Option<String>>;
@@ -24,9 +24,6 @@ pub async fn complete(
     wanted: &mut AssetPut,
     purpose: SubmitPurpose,
 ) -> ReconcileResult<LabelChanges> {
-    if asset.kind != AssetKind::MODEL {
-        return Ok(LabelChanges::new());
-    }
     let is_number =
         |text: &String| text.parse::<u32>().is_ok_and(|number| number > 0 && number.to_string() == *text);
     if !wanted.version.iter().all(is_number) {

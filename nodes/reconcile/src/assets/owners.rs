@@ -7,7 +7,7 @@ use super::command;
 use crate::error::ReconcileResult;
 use crate::services::Services;
 use tidegate_scheduler::access::Requester;
-use tidegate_scheduler::asset::{AUTHOR, AssetKey, AssetKind, OWNER};
+use tidegate_scheduler::asset::{AUTHOR, AssetKey, OWNER, OwnerRecord};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::{State, version};
@@ -49,7 +49,7 @@ pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &
 
 /// The asset, if this module has to write the labels with its authors and its owner.
 fn labelled_here<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
-    let has_authors = [AssetKind::MODEL, AssetKind::COMPONENT, AssetKind::DATA].contains(&key.kind);
+    let has_authors = key.kind.properties().owner_in_version_3 == OwnerRecord::Labels;
     state.assets().find(key).filter(|_| has_authors && state.version() < version::OWNERS)
 }
 

@@ -11,7 +11,7 @@ use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::ReconcileRounds;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tidegate_admission::{KINDS, SubmitPurpose};
+use tidegate_admission::{SubmitPurpose, check_data};
 use tidegate_api::{AssetPut, StallSubject, format_wall};
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
@@ -79,10 +79,8 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     let tree = app.admission.store_tree(&key.workspace, &tree_of(files)?).await?;
     let definition =
         json!({"type": "uri_folder", "path": format!("tree:{tree}"), "description": DESCRIPTION});
-    let kind =
-        KINDS.iter().find(|it| it.rules == key.kind).ok_or_else(|| internal("there is no kind for data"))?;
     let wanted = AssetPut { version: None, definition };
-    let change = app.admission.admit_asset(SERVER_USER, kind, wanted, SubmitPurpose::Run).await?;
+    let change = app.admission.admit_asset(SERVER_USER, &check_data, wanted, SubmitPurpose::Run).await?;
     // Another controller may add its file at the same time.
     let expected = Some(asset.map_or(ExpectedAsset::Absent, |it| ExpectedAsset::Revision(it.revision())));
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));

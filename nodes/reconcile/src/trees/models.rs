@@ -6,11 +6,11 @@ use super::sweep::best_trial;
 use crate::assets::{added, command, data, models, owners};
 use crate::error::{ReconcileResult, internal};
 use serde_json::json;
-use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
+use tidegate_admission::{SubmitPurpose, check_model, model};
 use tidegate_api::AssetPut;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::access::Requester;
-use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::ModelToRegister;
 
@@ -37,7 +37,7 @@ pub(super) async fn register(
     let mut put = AssetPut { version: wanted.version.clone(), definition };
     let result = pipeline.results([position as usize].into()).await?.into_values().next();
     let tree = result.and_then(|result| output_of(&result, wanted.output.as_deref()));
-    if key.kind == AssetKind::DATA {
+    if !wanted.is_model() {
         let version = data::register_output(app, &caller, &key, put, tree).await?;
         return Ok(format!("registered as data {}:{version}", wanted.name));
     }
@@ -69,8 +69,7 @@ pub(super) async fn register(
     if let Some(found) = known.and_then(|known| known.versions().iter().rev().find_map(stands_for_it)) {
         return Ok(found);
     }
-    let change =
-        app.admission.admit_asset(&caller.user, &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
+    let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;
     let (version, _) = added(outcome)?;

@@ -13,7 +13,7 @@ use crate::supervision::reconciliation::{ReconcileRounds, Reconciliation, run_su
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_admission::{AdmittedKind, OwnDatastore, SubmitPurpose};
+use tidegate_admission::{OwnDatastore, SubmitPurpose, check_model};
 use tidegate_api::{AssetPut, StallSubject};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -166,8 +166,7 @@ async fn register(
     if let Some(tree) = tree {
         put.definition["path"] = format!("tree:{tree}").into();
     }
-    let change =
-        app.admission.admit_asset(&caller.user, &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
+    let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;
     owners::sign(app, caller, &key, &added(outcome)?.0).await

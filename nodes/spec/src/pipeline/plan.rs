@@ -98,8 +98,13 @@ pub struct ModelToRegister {
 }
 
 impl ModelToRegister {
+    /// Whether the `type` of the output is that of a model. All other types are data.
+    pub fn is_model(&self) -> bool {
+        self.kind.ends_with("_model")
+    }
+
     pub fn asset_kind(&self) -> AssetKind {
-        if self.kind.ends_with("_model") { AssetKind::MODEL } else { AssetKind::DATA }
+        if self.is_model() { AssetKind::MODEL } else { AssetKind::DATA }
     }
 }
 

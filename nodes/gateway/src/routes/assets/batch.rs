@@ -1,6 +1,7 @@
-//! What batch endpoints and deployments have beyond other assets: a default, pinned jobs, and invocations.
+//! Batch endpoints and their deployments: the default, pinned jobs, and invocations.
 
-use super::schedules;
+use super::keep_only_latest;
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, typed};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -10,18 +11,21 @@ use crate::routes::parameters::WorkspaceQuery;
 use crate::routes::runs::submit::queue_run;
 use actix_web::{HttpResponse, post, web};
 use serde_json::{Value, json};
-use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_api::{AssetPut, BatchInvocation, SubmitAnswer, SubmitRequest};
+use tidegate_admission::{
+    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, references_of_any,
+};
+use tidegate_api::{
+    AssetPut, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation, SubmitAnswer,
+    SubmitRequest,
+};
 use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
-use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, BatchDeploymentKind, BatchEndpointKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Assets;
 use tidegate_spec::{PipelineDocument, SHARDS, read_conda_text};
 use tidegate_store::Digest;
 
-const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
-const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
 /// A longer `conda.yaml` would not fit into a job.
 const CONDA_BYTES: u64 = 32 << 10;
 
@@ -34,7 +38,7 @@ struct BatchEndpoint {
 impl BatchEndpoint {
     /// The endpoint of that name, or that of the deployment of that name.
     async fn of(app: &App, workspace: &str, name: &str) -> ApiResult<BatchEndpoint> {
-        let key = AssetKey::new(workspace, ENDPOINT, name.split('.').next().unwrap_or(name));
+        let key = AssetKey::new(workspace, AssetKind::BATCH_ENDPOINT, name.split('.').next().unwrap_or(name));
         Ok(BatchEndpoint { assets: app.read(|core| core.state().assets().clone()).await?, key })
     }
 
@@ -52,11 +56,11 @@ impl BatchEndpoint {
     }
 
     fn deployment_key(&self, name: &str) -> AssetKey {
-        AssetKey::new(&self.key.workspace, DEPLOYMENT, &format!("{}.{name}", self.key.name))
+        AssetKey::new(&self.key.workspace, AssetKind::BATCH_DEPLOYMENT, &format!("{}.{name}", self.key.name))
     }
 
     fn deployments(&self) -> Vec<&str> {
-        let all = self.assets.of_kind(&self.key.workspace, DEPLOYMENT);
+        let all = self.assets.of_kind(&self.key.workspace, AssetKind::BATCH_DEPLOYMENT);
         all.filter_map(|(name, _)| name.strip_prefix(&self.key.name)?.strip_prefix('.')).collect()
     }
 
@@ -108,43 +112,152 @@ fn request(asset: &AssetKey, job: PipelineDocument) -> SubmitRequest {
     SubmitRequest { name: None, job: job.json, count: None, experiment: None, workspace }
 }
 
-/// Keeps the default of an endpoint, and pins what a deployment names. Assets of other kinds pass.
-pub(super) async fn complete(
-    app: &App,
-    caller: &Caller,
-    asset: &AssetKey,
-    wanted: &mut AssetPut,
-    purpose: SubmitPurpose,
-) -> ApiResult<()> {
-    if ![ENDPOINT, DEPLOYMENT].contains(&asset.kind) || !wanted.definition.is_object() {
-        return Ok(());
+impl KindHandler for BatchEndpointKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::of::<BatchEndpointDefinition>()
     }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        CheckedDefinition::new(&typed::<BatchEndpointDefinition>(definition)?, Vec::new())
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            if wanted.definition.is_object() {
+                check_name_and_version(call.asset, wanted, 1)?;
+                let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
+                complete_defaults(&endpoint, &mut wanted.definition["defaults"], purpose)?;
+            }
+            Ok(PreparedPut::default())
+        })
+    }
+
+    /// An endpoint is deleted after its deployments.
+    fn before_delete<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
+        Box::pin(async move {
+            let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
+            let deployments = endpoint.deployments().join(", ");
+            if deployments.is_empty() || *call.asset != endpoint.key {
+                return Ok(());
+            }
+            let name = &endpoint.key.name;
+            Err(in_use(format!("batch endpoint {name} has deployments; delete {deployments} first")))
+        })
+    }
+}
+
+impl KindHandler for BatchDeploymentKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::of::<BatchDeploymentDefinition>()
+    }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        let deployment: BatchDeploymentDefinition = typed(definition)?;
+        let wrong = |error| AdmissionFault::Spec { prefix: "definition.job.", errors: vec![error] };
+        PipelineDocument::from_json(deployment.job.clone()).check_deployment().map_err(wrong)?;
+        CheckedDefinition::new(&deployment, references_of_any(&deployment.job, "definition.job")?)
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            if wanted.definition.is_object() {
+                check_name_and_version(call.asset, wanted, 2)?;
+                complete_deployment(call, wanted, purpose).await?;
+            }
+            Ok(PreparedPut::default())
+        })
+    }
+
+    /// Makes the deployment the default of an endpoint that has none.
+    fn after_put<'a>(&self, call: AssetCall<'a>, key: IdempotencyKey) -> HookFuture<'a, ()> {
+        Box::pin(async move {
+            let Some((_, name)) = call.asset.name.split_once('.') else { return Ok(()) };
+            let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
+            // An endpoint that has named its default waits for that one.
+            if !endpoint.definition()?["defaults"]["deployment_name"].is_null() {
+                return Ok(());
+            }
+            set_defaults(call, key, &endpoint, json!({"deployment_name": name})).await
+        })
+    }
+
+    /// The default is the last deployment to be deleted.
+    fn before_delete<'a>(&self, call: AssetCall<'a>, key: IdempotencyKey) -> HookFuture<'a, ()> {
+        Box::pin(async move {
+            let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
+            if endpoint.chosen().is_none_or(|chosen| endpoint.deployment_key(chosen) != *call.asset) {
+                return Ok(());
+            }
+            if endpoint.deployments().len() > 1 {
+                let name = &endpoint.key.name;
+                return Err(in_use(format!(
+                    "this is the default deployment of {name}; choose another by \
+                     `tidegate batch-endpoint default {name} DEPLOYMENT`"
+                )));
+            }
+            set_defaults(call, key, &endpoint, json!({})).await
+        })
+    }
+}
+
+/// Refuses a version, and a name that does not have this many parts between dots.
+fn check_name_and_version(asset: &AssetKey, wanted: &AssetPut, name_parts: usize) -> ApiResult<()> {
     if wanted.version.is_some() {
         return Err(
             bad_request(format!("{} has one version; leave it out", asset.kind.with_article())).at("version")
         );
     }
     let parts: Vec<&str> = asset.name.split('.').collect();
-    if parts.len() != 1 + usize::from(asset.kind == DEPLOYMENT) || parts.contains(&"") {
+    if parts.len() != name_parts || parts.contains(&"") {
         return Err(bad_request(
             "the name of a batch endpoint has no dot, and that of a deployment is ENDPOINT.NAME",
         ));
     }
-    let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
-    if asset.kind == ENDPOINT {
-        let (definition, known) = (&mut wanted.definition, endpoint.deployments());
-        match definition["defaults"]["deployment_name"].as_str() {
-            // A new endpoint may name the deployment that comes next.
-            Some(name) if purpose == SubmitPurpose::Run && !known.is_empty() && !known.contains(&name) => {
-                return Err(endpoint.lacks(Some(name)).at("definition.defaults.deployment_name"));
-            }
-            None if definition["defaults"].as_object().is_none_or(|keys| keys.is_empty()) => {
-                definition["defaults"] = json!({"deployment_name": endpoint.chosen()});
-            }
-            _ => {}
-        }
+    Ok(())
+}
+
+/// Checks the `defaults` of a new definition. Without any, the endpoint keeps those that it has.
+fn complete_defaults(
+    endpoint: &BatchEndpoint,
+    defaults: &mut Value,
+    purpose: SubmitPurpose,
+) -> ApiResult<()> {
+    if defaults.is_null() || defaults.as_object().is_some_and(|keys| keys.is_empty()) {
+        *defaults = json!({"deployment_name": endpoint.chosen()});
         return Ok(());
     }
+    if !defaults.is_object() {
+        let why = "`defaults` must be an object; write `defaults: {deployment_name: NAME}`, or leave it out";
+        return Err(bad_request(why).at("definition.defaults"));
+    }
+    let known = endpoint.deployments();
+    match defaults["deployment_name"].as_str() {
+        // A new endpoint may name the deployment that comes next.
+        Some(name) if purpose == SubmitPurpose::Run && !known.is_empty() && !known.contains(&name) => {
+            Err(endpoint.lacks(Some(name)).at("definition.defaults.deployment_name"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Pins what the job of a deployment names.
+async fn complete_deployment(
+    call: AssetCall<'_>,
+    wanted: &mut AssetPut,
+    purpose: SubmitPurpose,
+) -> ApiResult<()> {
+    let AssetCall { app, caller, asset } = call;
+    let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
     let pinned = async {
         endpoint.definition()?;
         pin(app, caller, &endpoint, &mut wanted.definition["job"]).await
@@ -231,65 +344,23 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
     Ok(())
 }
 
-/// Makes a deployment the default of an endpoint that has none.
-pub(super) async fn after_put(
-    app: &App,
-    caller: &Caller,
+async fn set_defaults(
+    call: AssetCall<'_>,
     key: IdempotencyKey,
-    asset: &AssetKey,
+    endpoint: &BatchEndpoint,
+    defaults: Value,
 ) -> ApiResult<()> {
-    let Some((_, name)) = asset.name.split_once('.').filter(|_| asset.kind == DEPLOYMENT) else {
-        return Ok(());
-    };
-    let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
     let mut definition = endpoint.definition()?;
-    // An endpoint that has named its default waits for that one.
-    if !definition["defaults"]["deployment_name"].is_null() {
-        return Ok(());
-    }
-    definition["defaults"] = json!({"deployment_name": name});
-    set_definition(app, caller, key, &endpoint.key, &definition).await
-}
-
-async fn set_definition(
-    app: &App,
-    caller: &Caller,
-    key: IdempotencyKey,
-    endpoint: &AssetKey,
-    to: &Value,
-) -> ApiResult<()> {
-    let change =
-        AssetChange::Put { version: None, definition: to.to_string().into_bytes(), blobs: Vec::new() };
-    app.ask(caller, key.part(2), command(endpoint.clone(), change)).await?;
-    schedules::drop_earlier(app, endpoint).await
-}
-
-/// An endpoint goes after its deployments, and its default goes last of them.
-pub(super) async fn before_delete(
-    app: &App,
-    caller: &Caller,
-    key: IdempotencyKey,
-    asset: &AssetKey,
-) -> ApiResult<()> {
-    if ![ENDPOINT, DEPLOYMENT].contains(&asset.kind) {
-        return Ok(());
-    }
-    let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
-    let (name, all) = (&endpoint.key.name, endpoint.deployments());
-    let is_default = endpoint.chosen().is_some_and(|chosen| endpoint.deployment_key(chosen) == *asset);
-    let why = match all.len() {
-        1.. if *asset == endpoint.key => {
-            format!("batch endpoint {name} has deployments; delete {} first", all.join(", "))
-        }
-        2.. if is_default => format!(
-            "this is the default deployment of {name}; choose another by `tidegate batch-endpoint default {name} DEPLOYMENT`"
-        ),
-        _ if is_default => {
-            let mut definition = endpoint.definition()?;
-            definition["defaults"] = json!({});
-            return set_definition(app, caller, key, &endpoint.key, &definition).await;
-        }
-        _ => return Ok(()),
+    definition["defaults"] = defaults;
+    let change = AssetChange::Put {
+        version: None,
+        definition: definition.to_string().into_bytes(),
+        blobs: Vec::new(),
     };
-    Err(ApiError::new(409, "in-use", "It is in use", why))
+    call.app.ask(call.caller, key.part(2), command(endpoint.key.clone(), change)).await?;
+    keep_only_latest(call.app, &endpoint.key).await
+}
+
+fn in_use(why: String) -> ApiError {
+    ApiError::new(409, "in-use", "It is in use", why)
 }

@@ -1,76 +1,64 @@
-//! What datastores and data assets have beyond other assets: a look at their files when they are added, and their runs.
+//! Data assets: a look at their files when they are added, and their runs.
 
 pub(crate) mod files;
 
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut};
+use super::shown_definition;
 use crate::app::App;
-use crate::caller::Caller;
 use crate::history_view;
-use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::problem::{ApiError, ApiResult, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
-use serde_json::json;
-use tidegate_admission::{SubmitPurpose, read_data};
+use serde_json::{Value, json};
+use tidegate_admission::{
+    AdmissionError, AdmissionFault, CheckedDefinition, SubmitPurpose, check_data, read_data,
+};
 use tidegate_api::{AssetPut, AssetView, DataDefinition, DataLineage, DataUse, RunState, Timestamp};
+use tidegate_reconcile::ReconcileFault;
 use tidegate_reconcile::assets::data::describe;
-use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, DataAssetKind};
 use tidegate_scheduler::job::Ending;
-use tidegate_spec::OWN_DATASTORE;
+use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_store::{RunFilter, tag_of_use};
 
 const LISTED_RUNS: u32 = 100;
 
-/// Prepares a new version for admission.
-pub(super) async fn complete(
-    app: &App,
-    caller: &Caller,
-    asset: &AssetKey,
-    wanted: &mut AssetPut,
-    purpose: SubmitPurpose,
-) -> ApiResult<()> {
-    if asset.kind == AssetKind::DATASTORE {
-        check_changeable(asset)?;
-        if wanted.version.is_some() {
-            return Err(bad_request("a datastore has no versions; remove the key").at("version"));
-        }
-        let secrets =
-            app.admission.data_places(&asset.workspace).await?.check_datastore(&wanted.definition)?;
-        // A client stores the credentials of a file after its dry run.
-        if purpose == SubmitPurpose::Run {
-            app.admission.check_secrets(&asset.workspace, secrets.into_iter().collect()).await?;
-        }
-    } else if asset.kind == AssetKind::DATA {
-        app.admission.await_published(&asset.workspace).await?;
-        let mut data = read_data(&wanted.definition)?;
-        // A dry run comes before the upload, and before the datastores of the same `apply`.
-        let is_early = |kind: &str| kind.ends_with("missing-blob") || kind.ends_with("no-data");
-        match describe(app, caller, &asset.workspace, &mut data, None).await.map_err(ApiError::from) {
-            Err(problem) if purpose == SubmitPurpose::DryRun && is_early(&problem.kind) => {}
-            described => described.map_err(|problem| problem.at("definition.path"))?,
-        }
-        wanted.definition = json!(data);
+impl KindHandler for DataAssetKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::of::<DataDefinition>()
     }
-    Ok(())
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        check_data(definition)
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            let AssetCall { app, caller, asset } = call;
+            app.admission.await_published(&asset.workspace).await?;
+            let mut data = read_data(&wanted.definition)?;
+            match describe(app, caller, &asset.workspace, &mut data, None).await {
+                Err(error) if purpose == SubmitPurpose::DryRun && may_come_later(&error.cause) => {}
+                described => described.map_err(|error| ApiError::from(error).at("definition.path"))?,
+            }
+            wanted.definition = json!(data);
+            Ok(PreparedPut::default())
+        })
+    }
+
+    fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
+        view.definition = shown_definition(version).ok();
+    }
 }
 
-pub(super) fn check_changeable(asset: &AssetKey) -> ApiResult<()> {
-    if asset.kind == AssetKind::DATASTORE && asset.name == OWN_DATASTORE {
-        return Err(bad_request(format!(
-            "{OWN_DATASTORE} is part of every workspace; `tidegate data cp` and `tidegate data rm` change its files"
-        )));
-    }
-    Ok(())
-}
-
-/// The workspace's own datastore before it has files.
-pub(super) fn empty_own(workspace: &str) -> AssetView {
-    AssetView {
-        name: OWN_DATASTORE.to_owned(),
-        version: "0".to_owned(),
-        workspace: workspace.to_owned(),
-        latest: true,
-        definition: Some(json!({"type": "workspace"})),
-        ..AssetView::default()
-    }
+/// A dry run comes before the upload, and before the datastores of the same `apply`.
+fn may_come_later(fault: &ReconcileFault) -> bool {
+    matches!(fault, ReconcileFault::Admission(AdmissionFault::MissingBlob(_) | AdmissionFault::NoData(_)))
 }
 
 /// Lists the runs that have made and used a version of a data asset.

@@ -1,7 +1,7 @@
 //! Describes the routes of a kind of asset in OpenAPI, with operations and schemas that have the kind's name.
 
+use super::kind::KindHandler;
 use crate::routes::parameters::WorkspaceQuery;
-use tidegate_admission::AdmittedKind;
 use tidegate_api::{AssetPut, AssetView, Page, PutPreview};
 use tidegate_scheduler::asset::AssetKind;
 use utoipa::openapi::path::{Operation, OperationBuilder, ParameterBuilder, ParameterIn};
@@ -63,25 +63,27 @@ pub(super) fn delete(kind: AssetKind) -> Operation {
 }
 
 /// Adds the bodies of all routes of a kind.
-pub(super) fn add_schemas(kind: &AdmittedKind, schemas: &mut Vec<(String, RefOr<Schema>)>) {
+pub(super) fn add_schemas(handler: &dyn KindHandler, schemas: &mut Vec<(String, RefOr<Schema>)>) {
     let with = |mut body: RefOr<Schema>, field: &str, schema: RefOr<Schema>| {
         if let RefOr::T(Schema::Object(object)) = &mut body {
             object.properties.insert(field.to_owned(), schema);
         }
         body
     };
-    let view = name(kind.rules, "View");
+    let kind = handler.kind();
+    let definition = handler.schema();
+    let view = name(kind, "View");
     let items =
         ArrayBuilder::new().items(Ref::from_schema_name(&view)).description(Some("The items of this page."));
     schemas.extend([
-        (page_name(kind.rules), with(Page::<AssetView>::schema(), "items", items.into())),
-        (view, with(AssetView::schema(), "definition", (kind.schema)())),
-        (name(kind.rules, "Put"), with(AssetPut::schema(), "definition", (kind.schema)())),
+        (page_name(kind), with(Page::<AssetView>::schema(), "items", items.into())),
+        (view, with(AssetView::schema(), "definition", definition.root.clone())),
+        (name(kind, "Put"), with(AssetPut::schema(), "definition", definition.root)),
         (PutPreview::name().into(), PutPreview::schema()),
     ]);
-    for add in [AssetView::schemas, PutPreview::schemas, kind.schemas] {
-        add(schemas);
-    }
+    AssetView::schemas(schemas);
+    PutPreview::schemas(schemas);
+    schemas.extend(definition.referenced);
 }
 
 fn operation(kind: AssetKind, id: String, in_path: &[(&str, &str)]) -> OperationBuilder {

@@ -1,5 +1,6 @@
-//! What models have beyond other assets: aliases, stages and tags.
+//! Models, with their aliases, stages and tags.
 
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, NewLabels, PreparedPut};
 use super::{find, locate};
 use crate::app::App;
 use crate::caller::Caller;
@@ -8,12 +9,42 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
-use tidegate_admission::model::ALIAS;
-use tidegate_api::{AssetView, ModelChange};
-use tidegate_reconcile::assets::models::labels;
+use serde_json::Value;
+use tidegate_admission::model::{self, ALIAS};
+use tidegate_admission::{AdmissionError, CheckedDefinition, SubmitPurpose, check_model};
+use tidegate_api::{AssetPut, AssetView, ModelChange, ModelDefinition};
+use tidegate_reconcile::assets::models::{complete, labels};
 use tidegate_reconcile::assets::{command, owners};
-use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST, ModelKind};
 use tidegate_scheduler::command::AssetChange;
+use tidegate_scheduler::state::assets::AssetVersion;
+
+impl KindHandler for ModelKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::of::<ModelDefinition>()
+    }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        check_model(definition)
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            let labels = complete(call.app, call.caller, call.asset, wanted, purpose).await?;
+            Ok(PreparedPut { labels: NewLabels::OfVersion(labels), is_update: false })
+        })
+    }
+
+    fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
+        view.is_prompt = model::is_prompt(&version.labels);
+        view.lacks_files = model::stored(version).is_ok_and(|stored| stored.path.is_none());
+    }
+}
 
 /// Changes the aliases, stage, tags or description of a version of a model.
 #[utoipa::path(operation_id = "set_model", tag = "models", request_body = ModelChange, params(
@@ -47,7 +78,8 @@ pub(crate) async fn set(
     for (position, change) in changes.into_iter().enumerate() {
         app.ask(&caller, key.part(position), command(asset.clone(), change)).await?;
     }
-    Ok(HttpResponse::Ok().json(app.read(move |core| find(core.state(), &asset, &version)).await??))
+    Ok(HttpResponse::Ok()
+        .json(app.read(move |core| find(&ModelKind, core.state(), &asset, &version)).await??))
 }
 
 pub(crate) fn check_alias(alias: &str) -> ApiResult<()> {

@@ -1,11 +1,11 @@
 //! The routes of each kind of asset: their paths, handlers and roles.
 
 use super::document;
+use super::kind::{KINDS, KindHandler};
 use crate::guard::RouteNeed::InWorkspace;
 use crate::routes::table::Route;
 use actix_web::dev::{AppService, HttpServiceFactory};
 use actix_web::{guard, web};
-use tidegate_admission::{AdmittedKind, KINDS};
 use tidegate_scheduler::access::AccessRole;
 use utoipa::openapi::path::{HttpMethod, Operation, Paths};
 use utoipa::openapi::{RefOr, Schema};
@@ -23,8 +23,8 @@ enum Verb {
 
 /// Readers of a workspace may read its assets. The role for changes is that of the kind, which the core checks again.
 pub(crate) fn routes() -> impl Iterator<Item = Route> {
-    KINDS.iter().flat_map(|&kind| {
-        let (read, change) = (AccessRole::Reader, kind.rules.role);
+    KINDS.iter().flat_map(|&handler| {
+        let (read, change) = (AccessRole::Reader, handler.kind().role);
         [
             (Verb::List, read),
             (Verb::Show, read),
@@ -35,14 +35,14 @@ pub(crate) fn routes() -> impl Iterator<Item = Route> {
         .map(move |(verb, role)| {
             Route::new(
                 InWorkspace(role),
-                Box::new(move |config| _ = config.service(KindRoute { kind, verb })),
+                Box::new(move |config| _ = config.service(KindRoute { handler, verb })),
             )
         })
     })
 }
 
 struct KindRoute {
-    kind: AdmittedKind,
+    handler: &'static dyn KindHandler,
     verb: Verb,
 }
 
@@ -54,11 +54,11 @@ impl KindRoute {
             Verb::DryRun => "/{name}/dry-run",
             Verb::Show | Verb::Delete => "/{name}/versions/{version}",
         };
-        format!("/api/v1/{}{rest}", self.kind.rules.plural)
+        format!("/api/v1/{}{rest}", self.handler.kind().plural)
     }
 
     fn operation(&self) -> (HttpMethod, Operation) {
-        let kind = self.kind.rules;
+        let kind = self.handler.kind();
         match self.verb {
             Verb::List => (HttpMethod::Get, document::list(kind)),
             Verb::Show => (HttpMethod::Get, document::show(kind)),
@@ -71,7 +71,7 @@ impl KindRoute {
 
 impl HttpServiceFactory for KindRoute {
     fn register(self, config: &mut AppService) {
-        let resource = web::resource(self.path()).app_data(web::ThinData(self.kind));
+        let resource = web::resource(self.path()).app_data(web::ThinData(self.handler));
         let resource = match self.verb {
             Verb::List => resource.guard(guard::Get()).to(super::list),
             Verb::Show => resource.guard(guard::Get()).to(super::show),
@@ -91,6 +91,6 @@ impl OpenApiFactory for KindRoute {
     }
 
     fn schemas(&self, schemas: &mut Vec<(String, RefOr<Schema>)>) {
-        document::add_schemas(&self.kind, schemas);
+        document::add_schemas(self.handler, schemas);
     }
 }

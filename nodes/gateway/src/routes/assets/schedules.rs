@@ -1,5 +1,6 @@
-//! What schedules have beyond other assets: an owner, one version, a pause, and their times.
+//! Schedules: their definitions, their pause, and their times.
 
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut, typed};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -8,22 +9,58 @@ use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
-use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_api::{AssetPut, Page, ScheduleStatus, ScheduleTriggered};
+use std::collections::HashSet;
+use tidegate_admission::{
+    AdmissionError, AdmissionFault, CheckedDefinition, Submissions, SubmitPurpose, reference,
+    references_of_any,
+};
+use tidegate_api::{AssetPut, Page, ScheduleDefinition, ScheduleStatus, ScheduleTriggered};
 use tidegate_reconcile::admit_request;
 use tidegate_reconcile::assets::command;
 use tidegate_reconcile::assets::owners::require_owner;
 use tidegate_reconcile::schedules::stored::{StoredSchedule, now, request, user_created};
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED, ScheduleKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
+use tidegate_spec::{DataPath, Trigger};
 
 /// Leaves room in the names of runs for the time.
 const NAME_LENGTH: usize = 200;
 
-/// The kinds of which a new version replaces the one before at once.
-pub(super) const ONE_VERSION: [AssetKind; 4] =
-    [AssetKind::SCHEDULE, AssetKind::BATCH_ENDPOINT, AssetKind::BATCH_DEPLOYMENT, AssetKind::DATASTORE];
+impl KindHandler for ScheduleKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::of::<ScheduleDefinition>()
+    }
+
+    /// A schedule keeps the content of its job. What the job names is pinned only when it is due.
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        let schedule: ScheduleDefinition = typed(definition)?;
+        Trigger::from_json(&schedule.trigger)
+            .map_err(|error| AdmissionFault::Spec { prefix: "definition.trigger.", errors: vec![error] })?;
+        let mut references = references_of_any(&schedule.create_job, "definition.create_job")?;
+        if let Some(times) = schedule.create_job["tidegate"]["code_times"].as_str() {
+            references.push(reference(
+                "definition.create_job.tidegate.code_times".to_owned(),
+                &DataPath::parse(times),
+            )?);
+        }
+        let mut seen = HashSet::new();
+        references.retain(|reference| seen.insert(reference.content()));
+        CheckedDefinition::new(&schedule, references)
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        _purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            complete(call, wanted).await?;
+            Ok(PreparedPut::default())
+        })
+    }
+}
 
 /// Lists the schedules of a workspace with their coming and their last times.
 #[utoipa::path(operation_id = "list_schedule_statuses", tag = "schedules", params(WorkspaceQuery), responses(
@@ -165,17 +202,11 @@ async fn owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option
 }
 
 /// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
-pub(super) async fn complete(
-    app: &App,
-    caller: &Caller,
-    asset: &AssetKey,
-    wanted: &mut AssetPut,
-) -> ApiResult<()> {
-    let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else {
-        return Ok(());
-    };
+async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
+    let AssetCall { app, caller, asset } = call;
+    let Some(keys) = wanted.definition.as_object_mut() else { return Ok(()) };
     let is_new = owned(app, caller, asset).await?.is_none();
-    let trigger = keys.get("trigger").and_then(|it| tidegate_spec::Trigger::from_json(it).ok());
+    let trigger = keys.get("trigger").and_then(|trigger| Trigger::from_json(trigger).ok());
     if is_new && trigger.is_some_and(|it| it.times_after(now(), now()).next().is_none()) {
         let why = "no time of this trigger is to come; check its days and its `end_time`";
         return Err(bad_request(why).at("definition.trigger"));
@@ -254,18 +285,4 @@ fn overlay(value: &mut Value, over: Value) {
         }
         (value, over) => *value = over,
     }
-}
-
-/// Frees the content of the versions that an asset had before, if its kind keeps only one.
-pub(super) async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
-    let assets = app.read(|core| core.state().assets().clone()).await?;
-    let schedule = assets.find(asset).filter(|_| ONE_VERSION.contains(&asset.kind));
-    for earlier in schedule.iter().flat_map(|it| it.versions().iter().rev().skip(1)) {
-        let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
-        match app.controller.ask_leader(None, command(asset.clone(), change)).await {
-            Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
-    }
-    Ok(())
 }

@@ -1,14 +1,17 @@
 //! Environments, components, data and models, with their versions. Tags, descriptions and archiving are labels.
 
+mod kinds;
+
 use super::blob::view::{content_uri, stored};
 use super::references::{self, ANONYMOUS};
 use super::{ARCHIVED, is_listed, named, remove, resource, route, signed, text, written};
-use crate::problem::{ApiResult, internal};
-use crate::routes::arm::{ArmCall, escape, ok, optional};
-use crate::routes::assets::{await_outputs, locate};
+use crate::problem::ApiResult;
+use crate::routes::arm::{ArmCall, ok, optional};
+use crate::routes::assets::{await_outputs, locate, shown_definition};
 use crate::routes::parameters;
 use crate::routes::table::Route;
 use actix_web::http::Method;
+use kinds::{ArmCollection, COLLECTIONS};
 use serde_json::{Value, json};
 use tidegate_admission::model::{DESCRIPTION, STAGE, TAG, labels_below, number};
 use tidegate_api::Timestamp;
@@ -18,7 +21,6 @@ use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
-use tidegate_spec::{RestKind, hide_passwords_in};
 
 /// The name of the folder that a model was made of. Azure ML keeps it in downloads, and below `AZUREML_MODEL_DIR`.
 const FOLDER: &str = "azureml.folder";
@@ -26,29 +28,21 @@ const FOLDER: &str = "azureml.folder";
 const RELABELLED: &str = "azureml.relabelled";
 const PAGE: usize = 100;
 
-type Kinds = (AssetKind, RestKind);
-
 pub(super) fn routes() -> Vec<Route> {
-    let of_kind = |kind: Kinds| {
-        let (path, role) = (|rest| format!("~/{}{rest}", kind.0.plural), kind.0.role);
+    let routes_of = |collection: &'static dyn ArmCollection| {
+        let (path, role) = (|rest| format!("~/{}{rest}", collection.kind().plural), collection.kind().role);
         [
-            route(Method::GET, &path(""), Reader, move |call| list(call, kind.0)),
-            route(Method::GET, &path("/{name}"), Reader, move |call| show(call, kind.0)),
-            route(Method::PUT, &path("/{name}"), role, move |call| archive(call, kind.0)),
-            route(Method::GET, &path("/{name}/versions"), Reader, move |call| versions(call, kind)),
+            route(Method::GET, &path(""), Reader, move |call| list(call, collection)),
+            route(Method::GET, &path("/{name}"), Reader, move |call| show(call, collection)),
+            route(Method::PUT, &path("/{name}"), role, move |call| archive(call, collection)),
+            route(Method::GET, &path("/{name}/versions"), Reader, move |call| versions(call, collection)),
             route(Method::GET, &path("/{name}/versions/{version}"), Reader, move |call| {
-                show_version(call, kind)
+                show_version(call, collection)
             }),
-            route(Method::PUT, &path("/{name}/versions/{version}"), role, move |call| put(call, kind)),
+            route(Method::PUT, &path("/{name}/versions/{version}"), role, move |call| put(call, collection)),
         ]
     };
-    let kinds = [
-        (AssetKind::ENVIRONMENT, RestKind::Environment),
-        (AssetKind::COMPONENT, RestKind::Component),
-        (AssetKind::DATA, RestKind::Data),
-        (AssetKind::MODEL, RestKind::Model),
-    ];
-    kinds.into_iter().flat_map(of_kind).collect()
+    COLLECTIONS.into_iter().flat_map(routes_of).collect()
 }
 
 /// All assets, and the key of the one that the request names.
@@ -60,40 +54,44 @@ async fn read(call: &ArmCall, kind: AssetKind) -> ApiResult<(Assets, AssetKey)> 
     ))
 }
 
-fn container(call: &ArmCall, kind: AssetKind, name: &str, asset: &Asset) -> ApiResult<Value> {
+fn container(call: &ArmCall, collection: &dyn ArmCollection, name: &str, asset: &Asset) -> ApiResult<Value> {
     let latest =
         asset.versions().iter().rfind(|it| !it.labels.contains_key(ARCHIVED)).or(asset.version(LATEST));
-    let keys = latest.map(|latest| keys_of(kind, latest)).transpose()?.unwrap_or_default();
+    let keys = latest.map(|latest| keys_of(collection, latest)).transpose()?.unwrap_or_default();
     let properties = json!({
         "latestVersion": latest.map(|latest| &latest.version),
         "nextVersion": asset.versions().iter().map(number).max().unwrap_or(0).saturating_add(1).to_string(),
         "isArchived": asset.labels().contains_key(ARCHIVED),
-        "dataType": (kind == AssetKind::DATA).then(|| keys["type"].as_str().unwrap_or("uri_folder")),
+        "dataType": collection.data_type(&keys),
         "description": keys["description"], "tags": {}, "properties": {},
     });
-    let body = resource(call, &format!("{}/{name}", kind.plural), json!({"properties": properties}));
+    let body =
+        resource(call, &format!("{}/{name}", collection.kind().plural), json!({"properties": properties}));
     Ok(signed(body, None, Timestamp::of(asset.created()).as_ref()))
 }
 
-async fn list(call: ArmCall, kind: AssetKind) -> ApiResult {
-    let (assets, _) = read(&call, kind).await?;
+async fn list(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+    let (assets, _) = read(&call, collection.kind()).await?;
     let all = assets
-        .of_kind(&call.workspace, kind)
+        .of_kind(&call.workspace, collection.kind())
         .filter(|(_, asset)| is_listed(&call, asset.labels().contains_key(ARCHIVED)));
-    call.page(all.map(|(name, asset)| container(&call, kind, name, asset)).collect::<ApiResult<_>>()?, None)
+    call.page(
+        all.map(|(name, asset)| container(&call, collection, name, asset)).collect::<ApiResult<_>>()?,
+        None,
+    )
 }
 
-async fn show(call: ArmCall, kind: AssetKind) -> ApiResult {
-    let (assets, key) = read(&call, kind).await?;
-    ok(container(&call, kind, &key.name, locate(&assets, &key, LATEST)?.0)?)
+async fn show(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+    let (assets, key) = read(&call, collection.kind()).await?;
+    ok(container(&call, collection, &key.name, locate(&assets, &key, LATEST)?.0)?)
 }
 
-async fn archive(call: ArmCall, kind: AssetKind) -> ApiResult {
-    let (assets, key) = read(&call, kind).await?;
+async fn archive(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+    let (assets, key) = read(&call, collection.kind()).await?;
     locate(&assets, &key, LATEST)?;
     owners::require_owner(&call.app, &call.caller, &key).await?;
     label(&call, key, None, archived(&call)).await?;
-    show(call, kind).await
+    show(call, collection).await
 }
 
 fn archived(call: &ArmCall) -> LabelChanges {
@@ -113,8 +111,8 @@ async fn label(
 }
 
 /// The newest first: the SDK takes the first for `@latest`.
-async fn versions(call: ArmCall, kind: Kinds) -> ApiResult {
-    let (assets, key) = read(&call, kind.0).await?;
+async fn versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+    let (assets, key) = read(&call, collection.kind()).await?;
     let versions = locate(&assets, &key, LATEST)?.0.versions();
     // Archiving must not break the jobs that name `@latest`.
     let takes_any =
@@ -128,7 +126,7 @@ async fn versions(call: ArmCall, kind: Kinds) -> ApiResult {
     let mut all = versions.iter().rev().filter(is_wanted).take(top).skip(skipped);
     let mut items = Vec::new();
     for version in all.by_ref().take(PAGE) {
-        items.push(view(&call, kind, version).await?);
+        items.push(view(&call, collection, version).await?);
     }
     call.page(items, all.next().map(|_| (skipped + PAGE).to_string()))
 }
@@ -137,64 +135,72 @@ fn stage(version: &AssetVersion) -> &str {
     version.labels.get(STAGE).filter(|stage| *stage != "None").map_or("Development", String::as_str)
 }
 
-async fn show_version(call: ArmCall, kind: Kinds) -> ApiResult {
+async fn show_version(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let version = call.part("version");
     if ANONYMOUS.contains(&call.part("name")) {
         return ok(body_of(
             &call,
-            kind,
+            collection,
             version,
             references::load(&call, version).await?,
             json!({"isAnonymous": true}),
         ));
     }
-    let (assets, key) = read(&call, kind.0).await?;
+    let (assets, key) = read(&call, collection.kind()).await?;
     ok(view(
         &call,
-        kind,
+        collection,
         locate(&assets, &key, if version == "azureml_default" { LATEST } else { version })?.1,
     )
     .await?)
 }
 
-fn keys_of(kind: AssetKind, version: &AssetVersion) -> ApiResult<Value> {
-    let mut keys: Value = serde_json::from_slice(&version.definition).map_err(internal)?;
-    hide_passwords_in(&mut keys);
-    if kind == AssetKind::MODEL || version.labels.contains_key(RELABELLED) {
+fn keys_of(collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
+    let mut keys = shown_definition(version)?;
+    if collection.has_tags_in_labels() || version.labels.contains_key(RELABELLED) {
         keys["tags"] = labels_below(&version.labels, TAG).collect();
         keys["description"] = json!(version.labels.get(DESCRIPTION));
     }
     Ok(keys)
 }
 
-fn body_of(call: &ArmCall, kind: Kinds, version: &str, mut keys: Value, more: Value) -> Value {
+fn body_of(
+    call: &ArmCall,
+    collection: &dyn ArmCollection,
+    version: &str,
+    mut keys: Value,
+    more: Value,
+) -> Value {
     let name = call.part("name");
     (keys["name"], keys["version"]) = (name.into(), version.into());
-    written(call, &format!("{}/{name}/versions/{version}", kind.0.plural), (kind.1, &keys), more)
+    written(
+        call,
+        &format!("{}/{name}/versions/{version}", collection.kind().plural),
+        (collection.rest_kind(), &keys),
+        more,
+    )
 }
 
-async fn view(call: &ArmCall, kind: Kinds, version: &AssetVersion) -> ApiResult<Value> {
-    let mut keys = keys_of(kind.0, version)?;
+async fn view(call: &ArmCall, collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
+    let mut keys = keys_of(collection, version)?;
     let mut more = json!({"isArchived": version.labels.contains_key(ARCHIVED), "isAnonymous": false});
     if let Some(path) = keys["path"].as_str() {
-        let folder = version.labels.get(FOLDER).map_or(kind.0.name, String::as_str);
+        let folder = version.labels.get(FOLDER).map_or(collection.kind().name, String::as_str);
         let is_file = keys["is_file"] == true || keys["type"] == "uri_file";
         keys["path"] = content_uri(call, path, (!is_file).then_some(folder)).await?.into();
-        more[format!("{}Uri", kind.0.name)] = keys["path"].clone();
+        more[format!("{}Uri", collection.kind().name)] = keys["path"].clone();
     }
-    if kind.0 == AssetKind::MODEL {
-        (more["stage"], more["jobName"]) = (stage(version).into(), keys["lineage"]["run"].clone());
-    }
-    let author = version.author(kind.0);
+    collection.add_properties(&mut more, version, &keys);
+    let author = version.author(collection.kind());
     Ok(signed(
-        body_of(call, kind, &version.version, keys, more),
+        body_of(call, collection, &version.version, keys, more),
         author,
         Timestamp::of(version.added).as_ref(),
     ))
 }
 
-async fn put(call: ArmCall, kind: Kinds) -> ApiResult {
-    let mut keys = references::read(&call, kind.1, &call.body).await?.keys;
+async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
+    let mut keys = references::read(&call, collection.rest_kind(), &call.body).await?.keys;
     remove(&mut keys, "name");
     remove(&mut keys, "version");
     if let Some(context) = keys["build"]["path"].as_str().filter(|path| path.starts_with("azureml:")) {
@@ -202,27 +208,20 @@ async fn put(call: ArmCall, kind: Kinds) -> ApiResult {
     }
     if ANONYMOUS.contains(&call.part("name")) {
         let version = references::store(&call, &keys).await?;
-        let path = format!("{}/{}/versions/{version}", kind.0.plural, call.part("name"));
+        let path = format!("{}/{}/versions/{version}", collection.kind().plural, call.part("name"));
         return ok(resource(&call, &path, json!({"properties": call.body["properties"]})));
     }
     let (mut labels, version) = (archived(&call), call.part("version"));
-    if kind.0 == AssetKind::MODEL {
-        labels.extend(pin_model(&call, &mut keys).await?.map(|folder| (FOLDER.to_owned(), Some(folder))));
-    }
-    let path = named(&call, kind.0.plural);
-    if !is_known(&call, kind, &keys).await? {
+    labels.extend(collection.prepare(&call, &mut keys).await?);
+    if is_known(&call, collection, &keys).await? {
+        collection.update(&call, &keys).await?;
+    } else {
+        let path = named(&call, collection.kind().plural);
         call.send(Method::PUT, &path, &json!({"version": version, "definition": keys})).await?;
-    } else if kind.0 == AssetKind::MODEL && keys["stage"].is_string() {
-        call.send(
-            Method::POST,
-            &format!("{path}/versions/{}/set", escape(version)),
-            &json!({"stage": keys["stage"]}),
-        )
-        .await?;
     }
-    let (assets, key) = read(&call, kind.0).await?;
+    let (assets, key) = read(&call, collection.kind()).await?;
     let known = locate(&assets, &key, version)?.1;
-    let (before, after) = (labels_of(&keys_of(kind.0, known)?), labels_of(&keys));
+    let (before, after) = (labels_of(&keys_of(collection, known)?), labels_of(&keys));
     if before != after {
         labels.extend(
             before
@@ -236,7 +235,7 @@ async fn put(call: ArmCall, kind: Kinds) -> ApiResult {
     if !labels.is_empty() {
         label(&call, key, Some(known.version.clone()), labels).await?;
     }
-    show_version(call, kind).await
+    show_version(call, collection).await
 }
 
 fn labels_of(keys: &Value) -> LabelChanges {
@@ -247,31 +246,17 @@ fn labels_of(keys: &Value) -> LabelChanges {
 }
 
 /// Whether the version exists, and differs at most in its labels. The SDK changes those by sending all that it has got.
-async fn is_known(call: &ArmCall, kind: Kinds, keys: &Value) -> ApiResult<bool> {
-    let (assets, key) = read(call, kind.0).await?;
+async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) -> ApiResult<bool> {
+    let (assets, key) = read(call, collection.kind()).await?;
     let Some((_, known)) = optional(locate(&assets, &key, call.part("version")))? else { return Ok(false) };
-    let mut shown = references::read(call, kind.1, &view(call, kind, known).await?).await?.keys;
+    let mut shown =
+        references::read(call, collection.rest_kind(), &view(call, collection, known).await?).await?.keys;
     let mut wanted = keys.clone();
     for key in ["name", "version", "tags", "description", "stage", "is_file"] {
         remove(&mut shown, key);
         remove(&mut wanted, key);
     }
     Ok(shown == wanted)
-}
-
-/// A model has its own copy of files in a datastore. Returns the name of its folder.
-async fn pin_model(call: &ArmCall, keys: &mut Value) -> ApiResult<Option<String>> {
-    let path = keys["path"].as_str().unwrap_or_default().to_owned();
-    if path.starts_with("azureml://datastores/") {
-        let (tree, is_file) = stored(call, &path).await?;
-        (keys["path"], keys["is_file"]) = (tree.into(), is_file.into());
-    } else if path.starts_with("tree:")
-        && text(&call.body["properties"]["modelUri"]).contains("/paths/Files/")
-    {
-        keys["is_file"] = true.into();
-    }
-    let folder = path.trim_end_matches('/').trim_end_matches("/paths").rsplit_once('/');
-    Ok(folder.filter(|_| keys["is_file"] != true).map(|(_, name)| name.to_owned()))
 }
 
 /// The name of the folder that the model `azureml:NAME:VERSION` was made of, if the SDK has registered it.

@@ -15,7 +15,7 @@ use actix_web::http::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, PROMPT, STAGE, STAGES, TAG, is_prompt};
-use tidegate_admission::{AdmittedKind, SubmitPurpose};
+use tidegate_admission::{SubmitPurpose, check_model};
 use tidegate_api::AssetPut;
 use tidegate_reconcile::assets::models::known_stage;
 use tidegate_reconcile::assets::models::source::keep_results;
@@ -322,8 +322,7 @@ async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     keep_results(&call.app, &call.caller, &call.workspace, &definition).await?;
     let definition = serde_json::to_value(definition).map_err(internal)?;
     let (user, wanted) = (call.caller.user(), AssetPut { version: None, definition });
-    let admitted =
-        call.app.admission.admit_asset(user, &AdmittedKind::MODEL, wanted, SubmitPurpose::Run).await?;
+    let admitted = call.app.admission.admit_asset(user, &check_model, wanted, SubmitPurpose::Run).await?;
     let AssetChange::Put { definition, blobs, .. } = admitted else {
         return Err(internal("admission gave no version"));
     };

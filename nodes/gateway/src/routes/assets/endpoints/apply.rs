@@ -4,66 +4,133 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, bad_spec};
+use crate::routes::assets::delete_earlier;
+use crate::routes::assets::kind::{
+    AssetCall, DefinitionSchema, HookFuture, KindHandler, NewLabels, PreparedPut,
+};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tidegate_admission::{AdmittedCommand, AdmittedKind, CommandRequest, Submissions, SubmitPurpose};
-use tidegate_api::{AssetPut, PutEffect};
+use tidegate_admission::{
+    AdmissionError, AdmissionFault, AdmittedCommand, CheckedDefinition, CommandRequest, Submissions,
+    SubmitPurpose, references_of_any,
+};
+use tidegate_api::AssetPut;
 use tidegate_reconcile::assets::models::LabelChanges;
 use tidegate_reconcile::assets::models::inputs::pin_logged;
 use tidegate_reconcile::assets::owners::require_owner;
-use tidegate_reconcile::assets::{added, command};
 use tidegate_reconcile::schedules::stored::user_created;
 use tidegate_reconcile::serving::stored::{CLEARED, MIRROR, PinnedInstance, StoredEndpoint, TRAFFIC};
 use tidegate_reconcile::serving::table::RoutingTable;
 use tidegate_scheduler::Refusal;
-use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, DeploymentKind, EndpointKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
-use tidegate_spec::{DeploymentSpec, EndpointSpec, is_serving_name};
+use tidegate_spec::{DeploymentSpec, EndpointSpec, SpecError, is_serving_name};
 
-pub(crate) fn is_served(kind: AssetKind) -> bool {
-    kind == AssetKind::ENDPOINT || kind == AssetKind::DEPLOYMENT
+impl KindHandler for EndpointKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::object(
+            "The keys of Azure ML's file of an online endpoint. Without `traffic` and `mirror_traffic`, \
+             these stay as they are.",
+        )
+    }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        EndpointSpec::from_json(definition).map_err(wrong)?;
+        CheckedDefinition::new(definition, Vec::new())
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        _purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            let AssetCall { app, caller, asset } = call;
+            refuse_version(asset, wanted)?;
+            let labels = complete_endpoint(app, caller, asset, &mut wanted.definition).await?;
+            Ok(PreparedPut {
+                labels: NewLabels::OfAsset(asset.clone(), labels),
+                is_update: app.serving.table().endpoints.contains_key(asset),
+            })
+        })
+    }
+
+    /// The caller's next request is routed by the new version.
+    fn after_put<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
+        Box::pin(async move {
+            call.app.serving.refresh(&call.app.controller).await?;
+            Ok(())
+        })
+    }
+
+    fn check_deletable(&self, asset: &AssetKey) -> ApiResult<()> {
+        Err(deleted_as_a_whole(asset))
+    }
 }
 
-/// Adds a version, and returns it. Without `key` this is a dry run.
-pub(crate) async fn apply(
-    app: &App,
-    caller: &Caller,
-    key: Option<IdempotencyKey>,
-    (kind, asset): (&AdmittedKind, &AssetKey),
-    mut wanted: AssetPut,
-) -> ApiResult<(PutEffect, String)> {
+impl KindHandler for DeploymentKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::object(
+            "The keys of Azure ML's file of an online deployment, with content addresses in place of local \
+             paths. Its name is `ENDPOINT.NAME`. The server adds `pinned`, with the job of its instances.",
+        )
+    }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        DeploymentSpec::from_json(definition, None).map_err(wrong)?;
+        CheckedDefinition::new(definition, references_of_any(&definition["pinned"]["job"], "definition")?)
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            let AssetCall { app, caller, asset } = call;
+            refuse_version(asset, wanted)?;
+            let (labelled, labels) =
+                complete_deployment(app, caller, asset, &mut wanted.definition, purpose).await?;
+            Ok(PreparedPut {
+                labels: NewLabels::OfAsset(labelled, labels),
+                is_update: app.serving.table().deployments.contains_key(asset),
+            })
+        })
+    }
+
+    /// Frees all versions but the latest, and the last that has worked.
+    fn after_put<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
+        Box::pin(async move {
+            let table = call.app.serving.refresh(&call.app.controller).await?;
+            let Some(deployment) = table.deployments.get(call.asset) else { return Ok(()) };
+            let stored = &deployment.stored;
+            let proven = stored.version_of(stored.ledger.proven).map(|proven| proven.version.as_str());
+            delete_earlier(call.app, call.asset, &stored.asset, proven).await
+        })
+    }
+
+    fn check_deletable(&self, asset: &AssetKey) -> ApiResult<()> {
+        Err(deleted_as_a_whole(asset))
+    }
+}
+
+fn wrong(error: SpecError) -> AdmissionFault {
+    AdmissionFault::Spec { prefix: "definition.", errors: vec![error] }
+}
+
+fn refuse_version(asset: &AssetKey, wanted: &AssetPut) -> ApiResult<()> {
     if wanted.version.is_some() {
-        return Err(bad_request(format!(
-            "the server numbers the versions of {}; leave it out",
-            asset.kind.plural
-        ))
-        .at("version"));
+        let why = format!("the server numbers the versions of {}; leave it out", asset.kind.plural);
+        return Err(bad_request(why).at("version"));
     }
-    let purpose = if key.is_some() { SubmitPurpose::Run } else { SubmitPurpose::DryRun };
-    let (of, labels) = if asset.kind == AssetKind::ENDPOINT {
-        (asset.clone(), complete_endpoint(app, caller, asset, &mut wanted.definition).await?)
-    } else {
-        complete_deployment(app, caller, asset, &mut wanted.definition, purpose).await?
-    };
-    let table = app.serving.table();
-    let existed = table.endpoints.contains_key(asset) || table.deployments.contains_key(asset);
-    let put = command(asset.clone(), app.admission.admit_asset(caller.user(), kind, wanted, purpose).await?);
-    let (version, known) = added(match key {
-        Some(key) => app.ask(caller, key, put).await?,
-        None => app.try_out(caller, put).await?.outcome,
-    })?;
-    let effect = match existed {
-        _ if known && labels.is_empty() => PutEffect::Unchanged,
-        true => PutEffect::Changed,
-        false => PutEffect::Created,
-    };
-    if let Some(key) = key {
-        if !labels.is_empty() {
-            app.ask(caller, key.part(1), command(of, AssetChange::Label { version: None, labels })).await?;
-        }
-        drop_earlier(app, asset).await?;
-    }
-    Ok((effect, version))
+    Ok(())
+}
+
+fn deleted_as_a_whole(asset: &AssetKey) -> ApiError {
+    let plural = asset.kind.plural;
+    conflict(format!("the server deletes their versions; `DELETE /api/v1/{plural}/NAME` deletes a whole one"))
 }
 
 /// Takes the traffic out of a definition, and returns it as labels.
@@ -176,24 +243,6 @@ async fn complete_deployment(
         }
         _ => (asset.clone(), LabelChanges::new()),
     })
-}
-
-/// Frees all versions but the latest, and the last that has worked.
-async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
-    let table = app.serving.refresh(&app.controller).await?;
-    let deployment = table.deployments.get(asset).map(|it| &it.stored);
-    let kept = deployment.and_then(|it| it.version_of(it.ledger.proven)).map(|it| &it.version);
-    let stored = deployment.map(|it| &it.asset).or(table.endpoints.get(asset).map(|it| &it.stored.asset));
-    for earlier in
-        stored.iter().flat_map(|it| it.versions().iter().rev().skip(1)).filter(|it| Some(&it.version) != kept)
-    {
-        let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
-        match app.controller.ask_leader(None, command(asset.clone(), change)).await {
-            Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
-    }
-    Ok(())
 }
 
 /// An endpoint that the caller may change, in a table that is up to date.

@@ -1,0 +1,81 @@
+//! Datastores, and the one that is part of every workspace.
+
+use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut};
+use super::shown_definition;
+use crate::problem::{ApiResult, bad_request};
+use serde_json::{Value, json};
+use tidegate_admission::{AdmissionError, CheckedDefinition, SubmitPurpose, read_datastore};
+use tidegate_api::{AssetPut, AssetView};
+use tidegate_scheduler::asset::{AssetKey, DatastoreKind};
+use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_spec::OWN_DATASTORE;
+
+impl KindHandler for DatastoreKind {
+    fn schema(&self) -> DefinitionSchema {
+        DefinitionSchema::object(
+            "The keys of a datastore's file. `type` is `folder`, `nfs`, `s3`, `gcs`, `sftp`, `azure_blob`, \
+             `azure_file` or `azure_data_lake_gen2`. Each value below `credentials` is `${{secrets.NAME}}`.",
+        )
+    }
+
+    fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        read_datastore(definition)?;
+        let mut keys = definition.as_object().cloned().unwrap_or_default();
+        keys.retain(|key, _| !["$schema", "name", "id"].contains(&key.as_str()));
+        CheckedDefinition::new(&keys, Vec::new())
+    }
+
+    fn prepare<'a>(
+        &self,
+        call: AssetCall<'a>,
+        wanted: &'a mut AssetPut,
+        purpose: SubmitPurpose,
+    ) -> HookFuture<'a, PreparedPut> {
+        Box::pin(async move {
+            let AssetCall { app, asset, .. } = call;
+            check_changeable(asset)?;
+            if wanted.version.is_some() {
+                return Err(bad_request("a datastore has no versions; remove the key").at("version"));
+            }
+            let secrets =
+                app.admission.data_places(&asset.workspace).await?.check_datastore(&wanted.definition)?;
+            // A client stores the credentials of a file after its dry run.
+            if purpose == SubmitPurpose::Run {
+                app.admission.check_secrets(&asset.workspace, secrets.into_iter().collect()).await?;
+            }
+            Ok(PreparedPut::default())
+        })
+    }
+
+    fn check_deletable(&self, asset: &AssetKey) -> ApiResult<()> {
+        check_changeable(asset)
+    }
+
+    fn complete_view(&self, view: &mut AssetView, version: &AssetVersion) {
+        view.definition = shown_definition(version).ok();
+    }
+
+    fn lists_earlier_versions(&self) -> bool {
+        false
+    }
+
+    fn built_in(&self, workspace: &str) -> Option<AssetView> {
+        Some(AssetView {
+            name: OWN_DATASTORE.to_owned(),
+            version: "0".to_owned(),
+            workspace: workspace.to_owned(),
+            latest: true,
+            definition: Some(json!({"type": "workspace"})),
+            ..AssetView::default()
+        })
+    }
+}
+
+fn check_changeable(asset: &AssetKey) -> ApiResult<()> {
+    if asset.is_built_in() {
+        return Err(bad_request(format!(
+            "{OWN_DATASTORE} is part of every workspace; `tidegate data cp` and `tidegate data rm` change its files"
+        )));
+    }
+    Ok(())
+}
