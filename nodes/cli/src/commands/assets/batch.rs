@@ -19,9 +19,6 @@ use tidegate_scheduler::asset::{AssetKind, BatchDeploymentKind, BatchEndpointKin
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{BatchDeploymentFile, Converted, PipelineDocument, SpecError, SpecProblem, read_keys};
 
-const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
-const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
-
 #[derive(Debug, Subcommand)]
 enum BatchEndpointSubcommand {
     /// Create or update a batch endpoint
@@ -156,7 +153,7 @@ impl AssetAction for BatchEndpointSubcommand {
                 let (written, definition) =
                     file.or(file_option).as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
                 put(
-                    ENDPOINT,
+                    AssetKind::BATCH_ENDPOINT,
                     &name.or(written).ok_or_else(|| nameless("name", "--name"))?,
                     definition,
                     format,
@@ -166,13 +163,15 @@ impl AssetAction for BatchEndpointSubcommand {
             Self::Invoke { name, deployment, options } => options.run((&name, deployment), format, global),
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
             Self::List => list_endpoints(format, client),
-            Self::Show { name } => show(ENDPOINT, &name, format, client),
+            Self::Show { name } => show(AssetKind::BATCH_ENDPOINT, &name, format, client),
             Self::Delete { names } => format.delete_each(&names, Some(client), |name| {
-                let default = default_of(&client.asset(ENDPOINT, name, LATEST)?);
-                let mut own = deployments_of(name, &client.assets(DEPLOYMENT)?.items);
+                let default = default_of(&client.asset(AssetKind::BATCH_ENDPOINT, name, LATEST)?);
+                let mut own = deployments_of(name, &client.assets(AssetKind::BATCH_DEPLOYMENT)?.items);
                 own.compact_sort_by_key(|deployment| *deployment == default);
-                own.iter().try_for_each(|own| delete(DEPLOYMENT, &format!("{name}.{own}"), client))?;
-                delete(ENDPOINT, name, client)
+                own.iter().try_for_each(|own| {
+                    delete(AssetKind::BATCH_DEPLOYMENT, &format!("{name}.{own}"), client)
+                })?;
+                delete(AssetKind::BATCH_ENDPOINT, name, client)
             }),
         }
     }
@@ -189,9 +188,9 @@ impl AssetAction for BatchDeploymentSubcommand {
                     .or(file.endpoint.clone())
                     .ok_or_else(|| nameless("endpoint_name", "--endpoint"))?;
                 send_files(&upload, client)?;
-                put(DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client)
+                put(AssetKind::BATCH_DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client)
                     .map_err(|error| located(&file, error))?;
-                let default = default_of(&client.asset(ENDPOINT, &endpoint, LATEST)?);
+                let default = default_of(&client.asset(AssetKind::BATCH_ENDPOINT, &endpoint, LATEST)?);
                 if is_default {
                     set_default(&endpoint, &name, client)?;
                 }
@@ -206,13 +205,12 @@ impl AssetAction for BatchDeploymentSubcommand {
                 ));
                 Ok(())
             }
-            Self::List => format.print(&with_definitions(DEPLOYMENT, client)?, |page| {
+            Self::List => format.print(&with_definitions(AssetKind::BATCH_DEPLOYMENT, client)?, |page| {
                 table(["NAME", "SCORES WITH", "APPLIED"], page.items.iter().map(deployment_row))
             }),
-            Self::Show { name } => show(DEPLOYMENT, &name, format, client),
-            Self::Delete { names } => {
-                format.delete_each(&names, Some(client), |name| delete(DEPLOYMENT, name, client))
-            }
+            Self::Show { name } => show(AssetKind::BATCH_DEPLOYMENT, &name, format, client),
+            Self::Delete { names } => format
+                .delete_each(&names, Some(client), |name| delete(AssetKind::BATCH_DEPLOYMENT, name, client)),
         }
     }
 }
@@ -293,9 +291,10 @@ fn default_of(endpoint: &AssetView) -> String {
 }
 
 fn set_default(endpoint: &str, deployment: &str, client: &Client) -> Result<(), CliError> {
-    let mut definition = client.asset(ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
+    let mut definition =
+        client.asset(AssetKind::BATCH_ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
     definition["defaults"] = json!({"deployment_name": deployment});
-    client.put_asset(ENDPOINT, endpoint, &AssetPut { version: None, definition })?;
+    client.put_asset(AssetKind::BATCH_ENDPOINT, endpoint, &AssetPut { version: None, definition })?;
     note(format_args!("{deployment} is the default deployment of {endpoint}"));
     Ok(())
 }
@@ -315,11 +314,11 @@ fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Pa
 }
 
 fn list_endpoints(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let deployments = client.assets(DEPLOYMENT)?.items;
+    let deployments = client.assets(AssetKind::BATCH_DEPLOYMENT)?.items;
     let row = |endpoint: &AssetView| {
         [endpoint.name.clone(), default_of(endpoint), deployments_of(&endpoint.name, &deployments).join(", ")]
     };
-    format.print(&with_definitions(ENDPOINT, client)?, |page| {
+    format.print(&with_definitions(AssetKind::BATCH_ENDPOINT, client)?, |page| {
         table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row))
     })
 }

@@ -1,0 +1,65 @@
+//! No code asks which kind of asset it has. Naming a kind, as in the key of a model, is fine.
+
+use crate::{refuse, tree};
+
+const PREFIX: &str = "AssetKind::";
+
+/// The numbers of the lines that compare with a kind, match on it, list it, or give it a second name that would hide these.
+fn lines_that_ask(code: &str) -> Vec<usize> {
+    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let mut lines = Vec::new();
+    for (at, _) in code.match_indices(PREFIX) {
+        let rest = &code[at + PREFIX.len()..];
+        let (name, after) = rest.split_at(rest.find(|letter| !is_in_name(letter)).unwrap_or(rest.len()));
+        if name == "ALL" || !name.starts_with(char::is_uppercase) {
+            continue;
+        }
+        let before = code[..at].trim_end_matches(|letter| is_in_name(letter) || ":&".contains(letter));
+        let before = before.trim_end_matches("Some(").trim_end();
+        let after = after.trim_start_matches(".name").trim_start_matches(".plural").trim_start();
+        let innermost_call = before.rsplit_once('(').filter(|(_, arguments)| !arguments.contains(')'));
+        if ["==", "!=", "[", " let", "AssetKind ="].iter().any(|sign| before.ends_with(sign))
+            || ["==", "!=", "=>", ") =>", "| ", "if ", "]"].iter().any(|sign| after.starts_with(sign))
+            || innermost_call.is_some_and(|(callee, _)| callee.ends_with("matches!"))
+        {
+            lines.push(code[..at].matches('\n').count() + 1);
+        }
+    }
+    lines.dedup();
+    lines
+}
+
+#[test]
+fn questions_about_a_kind_are_told_from_its_uses() {
+    for question in [
+        "if key.kind == AssetKind::MODEL {",
+        "kind\n    != Some(&asset::AssetKind::MODEL)",
+        "AssetKind::MODEL.name == name",
+        "AssetKind::MODEL => 1,",
+        "if let AssetKind::MODEL = kind {",
+        "matches!(key.kind, AssetKind::MODEL)",
+        "[AssetKind::MODEL, AssetKind::DATA].contains(&kind)",
+        "const KIND: AssetKind = AssetKind::MODEL;",
+    ] {
+        assert_eq!(lines_that_ask(question), [question.lines().count()], "{question}");
+    }
+    for usage in ["AssetKey::new(workspace, AssetKind::MODEL, name)", "kinds == AssetKind::ALL"] {
+        assert!(lines_that_ask(usage).is_empty(), "{usage}");
+    }
+}
+
+#[test]
+fn no_code_asks_which_kind_of_asset_it_has() {
+    let mut offenders = Vec::new();
+    for file in
+        tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs"))
+    {
+        let product = file.text.split("\nmod tests {").next().unwrap_or_default();
+        offenders.extend(lines_that_ask(product).iter().map(|line| format!("{}:{line}", file.path)));
+    }
+    refuse(
+        "no code compares, matches, lists or renames kinds of asset",
+        "Add a property to the kind's row, or a method with a default to its trait; see docs/design/assets.md.",
+        &offenders,
+    );
+}
