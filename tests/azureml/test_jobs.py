@@ -139,7 +139,7 @@ def test_the_life_of_a_schedule(ml: MLClient) -> None:
 
 def test_a_fetched_schedule_keeps_all_that_is_not_changed(ml: MLClient) -> None:
     write("data/x", "1")
-    step = "{command: ls, description: lists, inputs: {b: true, d: {path: data}}}"
+    step = "{command: ls, compute: cpu, description: lists, inputs: {b: true, d: {path: data}}}"
     job = f"{{type: pipeline, tidegate: {{priority: 10}}, jobs: {{a: {step}}}}}"
     trigger = "{type: recurrence, frequency: month, interval: 1, start_time: '2099-01-01T00:00:00'}"
     cli("schedule", "apply", write("rare.yml", f"{{name: rare, trigger: {trigger}, create_job: {job}}}"))
