@@ -95,9 +95,9 @@ fn public_items_of_the_scheduler_library_are_documented() {
     );
 }
 
-/// Whether an item has a doc comment above it, possibly with attributes in between.
+/// Whether an item has a doc comment above it, possibly with attributes in between. A macro passes on that of its caller.
 fn documented(above: &[&str]) -> bool {
     let ends_before = |line: &&&str| line.is_empty() || line.ends_with(['{', '}', ';']);
     above.iter().rev().take_while(|line| !ends_before(line)).any(|line| line.starts_with("///"))
-        || above.last().is_some_and(|line| line.starts_with("///"))
+        || above.last().is_some_and(|line| line.starts_with("///") || *line == "$(#[$doc])*")
 }

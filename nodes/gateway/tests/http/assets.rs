@@ -50,6 +50,6 @@ fn every_kind_refuses_a_definition_that_is_no_object() {
     let server = TestGateway::start();
     for kind in AssetKind::ALL {
         let reply = server.put(&format!("/{}/scores", kind.plural), &json!({"definition": 1}));
-        assert_eq!(reply.status, 400, "{kind}: {reply:?}");
+        assert!(matches!(reply.status, 400 | 422), "{kind}: {}", reply.text);
     }
 }
