@@ -1,5 +1,7 @@
 //! Admits a pipeline: compiles it, admits each of its steps, and stores the plan.
 
+mod summary;
+
 use crate::admission::blocking;
 use crate::data::job_paths::REMOTE_MODEL;
 use crate::earlier_job::stored_body;
@@ -8,7 +10,8 @@ use crate::job::{self, CheckedSubmission};
 use crate::request::CommandRequest;
 use crate::submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
 use crate::try_out::try_out;
-use serde_json::{Value, json};
+use serde_json::json;
+use summary::DocumentSummary;
 use std::collections::BTreeSet;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
@@ -16,30 +19,12 @@ use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{
-    CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineDocument, PipelinePlan, PlannedStep,
+    CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineBody, PipelineDocument, PipelinePlan, PlannedStep,
     SpecError, SpecProblem,
 };
 use tidegate_store::Digest;
 use tidegate_store::cancellation::is_cancelled;
 
-/// The keys of a pipeline that its run shows, beside those that a command job has too.
-const SHOWN: [&str; 4] = ["inputs", "outputs", "settings", "compute"];
-/// Those of a sweep. Its run shows them unless they are long.
-const OF_SWEEP: [&str; 13] = [
-    "trial",
-    "sampling_algorithm",
-    "search_space",
-    "objective",
-    "early_termination",
-    "limits",
-    "environment",
-    "environment_variables",
-    "resources",
-    "distribution",
-    "queue_settings",
-    "is_deterministic",
-    "tidegate",
-];
 /// The longest name of a run, less the room for a number that avoids a name that is taken.
 const STEP_NAME_LIMIT: usize = 255 - 3;
 
@@ -50,7 +35,7 @@ impl Submissions<'_> {
         mut document: PipelineDocument,
     ) -> Result<AdmittedJob, AdmissionError> {
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
-        let CheckedSubmission { mut submit, mut settings, .. } = job::convert(head, no_size)?;
+        let CheckedSubmission { mut submit, job: head, mut settings, .. } = job::convert(head, no_size)?;
         // The core would refuse it too, but only after each `${{name}}` has become a copy of it.
         if submit.name.len() > STEP_NAME_LIMIT {
             let why = format!(
@@ -59,25 +44,22 @@ impl Submissions<'_> {
             return Err(AdmissionError::new(AdmissionFault::Definition(why), "name"));
         }
         settings.tree.has_steps = true;
-        let mut body = body_of(&submit, &document)?;
+        let DocumentSummary { shown, submitted } = DocumentSummary::of(&head, &document)?;
 
         let state = self.admission.controller.read(|core| core.state().fork()).await?;
         let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
             // A request that is sent again means the components and environments that it meant then.
             Some(run) => {
                 let earlier = stored_body(self.admission, run).await?;
-                if serde_json::from_slice::<Value>(&earlier).unwrap_or_default()["submitted"]
-                    != body["submitted"]
-                {
+                let body = serde_json::from_slice::<PipelineBody>(&earlier).ok();
+                let Some(body) = body.filter(|body| body.submitted.as_ref() == Some(&submitted)) else {
                     return Err(Refusal::NameConflict { name: submit.name, run }.into());
-                }
+                };
                 submit.body = earlier;
-                (self.stored_plan(&submit.body).await?, Vec::new())
+                (self.stored_plan(&body).await?, Vec::new())
             }
             None => {
-                // A schedule can name this run, and then needs the pipeline as it was written.
                 let written = document.json.to_string().into_bytes();
-                body["document"] = Digest::of(&written).to_string().into();
                 document.fill_name(&submit.name);
                 let (plan, warnings) = self.plan(document, &submit, state).await?;
                 let encode = move || {
@@ -85,8 +67,13 @@ impl Submissions<'_> {
                     Ok((plan, Digest::of(&text), text))
                 };
                 let (plan, digest, text) = blocking(encode).await?;
-                body["plan"] = digest.to_string().into();
-                submit.body = body.to_string().into_bytes();
+                let body = PipelineBody {
+                    shown,
+                    submitted: Some(submitted),
+                    document: Some(Digest::of(&written).to_string()),
+                    plan: digest.to_string(),
+                };
+                submit.body = serde_json::to_vec(&body).map_err(AdmissionError::internal)?;
                 if submit.body.len() > BODY_BYTES {
                     return Err(AdmissionError::new(
                         AdmissionFault::JobTooLarge(submit.body.len()),
@@ -103,9 +90,8 @@ impl Submissions<'_> {
         Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: Some(Box::new(plan)) })
     }
 
-    async fn stored_plan(&self, body: &[u8]) -> Result<PipelinePlan, AdmissionError> {
-        let address = PipelinePlan::address_in(body).unwrap_or_default();
-        let digest = address.parse::<Digest>().map_err(AdmissionError::internal)?;
+    async fn stored_plan(&self, body: &PipelineBody) -> Result<PipelinePlan, AdmissionError> {
+        let digest = body.plan.parse::<Digest>().map_err(AdmissionError::internal)?;
         let text = self.admission.controller.blobs().get(digest).await?;
         serde_json::from_slice(&text.unwrap_or_default()).map_err(AdmissionError::internal)
     }
@@ -232,44 +218,6 @@ fn cost_is_not_counted(step: &PlannedStep, trial: &Submit, state: &State) -> Opt
     let why =
         "`limits.max_cost` counts only rented VMs, and the pool of the trials has none; set `limits.timeout`";
     (!is_rented).then(|| why.to_owned())
-}
-
-/// The body of the pipeline's own run, without its plan. `submitted` identifies the request.
-fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, AdmissionError> {
-    let mut body: serde_json::Map<String, Value> =
-        serde_json::from_slice(&head.body).map_err(AdmissionError::internal)?;
-    body.retain(|key, _| key != "command" && key != "environment");
-    let is_sweep = PipelineDocument::is_sweep(&document.json);
-    body.insert("type".to_owned(), if is_sweep { "sweep" } else { "pipeline" }.into());
-    body.extend(SHOWN.iter().filter_map(|key| Some(((*key).to_owned(), document.json.get(key)?.clone()))));
-    let mut whole = json!([body, document.json["jobs"], document.json["component"]]);
-    if is_sweep {
-        let keys = document.json.as_object().into_iter().flatten();
-        let own: serde_json::Map<_, _> = keys
-            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()) || PipelineDocument::is_automl_key(key))
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect();
-        whole[1] = own.clone().into();
-        body.extend(
-            own.into_iter()
-                .filter(|(key, value)| key != "tidegate" && value.to_string().len() <= BODY_BYTES / 4),
-        );
-    }
-    if PipelineDocument::is_parallel(&document.json) {
-        whole[1] = document.json.clone();
-        whole[1]["properties"].take();
-    }
-    // Another commit alone makes no other pipeline.
-    if let Some(properties) = whole[0].as_object_mut().and_then(|body| body.remove("properties")) {
-        let own =
-            properties.as_object().into_iter().flatten().filter(|(key, _)| !key.starts_with("azureml.git."));
-        own.for_each(|(key, value)| whole[0]["properties"][key] = value.clone());
-    }
-    whole.sort_all_objects();
-    // With its prefix it would be taken for the address of a blob.
-    let submitted = Digest::of(whole.to_string().as_bytes()).to_string().replace("sha256-", "");
-    body.insert("submitted".to_owned(), submitted.into());
-    Ok(body.into())
 }
 
 /// Refuses a step whose run or whose models could not get their names.

@@ -4,6 +4,7 @@
 //! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
 
 mod automl;
+mod body;
 mod compile;
 mod expression;
 mod keys;
@@ -19,6 +20,7 @@ mod size;
 mod step;
 mod sweep;
 
+pub use body::PipelineBody;
 pub use compile::{CompiledPipeline, FindComponent};
 pub(crate) use expression::is_expression;
 pub(crate) use keys::SWEEP_LIMITS;

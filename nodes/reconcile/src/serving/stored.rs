@@ -100,9 +100,11 @@ impl StoredDeployment {
     pub(super) fn read(key: &AssetKey, asset: &Asset) -> ReconcileResult<StoredDeployment> {
         let version = |version: &AssetVersion| {
             let keys = keys_of(version)?;
-            let pinned = PinnedInstance::deserialize(&keys["pinned"]).map_err(internal)?;
-            // This is the text that was stored, so a release that writes jobs in another way replaces no instance.
-            let digest = Digest::of(keys["pinned"]["job"].to_string().as_bytes());
+            let pinned = keys.get("pinned").ok_or_else(|| internal("a deployment has no pinned job"))?;
+            // This is the job as it was stored, so a release that writes jobs in another way replaces no instance.
+            let stored_job = serde_json::to_vec(&pinned.get("job")).map_err(internal)?;
+            let pinned = PinnedInstance::deserialize(pinned).map_err(internal)?;
+            let digest = Digest::of(&stored_job);
             let build = digest.as_bytes()[..6].iter().fold(0, |build, byte| build << 8 | u64::from(*byte));
             let spec = DeploymentSpec::from_json(&keys, None).map_err(internal)?;
             Ok(DeploymentVersion { version: version.version.clone(), build, spec, pinned })

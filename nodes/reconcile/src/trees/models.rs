@@ -34,19 +34,15 @@ pub(super) async fn register(
     let caller = Requester { user: pipeline.owner.clone(), from: format!("run {run}") };
     let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
     let definition = json!({"type": wanted.kind, "path": path});
-    let mut put = AssetPut { version: wanted.version.clone(), definition };
+    let put = AssetPut { version: wanted.version.clone(), definition };
     let result = pipeline.results([position as usize].into()).await?.into_values().next();
     let tree = result.and_then(|result| output_of(&result, wanted.output.as_deref()));
     if !wanted.is_model() {
         let version = data::register_output(app, &caller, &key, put, tree).await?;
         return Ok(format!("registered as data {}:{version}", wanted.name));
     }
-    models::complete(app, &caller, &key, &mut put, SubmitPurpose::Run).await?;
-    // That is the folder of the first instance alone.
-    if let Some(tree) = tree {
-        put.definition["path"] = format!("tree:{tree}").into();
-    }
-    put.definition["is_file"] = wanted.is_file.into();
+    let mut definition = models::complete_output(app, &caller, &key, put, tree).await?;
+    definition.is_file = wanted.is_file;
 
     // An earlier leader may have registered it, and a reused step brings no new files.
     let known = assets.find(&key);
@@ -55,7 +51,7 @@ pub(super) async fn register(
         let stored = model::stored(version).ok()?;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
-        let stands = stored.path.as_deref() == put.definition["path"].as_str()
+        let stands = stored.path == definition.path
             && (is_meant || (is_own || is_reused) && wanted.version.is_none());
         let model = format!("model {}:{}", wanted.name, version.version);
         stands.then(|| {
@@ -69,6 +65,7 @@ pub(super) async fn register(
     if let Some(found) = known.and_then(|known| known.versions().iter().rev().find_map(stands_for_it)) {
         return Ok(found);
     }
+    let put = AssetPut { version: wanted.version.clone(), definition: json!(definition) };
     let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;

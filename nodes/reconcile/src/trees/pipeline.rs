@@ -9,7 +9,6 @@ use crate::services::Services;
 use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::{Reconciliation, run_subject};
 use futures_util::{StreamExt, stream};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
@@ -17,7 +16,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
 use tidegate_scheduler::{Core, Refusal, State};
-use tidegate_spec::{ModelToRegister, PipelinePlan};
+use tidegate_spec::{ModelToRegister, PipelineBody, PipelinePlan};
 use tidegate_wire::artifacts::Artifacts;
 use tokio::sync::watch;
 
@@ -36,8 +35,7 @@ pub(super) struct OpenPipeline<'a> {
     pub(super) owner: String,
     pub(super) plan: PipelinePlan,
     graph: StepGraph,
-    /// The `outputs` of its file.
-    outputs: Value,
+    body: PipelineBody,
     /// What is said of each model that is known to be registered, by its step and its position there.
     registered: BTreeMap<(usize, usize), String>,
 }
@@ -174,7 +172,7 @@ impl<'a> OpenPipeline<'a> {
         let plan = plan_of(app, &body).await?;
         let graph = graph_of(&plan);
         let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
-        let outputs = serde_json::from_slice::<Value>(&body).map_err(internal)?["outputs"].take();
+        let body = serde_json::from_slice(&body).map_err(internal)?;
         Ok(OpenPipeline {
             app,
             id,
@@ -182,7 +180,7 @@ impl<'a> OpenPipeline<'a> {
             owner,
             plan,
             graph,
-            outputs,
+            body,
             registered: BTreeMap::new(),
         })
     }
@@ -206,7 +204,7 @@ impl<'a> OpenPipeline<'a> {
         self.plan.outputs.iter().any(|(name, from)| {
             from.step == step
                 && from.output == model.output
-                && self.outputs[name]["name"] == model.name.as_str()
+                && self.body.asset_of(name) == Some(model.name.as_str())
         })
     }
 

@@ -155,17 +155,14 @@ async fn register(
     let Some(asset) = &output.name else { return Ok(()) };
     let definition =
         json!({"type": output.kind().name(), "path": format!("azureml://jobs/{run}/outputs/{name}")});
-    let mut put = AssetPut { version: output.version.clone(), definition };
+    let put = AssetPut { version: output.version.clone(), definition };
     if !output.kind().name().ends_with("_model") {
         let key = AssetKey::new(workspace, AssetKind::DATA, asset);
         return data::register_output(app, caller, &key, put, tree).await.map(drop);
     }
     let key = AssetKey::new(workspace, AssetKind::MODEL, asset);
-    models::complete(app, caller, &key, &mut put, SubmitPurpose::Run).await?;
-    // That is the folder of the first instance alone.
-    if let Some(tree) = tree {
-        put.definition["path"] = format!("tree:{tree}").into();
-    }
+    let definition = models::complete_output(app, caller, &key, put, tree).await?;
+    let put = AssetPut { version: output.version.clone(), definition: json!(definition) };
     let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =
         app.controller.ask(None, command(key.clone(), change).requested_by(Some(caller.clone()))).await?;

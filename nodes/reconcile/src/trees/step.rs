@@ -13,7 +13,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::resources::Need;
-use tidegate_spec::{CommandJob, PipelinePlan, PlannedStep, StepOutput};
+use tidegate_spec::{CommandJob, PipelineBody, PipelinePlan, PlannedStep, StepOutput};
 use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
@@ -118,20 +118,19 @@ async fn sweep_run(
     name: &str,
     trial: CommandJob,
 ) -> ReconcileResult<Box<Job>> {
-    let mut body = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
-    body.extend(shown_of_trial(&trial));
+    let mut shown = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
+    shown.extend(shown_of_trial(&trial));
+    shown.insert("type".to_owned(), "sweep".into());
     let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
     let (holes, depends_on, models, outputs) = Default::default();
     let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
     let force_rerun = pipeline.plan.force_rerun;
     let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true };
     let plan = serde_json::to_vec(&plan).map_err(internal)?;
-    body.extend([
-        ("type".to_owned(), "sweep".into()),
-        ("plan".to_owned(), Digest::of(&plan).to_string().into()),
-    ]);
+    let body = PipelineBody { shown, submitted: None, document: None, plan: Digest::of(&plan).to_string() };
     pipeline.app.controller.blobs().put_many(vec![plan]).await?;
-    let (body, parent) = (Value::Object(body).to_string().into_bytes(), &pipeline.submit);
+    let body = serde_json::to_vec(&body).map_err(internal)?;
+    let parent = &pipeline.submit;
     let (workspace, experiment, digest) =
         (parent.workspace.clone(), parent.experiment.clone(), Digest::of(&body).into());
     let mut job =
