@@ -11,16 +11,16 @@ use crate::request::CommandRequest;
 use crate::submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
 use crate::try_out::try_out;
 use serde_json::json;
-use summary::DocumentSummary;
 use std::collections::BTreeSet;
+use summary::DocumentSummary;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{
-    CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineBody, PipelineDocument, PipelinePlan, PlannedStep,
-    SpecError, SpecProblem,
+    CommandJob, CompiledPipeline, DataAddress, DataKind, PipelineBody, PipelineDocument, PipelinePlan,
+    PlannedStep, SpecError, SpecProblem,
 };
 use tidegate_store::Digest;
 use tidegate_store::cancellation::is_cancelled;

@@ -3,6 +3,7 @@
 use crate::error::{ReconcileResult, internal};
 use crate::serving::table::Serving;
 use crate::supervision::health::ReconcilerHealth;
+use crate::trees::plans::PlansInUse;
 use std::sync::Arc;
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_admission::{Admission, AdmissionConfig};
@@ -24,6 +25,7 @@ pub struct Services {
     pub series: Arc<SeriesStore>,
     /// The addresses for which this server has local content.
     pub(crate) outside: OutsideAccess,
+    pub(crate) plans: PlansInUse,
 }
 
 impl Services {
@@ -34,6 +36,7 @@ impl Services {
             serving: Serving::default(),
             health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
+            plans: PlansInUse::default(),
             controller,
         }
     }

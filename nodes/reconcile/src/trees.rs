@@ -6,6 +6,7 @@ pub mod explain;
 mod item_counts;
 mod models;
 pub mod pipeline;
+pub(crate) mod plans;
 pub mod preview;
 pub(crate) mod publishable;
 pub(crate) mod published;

@@ -92,8 +92,8 @@ pub use moment::{parse_moment, parse_start};
 pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};
 pub use pipeline::{
-    CompiledPipeline, FindComponent, ModelToRegister, PipelineBody, PipelineDocument, PipelinePart, PipelinePlan,
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
+    CompiledPipeline, FindComponent, ModelToRegister, PipelineBody, PipelineDocument, PipelinePart,
+    PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
 };
 pub use pipeline::{PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{

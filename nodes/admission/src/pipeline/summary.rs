@@ -32,7 +32,10 @@ pub(super) struct DocumentSummary {
 }
 
 impl DocumentSummary {
-    pub(super) fn of(head: &CommandJob, document: &PipelineDocument) -> Result<DocumentSummary, AdmissionError> {
+    pub(super) fn of(
+        head: &CommandJob,
+        document: &PipelineDocument,
+    ) -> Result<DocumentSummary, AdmissionError> {
         let (Value::Object(mut shown), Value::Object(written)) = (json!(head), &document.json) else {
             return Err(AdmissionError::internal("a pipeline is no map"));
         };

@@ -51,8 +51,8 @@ pub(super) async fn register(
         let stored = model::stored(version).ok()?;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
-        let stands = stored.path == definition.path
-            && (is_meant || (is_own || is_reused) && wanted.version.is_none());
+        let stands =
+            stored.path == definition.path && (is_meant || (is_own || is_reused) && wanted.version.is_none());
         let model = format!("model {}:{}", wanted.name, version.version);
         stands.then(|| {
             if is_own {

@@ -10,6 +10,7 @@ use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::{Reconciliation, run_subject};
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
 use tidegate_scheduler::ids::RunId;
@@ -33,7 +34,7 @@ pub(super) struct OpenPipeline<'a> {
     pub(super) id: RunId,
     pub(super) submit: Submit,
     pub(super) owner: String,
-    pub(super) plan: PipelinePlan,
+    pub(super) plan: Arc<PipelinePlan>,
     graph: StepGraph,
     body: PipelineBody,
     /// What is said of each model that is known to be registered, by its step and its position there.
@@ -141,14 +142,18 @@ pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResul
 }
 
 /// The plan that the body of a run names.
-pub async fn plan_of(app: &Services, body: &[u8]) -> ReconcileResult<PipelinePlan> {
+pub async fn plan_of(app: &Services, body: &[u8]) -> ReconcileResult<Arc<PipelinePlan>> {
     let address = PipelinePlan::address_in(body).ok_or_else(|| internal("the run names no plan"))?;
-    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+    let digest = address.parse().map_err(internal)?;
+    if let Some(plan) = app.plans.get(digest) {
+        return Ok(plan);
+    }
+    let stored = app.controller.blobs().get(digest).await?;
     let stored = stored.ok_or_else(|| internal(format!("the plan {address} is not stored")))?;
-    serde_json::from_slice(&stored).map_err(internal)
+    Ok(app.plans.share(digest, serde_json::from_slice(&stored).map_err(internal)?))
 }
 
-pub async fn plan_of_run(app: &Services, run: RunId) -> ReconcileResult<PipelinePlan> {
+pub async fn plan_of_run(app: &Services, run: RunId) -> ReconcileResult<Arc<PipelinePlan>> {
     plan_of(app, &history::run(app, run).await?.1).await
 }
 

@@ -56,6 +56,9 @@ pub struct PlannedStep {
 
 /// A plan is named by the digest of its text, in which `array` is the last of a step's settings.
 fn stored_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok, S::Error> {
+    if job.tidegate.array.is_none() {
+        return job.serialize(serializer);
+    }
     let mut keys = json!(job);
     if let Some(Value::Object(settings)) = keys.get_mut("tidegate")
         && let Some((key, array)) = settings.shift_remove_entry("array")

@@ -93,6 +93,23 @@ jobs:
 }
 
 #[test]
+fn a_stored_plan_has_the_array_of_shards_last_and_reads_back() {
+    let compiled = compile(
+        "type: parallel
+inputs: {files: {type: uri_folder, path: parts}}
+input_data: ${{inputs.files}}
+resources: {instance_count: 2}
+tidegate: {expected_time: 5}
+task: {type: run_function, code: parts, entry_script: score.py}
+",
+    );
+    let plan = compiled.unwrap().plan;
+    let text = serde_json::to_string(&plan).unwrap();
+    assert!(text.contains(r#""expected_time":5,"array":"0-1"}"#), "{text}");
+    assert_eq!(serde_json::from_str::<tidegate_spec::PipelinePlan>(&text).unwrap(), plan);
+}
+
+#[test]
 fn steps_inherit_defaults_and_wait_for_those_that_they_name() {
     let compiled = compile(
         "settings:

@@ -52,7 +52,8 @@ pub(crate) async fn show(
     details.cost = costs::of_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
-        describe_plan(&mut details, &trees::pipeline::plan_of(&app, &body).await?);
+        let plan = trees::pipeline::plan_of(&app, &body).await?;
+        describe_plan(&mut details, &plan);
     }
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));

@@ -9,6 +9,7 @@ use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tidegate_api::{ChildView, Page, RunState, Timestamp};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
@@ -59,7 +60,7 @@ pub(crate) async fn tree(
 /// Adds all that is below a parent, with what the tree itself knows.
 fn walk(
     state: &State,
-    plans: &BTreeMap<RunId, PipelinePlan>,
+    plans: &BTreeMap<RunId, Arc<PipelinePlan>>,
     (parent, depth): (RunId, u32),
     all: &mut Vec<(Option<RunId>, ChildView)>,
 ) {
