@@ -61,7 +61,7 @@ pub struct VitalsView {
     /// The webhooks whose last delivery has failed.
     #[serde(default)]
     pub failing_webhooks: Vec<WebhookStatus>,
-    /// Its reconcilers.
+    /// The state of each of its background loops.
     #[serde(default)]
     pub reconcilers: Vec<ReconcilerView>,
     /// What they have not been able to move for a minute or more, the oldest first.

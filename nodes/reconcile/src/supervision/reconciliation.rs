@@ -121,7 +121,7 @@ impl<'a> ReconcileRounds<'a> {
         ReconcileRounds { monitor, failed_before: BTreeMap::new(), failed_now: BTreeMap::new() }
     }
 
-    /// As [`Reconciliation::attempt`].
+    /// `None` means that the next round has to try again.
     pub(crate) async fn attempt<T>(
         &mut self,
         subject: Option<StallSubject>,
