@@ -55,7 +55,7 @@ async fn put(call: ArmCall) -> ApiResult {
     let sent = read(&call, &call.body).await?;
     let keys = if was_fetched { with_changes(&call, sent).await? } else { Some(sent) };
     if let Some(keys) = keys {
-        // Whoever changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
+        // A user who changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
         if let Some(known) = known.filter(|known| known.owner != call.caller.user())
             && is_switched
             && was_fetched
