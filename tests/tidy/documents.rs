@@ -98,6 +98,7 @@ fn public_items_of_the_scheduler_library_are_documented() {
 /// Whether an item has a doc comment above it, possibly with attributes in between. A macro passes on that of its caller.
 fn documented(above: &[&str]) -> bool {
     let ends_before = |line: &&&str| line.is_empty() || line.ends_with(['{', '}', ';']);
-    above.iter().rev().take_while(|line| !ends_before(line)).any(|line| line.starts_with("///"))
-        || above.last().is_some_and(|line| line.starts_with("///") || *line == "$(#[$doc])*")
+    let is_comment = |line: &&str| line.starts_with("///") || *line == "$(#[$doc])*";
+    above.iter().rev().take_while(|line| !ends_before(line)).any(is_comment)
+        || above.last().is_some_and(is_comment)
 }
