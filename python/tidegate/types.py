@@ -580,6 +580,7 @@ class ScheduleStatus(TypedDict):
     owner: str
     paused: bool
     unusable: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
     workspace: str
 
 
@@ -613,6 +614,7 @@ class DeploymentStatus(TypedDict):
     requests: int
     state: DeploymentState
     waiting: int
+    warnings: NotRequired[list[str]]
 
 
 class EndpointStatus(TypedDict):
@@ -624,6 +626,7 @@ class EndpointStatus(TypedDict):
     scoring_path: str
     takes_keys: bool
     traffic: dict[str, int]
+    warnings: NotRequired[list[str]]
     workspace: str
 
 
