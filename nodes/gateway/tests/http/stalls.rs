@@ -15,11 +15,12 @@ fn every_controller_shows_a_stall_on_its_run_until_it_is_over() {
     let since = Instant::now() - Duration::from_secs(60);
     let pending = leader.controller().pending_work().begin("pipelines", subject, since);
     pending.set_reason("the disk is full");
+    let warning = "run stuck has been stalled for over a minute: the disk is full";
     let warns = |path: &str| {
         [1, 2, 3].map(|id| {
             let answer = cluster.server(id).get(path);
             assert_eq!(answer.status, 200, "{answer:?}");
-            answer.json()["notes"].to_string().contains("the disk is full")
+            answer.json()["notes"].to_string().contains(warning)
         })
     };
     assert_eq!(warns("/runs/stuck"), [true; 3]);
