@@ -3,6 +3,7 @@
 import asyncio
 import html
 import os
+import re
 import sys
 import time
 from collections.abc import AsyncGenerator, Iterator
@@ -75,7 +76,7 @@ class Run(HasCalls[Mode]):
 
     async def _wait(self, timeout: float | None, check: bool, progress: bool | None) -> RunStatus:
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
-        reported: list[str] = []
+        reported: set[str] = set()
         with self._going_on(), ProgressBar(progress) as bar:
             while True:
                 left = max(deadline - time.monotonic(), 0)
@@ -88,10 +89,12 @@ class Run(HasCalls[Mode]):
                     if time.monotonic() < deadline or self._link.ended:
                         raise
                     raise WaitTimeout(f"after {timeout} s, the state of run {self.name} is not known: {error}") from error
-                for note in status.get("notes", []):
-                    if note not in reported:
-                        reported.append(note)
+                # A changed number, such as that of free bytes, does not make a note new.
+                wordings = {note: re.sub(r"\d", "", note) for note in status.get("notes", [])}
+                for note, wording in wordings.items():
+                    if wording not in reported:
                         log.warning("run %s: %s", self.name, note)
+                reported.update(wordings.values())
                 if status["state"] in ENDED:
                     break
                 if left == 0:

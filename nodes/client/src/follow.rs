@@ -84,10 +84,11 @@ impl Client {
     }
 }
 
-/// The notes that have not been reported yet.
+/// The notes that have not been reported yet. A changed number, such as that of free bytes, does not make a note new.
 fn unreported(notes: Vec<String>, reported: &mut Vec<String>) -> Vec<String> {
-    let new: Vec<String> = notes.into_iter().filter(|note| !reported.contains(note)).collect();
-    reported.extend(new.iter().cloned());
+    let wording = |note: &String| note.replace(|letter: char| letter.is_ascii_digit(), "");
+    let new: Vec<String> = notes.into_iter().filter(|note| !reported.contains(&wording(note))).collect();
+    reported.extend(new.iter().map(wording));
     new
 }
 
@@ -105,5 +106,12 @@ mod tests {
             unreported(vec!["the disk is full".to_owned(), "and another".to_owned()], &mut reported),
             ["and another"]
         );
+    }
+
+    #[test]
+    fn a_note_is_not_repeated_when_its_numbers_change() {
+        let mut reported = Vec::new();
+        assert_eq!(unreported(vec!["4096 bytes are free".to_owned()], &mut reported), ["4096 bytes are free"]);
+        assert!(unreported(vec!["0 bytes are free".to_owned()], &mut reported).is_empty());
     }
 }
