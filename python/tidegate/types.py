@@ -287,6 +287,7 @@ class RunSummary(TypedDict):
     total_cost: NotRequired[float | None]
     wait_reason: NotRequired[str | None]
     waits_for: NotRequired[list[str]]
+    warnings: NotRequired[list[str]]
     workspace: str
 
 

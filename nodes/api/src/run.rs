@@ -170,6 +170,9 @@ pub struct RunSummary {
     /// What it and the runs below it have cost on rented VMs, in US dollars. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_cost: Option<f64>,
+    /// Why the server has not been able to act on it for a minute or more. Only in lists with `details`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Progress that a command reports.

@@ -27,6 +27,9 @@ fn every_controller_shows_a_stall_on_its_run_until_it_is_over() {
     assert_eq!(warns("/runs/stuck/explain"), [true; 3]);
     assert_eq!(warns("/runs/fine"), [false; 3]);
     assert_eq!(leader.get("/vitals").json()["stalls"][0]["subject"]["name"], "stuck");
+    let listed = leader.get("/runs?details=true").json();
+    assert!(listed["items"][0]["warnings"].is_null(), "{listed}");
+    assert_eq!(listed["items"][1]["warnings"][0], warning);
     drop(pending);
     assert_eq!(warns("/runs/stuck"), [false; 3]);
 }

@@ -194,8 +194,10 @@ fn list(all: &[ScheduleStatus]) -> String {
         let odd = last.filter(|last| status.unusable.is_none() && (last.reason.is_some() || last.missed > 0));
         reasons.extend(odd.map(|last| format!("\n{} at {}: {}", status.name, last.due, outcome(last))));
         reasons.extend(status.unusable.as_ref().map(|_| format!("\n{} {}", status.name, outlook(status))));
+        reasons.extend(status.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
         let state = match last {
             _ if status.paused => "paused",
+            _ if !status.warnings.is_empty() => "stalled",
             _ if status.next_times.is_empty() => "ended",
             _ if status.unusable.is_some() => "failing",
             Some(last) if last.was_refused() => "failing",
@@ -226,4 +228,19 @@ fn show(status: &ScheduleStatus) -> String {
     lines.extend(status.next_times.iter().map(|time| format!("  {time}  to come")));
     lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_shows_a_stall_with_its_reason() {
+        let status = json!({
+            "name": "tick", "workspace": "default", "owner": "ada", "paused": false,
+            "next_times": ["2030-01-01T00:00:00Z"], "last_times": [], "warnings": ["the disk is full"],
+        });
+        let text = list(&[serde_json::from_value(status).unwrap()]);
+        assert!(text.contains("tick  stalled") && text.ends_with("\nwarning: the disk is full"), "{text}");
+    }
 }

@@ -119,10 +119,7 @@ impl RunListArgs {
                 ));
             }
         }
-        if let Some(held) = page.items.iter().find(|run| run.held) {
-            let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
-            note(format_args!("held runs do not start; `{release}` lets one start"));
-        }
+        note_obstacles(&page.items, client);
         if let Some(next) = page.next_cursor {
             let shown = page.items.len();
             note(match count_after(client, &RunSelection { details: false, ..filters }, next)? {
@@ -131,6 +128,17 @@ impl RunListArgs {
             });
         }
         Ok(())
+    }
+}
+
+/// Explains the first held run and the first stalled one. Many stalls usually have one cause.
+fn note_obstacles(runs: &[RunSummary], client: &Client) {
+    if let Some(held) = runs.iter().find(|run| run.held) {
+        let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
+        note(format_args!("held runs do not start; `{release}` lets one start"));
+    }
+    if let Some(warning) = runs.iter().find_map(|run| run.warnings.first()) {
+        note(format_args!("warning: {warning}"));
     }
 }
 
@@ -158,6 +166,7 @@ pub(crate) fn note_next_page(cursor: &Option<String>) {
 /// The state of the run, with its progress if it reports one.
 fn state(run: &RunSummary) -> String {
     match &run.progress {
+        _ if !run.warnings.is_empty() => format!("{} (stalled)", run.state),
         Some(progress) => format!("{} {:.0}%", run.state, progress.done * 100.0),
         None if run.held => format!("{} (held)", run.state),
         None => run.state.to_string(),

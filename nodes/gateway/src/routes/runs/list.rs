@@ -31,7 +31,7 @@ pub(crate) struct RunListQuery {
     /// `submitted`, `name`, `took` or `cost`, with `-` in front for the highest first; `-submitted` if absent. In another
     /// order, and with `team` or `names`, pages can overlap or miss a run if runs change between two requests.
     sort: Option<String>,
-    /// Adds `command`, `steps`, `waits_for`, `wait_reason` and `total_cost` to the runs, which takes longer.
+    /// Adds `command`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost` to the runs, which takes longer.
     #[serde(default)]
     details: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.

@@ -189,6 +189,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         waits_for: Vec::new(),
         wait_reason: None,
         total_cost: None,
+        warnings: Vec::new(),
     }
 }
 

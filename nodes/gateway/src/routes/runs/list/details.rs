@@ -5,7 +5,7 @@ use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
 use serde_json::{Value, json};
-use tidegate_api::{RunState, RunSummary};
+use tidegate_api::{RunState, RunSummary, StallSubject};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
 use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
@@ -37,6 +37,9 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
             Some(_) => Some(plan_of_run(app, *id).await?.children()),
             None => None,
         };
+    }
+    for (_, run) in runs.iter_mut() {
+        run.warnings = app.controller.stall_warnings(&StallSubject::run(&run.workspace, &run.name));
     }
     let waits = |run: &RunSummary| run.elements.queued > 0 || run.children.is_some_and(|it| it.queued > 0);
     let waiting = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED);
