@@ -84,7 +84,7 @@ pub struct ScheduledTime {
     pub reused: bool,
     /// Why there is no run; it begins with `skipped` or `refused`.
     pub reason: Option<String>,
-    /// The times before this one that passed while no controller led, and got no run.
+    /// The times before this one that passed while no controller led or no run could be submitted.
     pub missed: u64,
 }
 

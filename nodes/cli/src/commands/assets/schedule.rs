@@ -182,7 +182,7 @@ fn outcome(time: &ScheduledTime) -> String {
         .map_or_else(|| time.reason.clone().unwrap_or_default(), |run| format!("{run} ({state})"));
     match time.missed {
         0 => done,
-        missed => format!("{done}; {} missed while no server ran", count(missed as usize, "earlier time")),
+        missed => format!("{done}; {} missed while the server was down or could not submit runs", count(missed as usize, "earlier time")),
     }
 }
 
@@ -242,5 +242,14 @@ mod tests {
         });
         let text = list(&[serde_json::from_value(status).unwrap()]);
         assert!(text.contains("tick  stalled") && text.ends_with("\nwarning: the disk is full"), "{text}");
+    }
+
+    #[test]
+    fn missed_times_are_not_blamed_on_downtime_alone() {
+        let time = json!({"due": "2030-01-01T00:00:00Z", "run": "tick-3", "state": "Completed", "reused": false, "missed": 2});
+        assert_eq!(
+            outcome(&serde_json::from_value(time).unwrap()),
+            "tick-3 (Completed); 2 earlier times missed while the server was down or could not submit runs"
+        );
     }
 }
