@@ -90,3 +90,22 @@ fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scheduler::asset::AssetKind;
+
+    #[test]
+    fn the_help_gives_the_true_order() {
+        let assets = |before_pools: bool| {
+            let kinds = AssetKind::ALL.iter().filter(|kind| commands_of(**kind).is_used_by_pools() == before_pools);
+            kinds.map(|kind| kind.plural.replace('-', " ")).collect::<Vec<_>>().join(", ")
+        };
+        let order = format!("quotas, {}, pools, {}, jobs", assets(true), assets(false));
+        let help = include_str!("../../help/runs.txt").replace('\n', " ");
+        let (_, rest) = help.split_once("applied in this order: ").unwrap();
+        let named: Vec<&str> = rest.split_once('.').unwrap().0.split(", ").collect();
+        assert_eq!(order.split(", ").filter(|kind| named.contains(kind)).collect::<Vec<_>>(), named);
+    }
+}
