@@ -111,7 +111,10 @@ mod tests {
     #[test]
     fn a_note_is_not_repeated_when_its_numbers_change() {
         let mut reported = Vec::new();
-        assert_eq!(unreported(vec!["4096 bytes are free".to_owned()], &mut reported), ["4096 bytes are free"]);
+        assert_eq!(
+            unreported(vec!["4096 bytes are free".to_owned()], &mut reported),
+            ["4096 bytes are free"]
+        );
         assert!(unreported(vec!["0 bytes are free".to_owned()], &mut reported).is_empty());
     }
 }

@@ -88,7 +88,8 @@ impl Controller {
         let warnings = |stalls: &[StallView]| -> Vec<String> {
             let own = stalls.iter().filter(|stall| stall.subject.as_ref() == Some(subject));
             // Without the exact time, because a client that waits prints each text that it has not seen yet.
-            own.map(|stall| format!("{subject} has been stalled for over a minute: {}", stall.reason)).collect()
+            own.map(|stall| format!("{subject} has been stalled for over a minute: {}", stall.reason))
+                .collect()
         };
         if self.leadership().borrow().leading {
             warnings(&self.pending_work().stalls())

@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn the_help_gives_the_true_order() {
         let assets = |before_pools: bool| {
-            let kinds = AssetKind::ALL.iter().filter(|kind| commands_of(**kind).is_used_by_pools() == before_pools);
+            let kinds =
+                AssetKind::ALL.iter().filter(|kind| commands_of(**kind).is_used_by_pools() == before_pools);
             kinds.map(|kind| kind.plural.replace('-', " ")).collect::<Vec<_>>().join(", ")
         };
         let order = format!("quotas, {}, pools, {}, jobs", assets(true), assets(false));

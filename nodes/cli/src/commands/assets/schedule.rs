@@ -182,7 +182,10 @@ fn outcome(time: &ScheduledTime) -> String {
         .map_or_else(|| time.reason.clone().unwrap_or_default(), |run| format!("{run} ({state})"));
     match time.missed {
         0 => done,
-        missed => format!("{done}; {} missed while the server was down or could not submit runs", count(missed as usize, "earlier time")),
+        missed => format!(
+            "{done}; {} missed while the server was down or could not submit runs",
+            count(missed as usize, "earlier time")
+        ),
     }
 }
 
