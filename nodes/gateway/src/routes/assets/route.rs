@@ -24,7 +24,8 @@ enum Verb {
 /// Readers of a workspace may read its assets. The role for changes is that of the kind, which the core checks again.
 pub(crate) fn routes() -> impl Iterator<Item = Route> {
     KINDS.iter().flat_map(|&handler| {
-        let (read, change) = (AccessRole::Reader, handler.kind().role);
+        let read = AccessRole::Reader;
+        let change = handler.kind().role;
         [
             (Verb::List, read),
             (Verb::Show, read),

@@ -34,7 +34,8 @@ impl KindHandler for WebhookKind {
             Err(error) => return wrong("", &error.to_string()),
         };
         let without_secrets = |text: &str| fill_secrets(text, |_| Some(String::new())).unwrap_or_default();
-        let (url, plain) = (&webhook.url, without_secrets(&webhook.url));
+        let url = &webhook.url;
+        let plain = without_secrets(&webhook.url);
         if !["https://", "http://", "${{"].iter().any(|start| url.starts_with(start)) || plain.contains("${{")
         {
             return wrong(".url", "write a URL with https:// or http://, or `${{secrets.NAME}}`");

@@ -30,7 +30,8 @@ const PAGE: usize = 100;
 
 pub(super) fn routes() -> Vec<Route> {
     let routes_of = |collection: &'static dyn ArmCollection| {
-        let (path, role) = (|rest| format!("~/{}{rest}", collection.kind().plural), collection.kind().role);
+        let path = |rest| format!("~/{}{rest}", collection.kind().plural);
+        let role = collection.kind().role;
         [
             route(Method::GET, &path(""), Reader, move |call| list(call, collection)),
             route(Method::GET, &path("/{name}"), Reader, move |call| show(call, collection)),
@@ -221,7 +222,8 @@ async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     }
     let (assets, key) = read(&call, collection.kind()).await?;
     let known = locate(&assets, &key, version)?.1;
-    let (before, after) = (labels_of(&keys_of(collection, known)?), labels_of(&keys));
+    let before = labels_of(&keys_of(collection, known)?);
+    let after = labels_of(&keys);
     if before != after {
         labels.extend(
             before

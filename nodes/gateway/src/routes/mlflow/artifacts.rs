@@ -82,7 +82,8 @@ async fn download(call: MlflowCall) -> ApiResult {
 }
 
 async fn download_of_item(call: MlflowCall, field: &str) -> ApiResult {
-    let (path, item) = (checked_path(call.required(field)?)?, call.holder().await?);
+    let path = checked_path(call.required(field)?)?;
+    let item = call.holder().await?;
     send(&call, &joined(&served_path(&item.location)?, &path)).await
 }
 

@@ -31,7 +31,8 @@ pub(crate) async fn preview(
         ))
     }));
     let (mut steps, jobs) = admit_steps(app, submissions, &parent.submit, plan).await?;
-    let (fork, graph) = (app.read(explain::forecast_fork).await?, graph_of(plan));
+    let fork = app.read(explain::forecast_fork).await?;
+    let graph = graph_of(plan);
     let (state, workspace) = (fork.state().fork(), parent.submit.workspace.clone());
     let forecast = blocking(move || dry_run_steps(fork, parent, &graph, &jobs)).await?;
     for (position, (pool, start)) in forecast.starts {
