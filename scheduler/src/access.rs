@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// The user of the token that the first controller made. It owns the cluster until its token is revoked.
+/// The built-in user of the server token, which the first controller creates. It owns the cluster until that token is
+/// revoked.
 pub const SERVER_USER: &str = "admin";
 
 /// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
@@ -21,9 +22,9 @@ pub enum AccessRole {
     Reader,
     /// Submits runs, changes its own runs, and stores secrets.
     Contributor,
-    /// Changes all runs, pools and nodes; for the whole cluster also quotas.
+    /// Changes all runs, pools and nodes. An operator of the whole cluster also sets quotas.
     Operator,
-    /// Gives and takes roles; for the whole cluster also adds and removes controllers.
+    /// Grants and revokes roles. An owner of the whole cluster also adds and removes controllers.
     Owner,
 }
 
@@ -63,13 +64,13 @@ impl FromStr for AccessRole {
 /// The roles of one user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roles {
-    /// Holds in every workspace, and for what belongs to none.
+    /// The cluster-wide role. It applies in every workspace, and to everything outside of workspaces.
     pub cluster: Option<AccessRole>,
     pub workspaces: BTreeMap<String, AccessRole>,
 }
 
 impl Roles {
-    /// The role in a workspace, which is at least the role for the whole cluster; `None` asks for the latter.
+    /// The effective role in a workspace, which is at least the cluster-wide role. `None` returns the cluster-wide role.
     pub fn within(&self, workspace: Option<&str>) -> Option<AccessRole> {
         let here = workspace.and_then(|workspace| self.workspaces.get(workspace)).copied();
         here.max(self.cluster)
@@ -111,19 +112,19 @@ pub struct User {
     pub token: ContentId,
     pub roles: Roles,
     pub created: WallMicros,
-    /// More requests are refused for a moment; unlimited when absent.
+    /// The user's rate limit; unlimited when absent.
     pub requests_per_second: Option<u32>,
-    /// The token is refused from then on; never when absent.
+    /// When the token expires; never when absent.
     #[serde(default)]
     pub expires: Option<WallMicros>,
-    /// Empty if it is all workspaces in which the user has a role.
+    /// See [`User::home`]. An empty set stands for all workspaces in which the user has a role.
     #[serde(default)]
     pub(crate) home: BTreeSet<String>,
 }
 
 impl User {
-    /// The workspaces whose team the user belongs to. An owner of them all can replace the user's token and delete the user.
-    /// A role that the owner of another workspace gives does not add to them, and a user who loses the last role keeps them.
+    /// The user's home workspaces. An owner of all of them can replace the user's token and delete the user. A role granted
+    /// by the owner of another workspace does not extend the home, and revoking the last role does not clear it.
     pub fn home(&self) -> BTreeSet<String> {
         if self.home.is_empty() { self.roles.workspaces.keys().cloned().collect() } else { self.home.clone() }
     }
@@ -132,7 +133,7 @@ impl User {
 /// The user who sent a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
-    /// The name of the user whose token the request has.
+    /// The name of the authenticated user.
     pub user: String,
     /// The address that the request came from.
     pub from: String,
@@ -154,19 +155,19 @@ pub enum UserChange {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },
-    /// Gives a role in a workspace or for the whole cluster, in place of the one before.
+    /// Grants a role in a workspace or in the whole cluster, replacing the previous one.
     SetRole {
         name: String,
         workspace: Option<String>,
         /// `None` takes the role away.
         role: Option<AccessRole>,
     },
-    /// Replaces a user's token. The one before is refused from then on.
+    /// Replaces a user's token, which revokes the previous one.
     SetToken {
         name: String,
         token: ContentId,
-        /// How long the token is valid, or [`Millis::NEVER`]. When absent, it expires when the one before would have. Then it
-        /// is not stored, so that all releases compute the same digest of the command.
+        /// How long the token is valid, or [`Millis::NEVER`]. `None` keeps the expiry of the previous token. It is not
+        /// serialized, so that all releases compute the same digest of the command.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },
@@ -180,10 +181,10 @@ pub enum UserChange {
     /// Names the Unix user under which the runs of a user execute.
     SetUnixUser {
         name: String,
-        /// `None`: that of the node's agent.
+        /// With `None`, runs execute as the same user as the node's agent.
         unix_user: Option<String>,
     },
-    /// Refuses the token with which the cluster began.
+    /// Revokes the server token, which was created with the cluster.
     RevokeServerToken {
         /// Digest of the token.
         token: ContentId,

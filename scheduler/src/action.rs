@@ -9,18 +9,18 @@ use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt;
 
-/// Stands for the command with which a run is about to be submitted: a client that knows it puts it there.
+/// A placeholder for the command that submits the run. A client that knows the real command substitutes it.
 pub const SUBMIT: &str = "tidegate submit FILE";
 
-/// How the commands begin that act in one workspace.
+/// Prefixes of the commands that act within one workspace.
 const SCOPED: [&str; 7] =
     ["run ", "pool ", "secret ", "environment ", "submit ", "node list", "token create --for worker"];
 
-/// Advice beside a message. The message's text ends with a semicolon and this text.
+/// Advice that accompanies a message. It is appended to the message after a semicolon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hint {
     pub text: String,
-    /// What the text asks for, if one step does it.
+    /// The recommended action, if a single command carries it out.
     pub action: Option<UserAction>,
 }
 
@@ -104,7 +104,7 @@ pub enum UserAction {
     Submit {
         set: Vec<(String, String)>,
     },
-    /// The same for the job of the run `like`.
+    /// Submits a copy of the job of the run `like`, with other values for these dotted keys.
     SubmitLike {
         like: String,
         name: String,
@@ -142,7 +142,7 @@ impl UserAction {
         }
     }
 
-    /// The command for a user whose default workspace is another one.
+    /// The shell command, with `--workspace` if it must act outside the default workspace.
     pub(crate) fn command_in(&self, workspace: &str) -> String {
         let is_scoped = matches!(
             self,

@@ -49,7 +49,7 @@ impl Allowance {
     }
 }
 
-/// vCPU-hours in a period. When they are used up, runs go on, but no node is granted until the next period.
+/// A limit on the vCPU-hours in a period. Once it is reached, runs continue, but no node is granted until the next period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Budget {

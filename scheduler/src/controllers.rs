@@ -1,4 +1,5 @@
-//! The table of controllers: the role that each should have, and its addresses; and what each lacks of files and history.
+//! The table of controllers with their desired roles and addresses, and surveys of the files and history that each is
+//! missing.
 
 use crate::ids::{ContentId, ControllerId};
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,8 @@ pub struct ControllerCard {
     /// The highest machine version that it supports; 0 until reported, and for releases that do not report it.
     #[serde(default)]
     pub supports: u32,
-    /// The renewed CA that it has stored. Older releases cannot read member info with it, so it is absent until all controllers
-    /// have a newer one.
+    /// The renewed CA that this controller has stored. Older releases cannot read this field, so it stays absent until all
+    /// controllers are upgraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<ContentId>,
 }
@@ -69,7 +70,7 @@ pub struct FileSurvey {
     pub roster: Roster,
     /// What each controller that has answered still lacks.
     pub missing: BTreeMap<ControllerId, Missing>,
-    /// Files that runs refer to, and that none of these controllers has. They delay nothing.
+    /// The number of files that runs refer to but no controller has. They do not block a membership change.
     pub lost: u64,
 }
 

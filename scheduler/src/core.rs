@@ -73,6 +73,7 @@ pub struct Core {
     pub(crate) member_info: BTreeMap<ControllerId, ControllerCard>,
     pub(crate) reads: PendingReads,
     pub(crate) snapshots: SnapshotSchedule,
+    /// The commands for the next entries, each with the client that awaits its reply.
     waiting: VecDeque<(Command, Option<ClientToken>)>,
     /// Our entries that are not applied yet, by index and term, with the clients that wait for them.
     in_flight: BTreeMap<(u64, u64), Vec<(usize, ClientToken)>>,
@@ -87,7 +88,7 @@ pub struct Core {
     drain: DrainMode,
     pressure: Option<String>,
     disk_space: DiskSpaceReports,
-    /// The driver's last survey. It may be of earlier members.
+    /// The driver's last survey, which may predate the current membership.
     survey: FileSurvey,
     /// This controller was removed, or met an entry that it cannot read. It ignores all input from then on.
     stopped: bool,
@@ -253,12 +254,12 @@ impl Core {
         }
     }
 
-    /// Whether the core got `Input::DrainMode`, and no `Input::Resume` since.
+    /// Whether the core has received [`Input::Drain`], and no [`Input::Resume`] since.
     pub fn is_draining(&self) -> bool {
         self.drain > DrainMode::No
     }
 
-    /// Whether the core got `Input::DrainMode`, and only idle machines that joined are left.
+    /// Whether a drain is complete: the only nodes left are idle machines that joined.
     pub fn is_drained(&self) -> bool {
         let stays = |(id, node): (NodeId, &Node)| self.state.is_own_machine(id) && node.attempts.is_empty();
         self.is_draining() && (self.state.is_standby() || self.state.nodes().all(stays))

@@ -4,7 +4,8 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// A duration in at most two units, such as `1h05m`. It counts up as a clock does; a negative one is 0.
+/// Formats a duration in at most two units, such as `1h05m`. The remainder is truncated, and a negative duration is shown
+/// as zero.
 pub fn span(seconds: f64) -> String {
     let whole = seconds as u64;
     match whole {
@@ -16,7 +17,7 @@ pub fn span(seconds: f64) -> String {
     }
 }
 
-/// A [`span`] that is a computed figure: it is rounded, and keeps its sign.
+/// Like [`span`], but rounds to the second and keeps the sign. Use it for computed figures, such as means and differences.
 pub fn rounded_span(seconds: f64) -> String {
     let sign = if seconds < 0.0 { "-" } else { "" };
     match seconds.abs() {

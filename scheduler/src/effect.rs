@@ -21,7 +21,7 @@ pub enum Effect {
     SendPeer { to: u64, message: Box<PeerMessage> },
     /// Send the saved snapshot that `message` names, together with the message. Then answer `Input::SnapshotSent`.
     SendSnapshot { to: u64, message: Box<PeerMessage> },
-    /// This controller leads from now on: drive the providers, and look through the pools.
+    /// This controller has become the leader: start driving the providers of all pools.
     Lead { term: u64 },
     /// This controller no longer leads: let go of all providers, but do not delete any node.
     Follow,

@@ -189,13 +189,13 @@ pub enum What {
     Concluded {
         run: RunId,
         ending: Ending,
-        /// How it came to this end, for people.
+        /// A human-readable reason for the ending.
         why: String,
-        /// The run whose metrics it gets, and the owner of the copy.
+        /// The reused run whose metrics are copied, and the owner of the copy.
         reused: Option<(RunId, String)>,
         report: Box<Report>,
     },
-    /// A new user has got the name `from`. All that a former user of that name has left belongs to `to` from now on.
+    /// A new user has taken the name `from`, so everything that the deleted user of that name owned now belongs to `to`.
     OwnerRenamed {
         from: String,
         to: String,
@@ -214,7 +214,7 @@ pub enum NodeChange {
     },
     /// The provider takes the VM away.
     Evicted {
-        /// How long the node stays.
+        /// The time until the node is gone.
         notice_ms: u64,
     },
     /// Another account reclaims the node's quota.

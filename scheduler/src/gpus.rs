@@ -59,7 +59,7 @@ impl Devices {
 }
 
 impl Gpus {
-    /// The most GPUs that a node may have.
+    /// The maximum number of GPUs that a node may have.
     pub const COUNT: usize = 16;
     /// The free thousandths of an unused GPU.
     pub const WHOLE: u16 = 1000;
@@ -117,7 +117,7 @@ impl Gpus {
         Some(self)
     }
 
-    /// The same GPUs, the fullest first. Nodes that differ only in the order of their GPUs are then equal.
+    /// Sorts the GPUs, the fullest first, so that nodes compare equal if only the order of their GPUs differs.
     pub(crate) fn sorted(mut self) -> Gpus {
         self.free[..self.count.into()].sort_unstable();
         self

@@ -74,7 +74,8 @@ pub struct Fence(pub u64);
 impl Key for Fence {}
 
 impl Fence {
-    /// The most attempts that one entry may create, so that numbers never overlap.
+    /// The maximum number of attempts that one entry may create. With more, its fences would overlap those of the next
+    /// entry.
     pub const POSITIONS: usize = 1 << 16;
 
     /// The number of attempt `position` of the entry at `index`.

@@ -60,7 +60,7 @@ impl Index {
                 };
                 let Some(run) = run else { return };
                 self.dirty.insert(run.pool);
-                // A deleted pool takes its queue along, whatever its order was.
+                // The pool was deleted, so drop its whole queue.
                 let Some(order) = state.pool(run.pool).map(|pool| pool.settings.order) else {
                     self.queues.remove(&run.pool);
                     return;
@@ -83,7 +83,8 @@ impl Index {
             }
             IndexUpdate::Controllers => {}
             IndexUpdate::Quota => {
-                // Pools wait for quota to start queued runs, and to reach their minimum. Any pool may have nodes above it.
+                // Quota matters to pools with queued runs, with headroom, or below their minimum. If a quota is exceeded,
+                // any pool may have to shed nodes.
                 let serving = |id| self.nodes.pool(id).map_or(0, PoolNodes::serving);
                 let keeps = |pool: &Pool| pool.settings.policy.headroom > 0;
                 let is_exceeded = state.quota().is_exceeded();
@@ -136,8 +137,8 @@ impl Index {
         self.queues.values().map(Queue::runs).sum()
     }
 
-    /// Runs with a deadline that have not ended. They begin with another run at each moment, so that a caller that
-    /// takes only some sees all of them in time.
+    /// The open runs with a deadline. The starting point rotates with `now`, so a caller that takes only the first few
+    /// eventually sees them all.
     pub fn runs_with_deadline(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
         let first = RunId(now.0 % (self.runs_with_deadline.last().map_or(0, |run| run.0) + 1));
         self.runs_with_deadline.range(first..).chain(self.runs_with_deadline.range(..first)).copied()

@@ -134,7 +134,7 @@ pub enum ProviderEvent {
     Booting,
     /// The VM is in this domain, for example a rack.
     Placed { domain: String },
-    /// The provider has no VM to give now.
+    /// The provider refused to create the VM because of a shortage.
     Refused {
         /// What the provider lacks.
         scarce: Scarcity,
@@ -142,7 +142,7 @@ pub enum ProviderEvent {
     },
     /// The provider takes the VM away. `Gone` follows.
     Evicted {
-        /// How long the node stays; 0 if it is gone already.
+        /// The time until the node is gone; 0 if it is gone already.
         notice: Millis,
     },
     /// The VM could not be created, or broke.

@@ -1,7 +1,7 @@
 //! A run as a client submits it, shared by the log, the state and the API.
 //!
-//! Programs build [`Submit`] and [`Scheduling`] field by field, so these two are closed. [`JobSettings`] begins with
-//! its defaults, and is the place for a new setting.
+//! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings belong
+//! in [`JobSettings`], which is non-exhaustive.
 
 use crate::ids::ContentId;
 use crate::machine::Labels;
@@ -10,7 +10,7 @@ use crate::resources::Need;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-/// The latest moment that can be written as text. What is kept until then is kept for ever.
+/// The end of the year 9999, the last time that RFC 3339 can express. As `keep_until` it means for ever.
 pub const FOR_EVER: WallMicros = WallMicros(253_402_300_799_999_000);
 
 /// A submission with its optional settings.
@@ -47,21 +47,21 @@ pub struct JobSettings {
     /// Labels of the machines that the run can use.
     #[serde(default)]
     pub require: Labels,
-    /// The run goes on when its machine hears no controller, and may overlap with its next attempt. Without this, that holds
-    /// only on nodes that a provider made.
+    /// The run continues when its machine loses contact with the controllers, so it may overlap with its next attempt. This
+    /// only matters on machines that joined, since other nodes have no leases.
     #[serde(default)]
     pub survives_silence: bool,
     /// The run is held from its submission on, so it cannot start before a client releases it.
     #[serde(default)]
     pub starts_held: bool,
-    /// What the agents of its attempts get beside the specification.
+    /// Settings that are sent to agents together with the specification.
     #[serde(default)]
     pub attempts: AttemptSettings,
     /// Its parent, and whether it has steps.
     #[serde(default)]
     pub tree: TreeSettings,
-    /// Numbers that stand for its data and its environment, the most important first. Among equal nodes the run prefers one
-    /// on which a run with the same numbers has started.
+    /// Hashes of the run's data and environment, the most important first. Among equally good nodes the run prefers one
+    /// that has recently started a run with the same hashes.
     #[serde(default)]
     pub locality: Vec<u64>,
 }
@@ -70,7 +70,7 @@ pub struct JobSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TreeSettings {
-    /// The name of a run of the same workspace and owner, which then ends after this one.
+    /// The name of the parent, which has the same workspace and owner. A parent ends only after all its children.
     #[serde(default)]
     pub parent: Option<String>,
     /// The run is never placed. A driver submits its steps and ends it; see [`tree`](crate::tree).
@@ -121,9 +121,10 @@ pub enum RunSetting {
     ExpectedTime(Option<Millis>),
     /// `None` for no limit.
     MaxConcurrent(Option<u32>),
-    /// Also for attempts that run, and for a run that has ended and can be retried. 0 is no limit.
+    /// The time limit, or 0 for none. It applies to running attempts too, and may be set on an ended run before a retry.
     TimeLimit(Millis),
-    /// What one element, or each, resumes from until it stores another checkpoint. Also for a run that can be retried.
+    /// Chooses the checkpoint from which one element, or every element, resumes until it saves a new one. It may be set on
+    /// an ended run before a retry.
     Resume { element: Option<u32>, from: ResumeFrom },
 }
 
@@ -144,7 +145,7 @@ impl ResumeFrom {
     }
 }
 
-/// What every run says about itself. `body` holds what the scheduler does not need.
+/// The required fields of a submission. Everything that the scheduler does not need is in `body`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
     /// Chosen by the client: the run's identity and its idempotency key.
@@ -163,7 +164,7 @@ pub struct Submit {
     pub scheduling: Scheduling,
     /// How often an element is retried after its program failed.
     pub retries: u16,
-    /// What an agent does when it hears no controller.
+    /// What an agent does with the run when it loses contact with the controllers.
     pub on_disconnect: OnDisconnect,
     /// Time between SIGTERM and SIGKILL.
     pub grace: Millis,
@@ -191,7 +192,7 @@ pub struct Scheduling {
     pub protected: bool,
     /// After this many evictions the run moves to a dedicated pool, if there is one.
     pub dedicated_after: Option<u16>,
-    /// The time that the run may take in all. It uses low-priority VMs as long as it keeps pace.
+    /// The time within which the run must finish. It uses low-priority VMs as long as it is on schedule.
     pub deadline: Option<Millis>,
     /// VM sizes for a run that names no pool.
     pub serverless: Option<Box<Serverless>>,
@@ -227,7 +228,7 @@ impl DependsOn {
     }
 }
 
-/// What an agent does with a run when it has heard no controller for a lease.
+/// What an agent does with a run after a whole lease without contact with a controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDisconnect {

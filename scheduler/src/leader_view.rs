@@ -38,6 +38,6 @@ pub struct LeaderView {
     pub applied: u64,
     /// Nodes that have been silent for a lease.
     pub silent: BTreeSet<NodeId>,
-    /// What agents have reported since the follower's last question.
+    /// What agents have reported since the follower's last request.
     pub changes: AttemptChanges,
 }

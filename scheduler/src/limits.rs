@@ -18,7 +18,7 @@ pub struct Limits {
     pub commands_per_entry: usize,
     /// Approximate size at which an entry takes no more commands.
     pub bytes_per_entry: usize,
-    /// The most placements of one planning pass.
+    /// The maximum number of placements of one planning pass.
     pub placements_per_pass: usize,
     /// How long a run waits before it gets a reservation on nodes whose runs have no `expected_time`.
     #[serde(default = "patience")]
@@ -27,7 +27,7 @@ pub struct Limits {
     pub entries_per_snapshot: u64,
     /// Bytes of entries after a snapshot until the next one is made.
     pub bytes_per_snapshot: u64,
-    /// Bytes of applied entries that a sole controller keeps in memory.
+    /// How many bytes of applied entries stay in memory if the cluster has a single controller.
     pub tail_bytes: u64,
     /// Bytes of applied entries that stay in memory if the group has several members.
     pub replicated_tail_bytes: u64,
@@ -87,61 +87,61 @@ pub mod agreed {
     pub const EVICTIONS: u16 = 1000;
     /// Preemptions of an element after which it is not preempted again.
     pub const PREEMPTIONS: u16 = 10;
-    /// Characters of a provider's message that are kept.
+    /// Reasons, such as a provider's error message, are truncated to this many characters.
     pub const REASON: usize = 1000;
-    /// The most members of a gang.
+    /// The maximum number of members of a gang.
     pub const MEMBERS: u32 = 10_000;
-    /// The most fallbacks of a pool.
+    /// The maximum number of fallbacks of a pool.
     pub const FALLBACKS: usize = 16;
-    /// The most VM sizes to choose from for a run that names no pool.
+    /// The maximum number of VM sizes to choose from for a run that names no pool.
     pub const SIZES: usize = 32;
-    /// The most elements of a run.
+    /// The maximum number of elements of a run.
     pub const ELEMENTS: u32 = 10_000_000;
     /// The largest body of a run.
     pub const BODY_BYTES: usize = 64 << 10;
-    /// The most secrets of a workspace.
+    /// The maximum number of secrets of a workspace.
     pub const SECRETS: usize = 1000;
     /// The largest encrypted secret. A longer one would not fit the environment of a process.
     pub const SECRET_BYTES: usize = 64 << 10;
-    /// The most environments of a workspace; each version counts.
+    /// The maximum number of environments of a workspace; each version counts.
     pub const ENVIRONMENTS: usize = 1000;
     /// The largest definition of an environment. It becomes part of a run's body, which has other parts too.
     pub const ENVIRONMENT_BYTES: usize = 60 << 10;
-    /// The most bytes in the keys and values of the labels of an asset, or of a version.
+    /// The maximum number of bytes in the keys and values of the labels of an asset, or of a version.
     pub const ASSET_LABEL_BYTES: usize = 16 << 10;
-    /// The same in a registry. MLflow allows 100,000 characters for a tag.
+    /// The maximum size of the labels of an asset in a registry. MLflow allows 100,000 characters for a tag.
     pub const REGISTRY_LABEL_BYTES: usize = 512 << 10;
-    /// The most bytes in all definitions and labels of a workspace's registry.
+    /// The maximum number of bytes in all definitions and labels of a workspace's registry.
     pub const REGISTRY_BYTES: usize = 64 << 20;
-    /// The most blobs that a version of an asset keeps. A folder counts once.
+    /// The maximum number of blobs that a version of an asset keeps. A folder counts once.
     pub const KEPT_BLOBS: usize = 1000;
-    /// The most bytes in the keys and values of the shared configuration.
+    /// The maximum number of bytes in the keys and values of the shared configuration.
     pub const CONFIG_BYTES: usize = 256 << 10;
-    /// The most messages that wait for one webhook.
+    /// The maximum number of messages that wait for one webhook.
     pub const WEBHOOK_MESSAGES: usize = 10_000;
-    /// How long a message waits for a webhook that fails.
+    /// How long a message is kept while its webhook is failing.
     pub const WEBHOOK_KEPT: Millis = Millis::seconds(3 * 24 * 3600);
     /// The longest pause after a failure of a webhook.
     pub const WEBHOOK_PAUSE_MAX: Millis = Millis::seconds(300);
-    /// The most bytes of an encrypted CA.
+    /// The maximum number of bytes of an encrypted CA.
     pub const AUTHORITY_BYTES: usize = 64 << 10;
     /// How much less memory a machine may have than its nodes should offer together.
     pub const MISSING_MEMORY_PERCENT: u64 = 6;
-    /// The most nodes that one machine can be.
+    /// The maximum number of nodes into which a machine is divided.
     pub const NODES_PER_MACHINE: u32 = 64;
-    /// The most join tokens that exist at once.
+    /// The maximum number of join tokens that exist at once.
     pub const JOIN_TOKENS: usize = 1000;
     /// How long the use of a month is remembered: two years, and some days for the month itself.
     pub const USAGE_KEPT: Millis = Millis::seconds(762 * 24 * 3600);
-    /// The most users of a cluster.
+    /// The maximum number of users of a cluster.
     pub const USERS: usize = 10_000;
-    /// The most labels of a machine, or of those that a run requires.
+    /// The maximum number of labels of a machine, or of those that a run requires.
     pub const LABELS: usize = 64;
     /// The longest name or value of a label, in bytes.
     pub const LABEL_BYTES: usize = 255;
-    /// The most runs that one run can depend on.
+    /// The maximum number of runs that one run can depend on.
     pub const PREREQUISITES: usize = 1000;
-    /// The most parents above a run.
+    /// The maximum number of ancestors of a run.
     pub const TREE_DEPTH: u64 = 16;
     /// How long a run waits until it rises to the next band.
     pub const PROMOTION: Millis = Millis::seconds(24 * 3600);
@@ -149,16 +149,16 @@ pub mod agreed {
     pub const VCPU: u64 = 1 << 40;
     /// The highest weight of a quota account.
     pub const WEIGHT: u32 = 1000;
-    /// The most nodes of a pool.
+    /// The maximum number of nodes of a pool.
     pub const INSTANCES: u32 = 100_000;
     /// The first pause after a VM could not be created. It doubles with each further failure.
     pub const BOOT_RETRY: Millis = Millis(1_000);
-    /// The pause after a failure that followed this many others in a row.
+    /// The back-off after a failure, given the number of consecutive failures before it.
     pub fn pause(failures: u32) -> Millis {
         Millis((BOOT_RETRY.0 << failures.min(16)).min(BOOT_RETRY_MAX.0))
     }
 
-    /// The pause after a gang did not get all its nodes, when this happened `times` times in a row before.
+    /// The back-off after a gang failed to get all its nodes, given the number of consecutive failures before it.
     pub fn gang_pause(times: u32) -> Millis {
         match times {
             // Other nodes may be free or near enough soon.
@@ -171,7 +171,7 @@ pub mod agreed {
     /// The longest pause for a gang.
     pub const GANG_RETRY_MAX: Millis = Millis::seconds(960);
 
-    /// Replies to keyed requests that are kept. Beyond this number the oldest are dropped early.
+    /// The maximum number of stored replies to requests with an idempotency key. Beyond it the oldest expire early.
     pub const KEYS: usize = 1_000_000;
     /// How long the reply to a keyed request is kept.
     pub const KEYS_KEPT: Millis = Millis::seconds(24 * 3600);

@@ -26,9 +26,9 @@ pub struct JoinToken {
 pub enum Admits {
     Workers {
         workspace: String,
-        /// Made for the first machine that joins, if it does not exist.
+        /// If this pool does not exist, it is created when the first machine joins.
         pool: String,
-        /// What a node of a new pool offers. When absent, each machine is one node with what it has.
+        /// The node size of a new pool. When absent, each machine becomes one node with its full capacity.
         node: Option<Resources>,
     },
     Controllers {
@@ -50,7 +50,8 @@ pub struct JoiningMachine {
     pub labels: Labels,
 }
 
-/// Whether these labels fulfil a requirement. Any part of a GPU model's name is enough, in any case.
+/// Whether these labels meet a requirement. The GPU model matches by case-insensitive substring, and other labels match
+/// exactly.
 pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
     required.iter().all(|(name, wanted)| match labels.get(name) {
         None => false,
@@ -59,7 +60,7 @@ pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
     })
 }
 
-/// A number that is equal for equal requirements, and 0 for none. Runs are queued by it.
+/// Hashes the required labels, so that the queue can group runs by them. Only an empty requirement hashes to 0.
 pub fn requirement_hash(required: &Labels) -> u64 {
     if required.is_empty() {
         return 0;

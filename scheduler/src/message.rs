@@ -16,9 +16,9 @@ pub enum ToWorker {
     Stop { fence: Fence, cause: StopCause },
     /// The result is durable (or was refused as superseded): forget the attempt and its folder.
     Acknowledge { fence: Fence },
-    /// The node goes away: tell every run by its notice file, and end it in time.
+    /// The node is being evicted: write each run's notice file, and stop the run before the node is gone.
     Evicted {
-        /// How long the node stays.
+        /// The time until the node is gone.
         notice: Millis,
     },
     /// The checkpoint is in the log. Earlier ones of the attempt may be deleted.
@@ -30,7 +30,7 @@ pub enum ToWorker {
     /// The lease of a machine that joined is renewed: no leased attempt there starts elsewhere before `lost_after` has passed
     /// since the machine sent its request.
     Renewed {
-        /// As in `FromWorker::Renew`.
+        /// The `sent` of the [`FromWorker::Renew`] that this answers.
         sent: Millis,
         lost_after: Millis,
     },
@@ -59,7 +59,7 @@ pub struct Assignment {
     pub gang: Option<Rendezvous>,
     /// Digest of the run's specification.
     pub body: ContentId,
-    /// What to do when no controller is heard.
+    /// What to do after losing contact with the controllers.
     pub on_disconnect: OnDisconnect,
     /// Time between SIGTERM and SIGKILL.
     pub grace: Millis,
@@ -112,7 +112,7 @@ pub enum StopCause {
 }
 
 impl StopCause {
-    /// The cause that an agent is told. Those of earlier releases cannot read `Drained`.
+    /// The cause to send to an agent. Agents of earlier releases cannot decode `Drained`.
     pub(crate) fn for_agent(self) -> StopCause {
         if self == StopCause::Drained { StopCause::NodeLeaving } else { self }
     }
@@ -123,7 +123,7 @@ impl StopCause {
 pub enum FromWorker {
     /// All attempts on the node. This answers `ToWorker::Attach`.
     Attach {
-        /// Drawn anew each time a node's folder is created.
+        /// A random number that changes whenever the node's directory is recreated.
         incarnation: u64,
         /// Attempts that were not acknowledged, with their phase and when it began.
         attempts: Vec<(Fence, Phase, WallMicros)>,
@@ -167,7 +167,7 @@ pub enum FromWorker {
     },
     /// The cloud has told a rented VM that it is evicted. Sent again after each `Attach`.
     Evicted {
-        /// How long the VM stays.
+        /// The time until the VM is gone.
         notice: Millis,
     },
 }
@@ -208,7 +208,7 @@ pub struct Report {
     /// What the attempt left in the store, by role. Opaque to the scheduler.
     #[serde(with = "serde_bytes")]
     pub artifacts: Vec<u8>,
-    /// Notes for the owner, such as a warning about the environment or a log that was cut.
+    /// Records for the owner, such as a warning about the environment or a log that was cut.
     pub notes: Vec<String>,
 }
 
@@ -233,8 +233,8 @@ pub enum End {
     CannotStart { reason: String },
     /// The system failed: for example, the keeper was lost or the disk was full.
     System { reason: String },
-    /// Its worker does not go on with it, through no fault. That uses up no try. A worker may say so only from machine version
-    /// [`REFUSED_STARTS`](crate::version::REFUSED_STARTS) on.
+    /// The worker handed the attempt back although nothing failed, so it counts against no retry limit. Workers report this
+    /// only from machine version [`REFUSED_STARTS`](crate::version::REFUSED_STARTS) on.
     GivenBack { reason: String },
 }
 

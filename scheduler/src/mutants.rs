@@ -174,7 +174,7 @@ pub enum Mutant {
     RetryOnSameNode,
     /// A node stays in use although work fails there that succeeds elsewhere.
     KeepBadNode,
-    /// A node is set aside for work that fails everywhere.
+    /// A node is quarantined for work that fails everywhere.
     BlameAnyNode,
     /// The attempts of an element are numbered from 1 again after a client's retry.
     NumberAnew,

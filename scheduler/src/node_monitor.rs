@@ -1,5 +1,5 @@
-//! What only the leader observes: when each node was last heard, and how far its attempts are. This is never logged.
-//! A new leader starts without it, and trusts every node for a full lease. Followers copy what clients can see of it.
+//! Tracks when each node last sent a message, and the phase and progress of its attempts. None of this enters the log, so a
+//! new leader trusts every node for a full lease. Followers copy the part that clients can see.
 
 mod observed_attempts;
 
@@ -19,6 +19,7 @@ pub struct NodeMonitor {
     heard: BTreeMap<NodeId, Millis>,
     silent: BTreeSet<NodeId>,
     attempts: ObservedAttempts,
+    /// Nodes that `expire` has already returned as lost or overdue.
     reported: BTreeSet<NodeId>,
     attached: BTreeSet<NodeId>,
 }
@@ -35,30 +36,30 @@ pub struct NodeTimeouts {
 }
 
 impl NodeMonitor {
-    /// The start of a new leader: all nodes count as heard now.
+    /// The monitor of a new leader, which treats every node as if it had just sent a heartbeat.
     pub fn begin(state: &State, now: Millis) -> NodeMonitor {
         let heard = state.nodes().filter(|(_, node)| node.is_up()).map(|(id, _)| (id, now)).collect();
         NodeMonitor { heard, ..NodeMonitor::default() }
     }
 
-    /// Notes a message from a node. Returns whether the node had been silent.
+    /// Records a message from a node. Returns whether the node had been silent.
     pub fn heard(&mut self, node: NodeId, now: Millis) -> bool {
         self.heard.insert(node, now);
         self.reported.remove(&node);
         self.silent.remove(&node)
     }
 
-    /// Trusts all nodes for another lease, because this process stood still and heard none.
+    /// Trusts all nodes for another lease, because this process was paused and could not receive their messages.
     pub fn trust_all(&mut self, now: Millis) {
         self.heard.values_mut().for_each(|heard| *heard = now);
     }
 
-    /// Notes that a node reported its attempts.
+    /// Records that a node reported its attempts.
     pub fn attached(&mut self, node: NodeId) {
         self.attached.insert(node);
     }
 
-    /// Notes that a node must report its attempts again.
+    /// Records that a node must report its attempts again.
     pub fn detached(&mut self, node: NodeId) {
         self.attached.remove(&node);
     }
@@ -69,7 +70,7 @@ impl NodeMonitor {
         self.attached.contains(&node)
     }
 
-    /// Notes the phase of an attempt.
+    /// Records the phase of an attempt.
     pub fn set_phase(&mut self, fence: Fence, seen: ObservedPhase) {
         self.attempts.change(fence, |attempt| attempt.phase = Some(seen));
     }
@@ -79,7 +80,7 @@ impl NodeMonitor {
         self.attempts.get(fence)?.phase
     }
 
-    /// Notes the progress that a program reported.
+    /// Records the progress that a program reported.
     pub fn set_progress(&mut self, fence: Fence, progress: Progress) {
         self.attempts.change(fence, |attempt| attempt.progress = Some(progress));
     }
@@ -118,7 +119,7 @@ impl NodeMonitor {
         self.attempts.since(after)
     }
 
-    /// Takes over what the leader has told a follower.
+    /// Copies the leader's observations on a follower.
     pub fn follow(&mut self, silent: BTreeSet<NodeId>, attempts: Vec<(Fence, ObservedAttempt)>) {
         self.silent = silent;
         for (fence, observed) in attempts {

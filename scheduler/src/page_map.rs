@@ -14,8 +14,8 @@ const PAGE: usize = 64;
 
 /// A key of a [`PageMap`].
 pub trait Key: Ord + Clone {
-    /// How far this key is from `first`, for numbers that are assigned one after the other. A lookup then needs no
-    /// search, as long as no key between them is gone.
+    /// The distance from `first`, for keys that are assigned consecutively. It predicts the position in a page, which saves
+    /// the binary search unless a key in between was removed.
     fn distance(&self, _first: &Self) -> Option<u64> {
         None
     }
@@ -26,7 +26,7 @@ impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
 /// An ordered map that is cheap to fork. No page is ever empty.
 #[derive(Clone, Debug)]
 pub struct PageMap<K, V> {
-    /// The first key of each page, side by side: a search reads only the page that it finds.
+    /// The first key of each page, stored contiguously so that a lookup touches only one page.
     firsts: Vec<K>,
     pages: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
@@ -59,7 +59,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         let entries = self.pages.get(page)?;
         let distance = key.distance(&self.firsts[page]).and_then(|distance| usize::try_from(distance).ok());
         let likely = distance.filter(|at| entries.get(*at).is_some_and(|entry| entry.0 == *key));
-        // The search comes second, because it reads memory at each of its steps.
+        // The binary search is only the fallback, because each of its steps may miss the cache.
         let at = likely.or_else(|| entries.binary_search_by(|entry| entry.0.cmp(key)).ok())?;
         Some((page, at))
     }
@@ -74,7 +74,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         self.locate(key).is_some()
     }
 
-    /// The value of `key`, for changes. Copies the page if a fork shares it.
+    /// Mutable access to the value of `key`. Copies the page if a fork shares it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (page, at) = self.locate(key)?;
         Some(&mut Arc::make_mut(&mut self.pages[page])[at].1)
@@ -135,7 +135,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         Some(value)
     }
 
-    /// All entries in the order of their keys, which are borrowed.
+    /// All entries in key order. Unlike `iter`, this does not copy the keys.
     pub fn entries(&self) -> impl Iterator<Item = &(K, V)> {
         self.pages.iter().flat_map(|page| page.iter())
     }

@@ -62,7 +62,7 @@ pub enum Topology {
     Required,
 }
 
-/// The VM sizes for a run that names no pool. The cheapest that quota allows is used.
+/// The VM sizes that a run without a pool may use. It gets the cheapest one that quota allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serverless {
     pub tier: Tier,
@@ -78,9 +78,9 @@ pub struct Serverless {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scarcity {
-    /// VMs of this size: only this pool waits.
+    /// The VM size is out of stock, so only this pool backs off.
     Stock,
-    /// Quota of the provider for the family: all pools of the family and tier in the region wait.
+    /// The provider's quota is exhausted, so all pools of the same family, tier and region back off.
     Family,
     /// The provider got too many requests: all pools in the region wait.
     Throttled,

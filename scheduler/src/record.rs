@@ -137,7 +137,7 @@ pub struct Replay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replayed {
     pub steps: u64,
-    /// All equal the record.
+    /// The number of effects, all of which matched the record.
     pub effects: u64,
     /// States that were compared; all equal the record.
     pub states: u64,

@@ -38,7 +38,7 @@ impl Resources {
         }
     }
 
-    /// The largest part that this takes of any resource in `whole`, in millionths.
+    /// The dominant share: the largest fraction of any resource of `whole` that this amount takes, in millionths.
     pub fn dominant_part(&self, whole: &Resources) -> u64 {
         let part = |have: u64, of: u64| {
             let millionths = (u128::from(have) * 1_000_000).checked_div(of.into()).unwrap_or(0);
@@ -60,7 +60,7 @@ impl Resources {
         }
     }
 
-    /// How often `need` fits; `u64::MAX` if `need` is empty.
+    /// How many times `need` fits into this amount; `u64::MAX` if `need` is empty.
     pub fn times(&self, need: &Resources) -> u64 {
         let part = |have: u64, want: u64| have.checked_div(want).unwrap_or(u64::MAX);
         part(self.vcpu.into(), need.vcpu.into())

@@ -1,7 +1,7 @@
 //! Decides which instances of a deployment start and stop. A driver carries it out with ordinary runs.
 //!
-//! The decision follows from the rules, the present instances and the recent load. A new leader lacks only the last of these, and
-//! takes the instances that it finds for it.
+//! The decision depends on the rules, the current instances and the recent load. A new leader does not know the recent
+//! load, so it assumes that the instances that it finds were needed.
 
 use crate::sorting::CompactSort;
 use crate::time::Millis;
@@ -15,15 +15,15 @@ const LONGEST_PAUSE: Millis = Millis::seconds(600);
 pub struct ScaleRules {
     pub min: u32,
     pub max: u32,
-    /// The load that one instance should have, in thousandths of a request that is open all the time.
+    /// The target load of one instance: the average number of concurrent requests, in thousandths.
     pub target_load: u64,
     /// An instance stops when it was not needed for this time.
     pub idle: Millis,
-    /// The instances that a replacement may add. With 0 an instance stops before its successor starts.
+    /// How many extra instances may exist during a rolling update. With 0 an instance stops before its successor starts.
     pub surge: u32,
 }
 
-/// Where an instance is in its life. Those that are worth more come later.
+/// The phase of an instance. When a deployment scales down, instances in lower phases are stopped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InstancePhase {
     /// It finishes its requests, and takes no more.
@@ -42,7 +42,7 @@ pub struct InstanceFacts {
     pub phase: InstancePhase,
     /// Its node is drained or lost.
     pub must_move: bool,
-    /// As [`ScaleRules::target_load`], with the requests that wait for it.
+    /// The load in the unit of [`ScaleRules::target_load`], including queued requests.
     pub load: u64,
 }
 
@@ -71,7 +71,7 @@ pub struct DeploymentFacts {
 pub struct ScaleDecision {
     /// The number of instances that it should have.
     pub wanted: u32,
-    /// So many instances start, with `build`.
+    /// How many instances of `build` to start.
     pub start: u32,
     pub build: u64,
     /// The positions of the instances that stop.
@@ -81,9 +81,9 @@ pub struct ScaleDecision {
 /// What a deployment needed lately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentNeed {
-    /// The most instances. Each entry is later and lower than the one before.
+    /// A sliding-window maximum of the needed instances: each entry is later and lower than the previous one.
     peaks: VecDeque<(Millis, u32)>,
-    /// When it last needed an instance for more than to try a new build.
+    /// When an instance was last needed for any reason other than testing a new build.
     used_at: Millis,
 }
 
@@ -96,12 +96,13 @@ impl RecentNeed {
 }
 
 impl DeploymentFacts {
-    /// The build that new instances get. One that was rejected gives way to the one that worked.
+    /// The build for new instances: the latest, or the last working one if the latest was rejected.
     pub fn build(&self) -> u64 {
         self.proven.filter(|_| self.is_rejected).unwrap_or(self.latest)
     }
 
-    /// The next step. It may be carried out late, twice or not at all, if the facts show what was done.
+    /// Decides the next step. It is safe to carry it out late, twice or not at all, because the next decision starts from
+    /// the facts again.
     pub fn decide(&self, now: Millis, recent: &mut RecentNeed) -> ScaleDecision {
         let (build, wanted) = (self.build(), self.wanted(now, recent));
         let mut live: Vec<(usize, &InstanceFacts)> =
@@ -145,7 +146,8 @@ impl DeploymentFacts {
         recent.highest(now, need as u32, idle).min(max).max(min)
     }
 
-    /// The first failure is followed by a start at once; then the pause doubles, from one second.
+    /// Whether starts are backing off. The first failure causes no delay; after that the delay starts at one second and
+    /// doubles.
     fn is_pausing(&self) -> bool {
         let (count, ago) = self.failures;
         count.checked_sub(2).is_some_and(|more| ago < Millis(1000 << more.min(20)).min(LONGEST_PAUSE))

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-/// Sorts into the same order as the slice methods without the prefix.
+/// Gives the same order as the slice methods `sort_by` and `sort_by_key`.
 pub trait CompactSort<T> {
     fn compact_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
@@ -23,7 +23,7 @@ impl<T> CompactSort<T> for [T] {
     }
 }
 
-/// The swaps that sort a list, whose items `compare` knows by their indices.
+/// Returns the swaps that sort a list. `compare` takes the indices of two items.
 fn sorting_swaps(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut sources: Vec<usize> = (0..length).collect();
     sources.sort_by(|one, other| compare(*one, *other));

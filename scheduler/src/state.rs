@@ -68,7 +68,7 @@ pub struct State {
     pub(crate) attempts: PageMap<Fence, Attempt>,
     /// Dependencies between runs: the one that must end, then the one that waits.
     pub(crate) dependents: PageMap<(RunId, RunId), ()>,
-    /// Shortages that providers reported.
+    /// The shortages for which providers have refused VMs.
     pub(crate) scarce: scarce::ProviderShortages,
     pub(crate) next_controller: u64,
     pub(crate) controllers: PageMap<ControllerId, Controller>,
@@ -90,6 +90,7 @@ pub struct State {
     pub(crate) authority: authority::Authority,
     #[serde(default)]
     pub(crate) assets: assets::Assets,
+    /// The nodes on which attempts have failed since their last success.
     #[serde(default)]
     pub(crate) failing: PageMap<NodeId, failures::FailingNode>,
     #[serde(default)]
@@ -100,6 +101,7 @@ pub struct State {
     pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
     #[serde(default)]
     pub(crate) webhooks: webhooks::Webhooks,
+    /// See [`State::skipped_entries`].
     #[serde(default)]
     pub(crate) skipped: (u64, u64),
     #[serde(default)]
@@ -219,7 +221,7 @@ impl State {
         self.pools.get(&id)
     }
 
-    /// The pool with this name, in any case.
+    /// Finds a pool by its name or alias, ignoring case.
     pub fn find_pool(&self, workspace: WorkspaceId, name: &str) -> Option<(PoolId, &Pool)> {
         // Like Azure ML, names of pools ignore case.
         let same = |pool: &Pool| pool.workspace == workspace && pool.settings.name.eq_ignore_ascii_case(name);
@@ -249,12 +251,12 @@ impl State {
         self.scarce.of(pool).map_or(pool.retry_at, |(_, scarce)| scarce.retry_at.max(pool.retry_at))
     }
 
-    /// Whether the last request for such a node failed.
+    /// Whether the pool's last request for a node failed, or a provider's shortage affects it.
     pub fn has_failed(&self, pool: &Pool) -> bool {
         pool.boot_failures > 0 || self.scarce.of(pool).is_some()
     }
 
-    /// Shortages that providers reported.
+    /// The shortages for which providers have refused VMs.
     pub fn scarce(&self) -> &scarce::ProviderShortages {
         &self.scarce
     }
@@ -293,7 +295,8 @@ impl State {
         self.settings.of(run).map(|settings| settings.attempts).unwrap_or_default()
     }
 
-    /// The blobs with the file times of code, each with the first of the consecutive runs that have it.
+    /// The blobs that hold the modification times of code. Consecutive runs can share a blob, which is then listed with the
+    /// first of them.
     pub fn code_times(&self) -> impl Iterator<Item = (RunId, crate::ids::ContentId)> {
         self.settings.iter().filter_map(|(run, settings)| Some((run, settings.attempts.code_times?)))
     }
@@ -319,7 +322,8 @@ impl State {
         &self.machines
     }
 
-    /// The machines of a pool with the most vCPU, memory and GPUs, each with what it has. Only for a pool of unequal machines.
+    /// Describes the machines with the most vCPU, memory and GPUs. The list is empty unless the pool's machines are
+    /// unequal.
     pub(crate) fn largest_machines(&self, pool: PoolId) -> Vec<String> {
         let of_pool = self.nodes.iter().filter(|(_, node)| node.pool == pool);
         let all: Vec<_> =

@@ -18,7 +18,7 @@ impl Millis {
         Millis(seconds.saturating_mul(1000))
     }
 
-    /// This point plus a duration. Stays at the highest value instead of wrapping.
+    /// Adds a duration to this point in time, saturating at [`Millis::NEVER`].
     pub fn after(self, span: Millis) -> Millis {
         Millis(self.0.saturating_add(span.0))
     }

@@ -1,7 +1,7 @@
 //! Decides what comes next in a parent whose children are steps. A driver carries it out with a
 //! [`TreeCommand`](crate::command::TreeCommand).
 //!
-//! The decision follows from the graph and the present states alone, so a new leader goes on without any memory.
+//! The decision depends only on the graph and the current states, so a new leader needs nothing from the previous one.
 
 pub mod stopping;
 pub mod sweep;
@@ -33,7 +33,7 @@ pub enum TreeAction {
 pub struct StepGraph {
     /// For each step, those that must have completed before it.
     pub needs: Vec<Vec<u32>>,
-    /// Whether steps go on that do not need one that has failed.
+    /// Whether independent steps continue after a step has failed.
     pub continues: bool,
 }
 

@@ -37,7 +37,7 @@ pub const FORMER_UNIX_USERS: u32 = 3;
 /// From this version on an eviction counts once if the provider first gives notice, and then reports the node gone.
 pub const EVICTIONS_ONCE: u32 = 2;
 
-/// From this version on a pool notes when its last run ended.
+/// From this version on a pool records when its last run ended.
 pub const LAST_ENDS: u32 = 2;
 
 /// From this version on the cluster's CA can be renewed.
@@ -46,8 +46,8 @@ pub const AUTHORITY_RENEWAL: u32 = 2;
 /// From this version on workspaces have environments.
 pub const ENVIRONMENTS: u32 = 2;
 
-/// From this version on the core notes and checks the owners of assets and secrets, and a new user gets nothing that a former
-/// user of that name has left.
+/// From this version on the core records and checks the owners of assets and secrets, and a new user inherits nothing from
+/// a deleted user of the same name.
 pub const OWNERS: u32 = 4;
 
 /// From this version on the owners of a user's [home](crate::access::User::home) manage that user.
@@ -65,7 +65,7 @@ pub const KEYS_OF_USERS: u32 = 3;
 /// From this version on the audit log has the workspace of nodes, join tokens and users, and the values that were set.
 pub const AUDIT_DETAILS: u32 = 3;
 
-/// From this version on every controller notes who uploads content, so content is refused to other workspaces.
+/// From this version on every controller records who uploads content, so other workspaces can be denied access to it.
 pub const CONTENT_OF_WORKSPACES: u32 = 3;
 
 /// From this version on runs have [settings for their attempts](crate::job::AttemptSettings), and time limits can change.
@@ -92,8 +92,8 @@ pub const DATA: u32 = 3;
 /// From this version on workspaces have components.
 pub const COMPONENTS: u32 = 3;
 
-/// From this version on the state remembers ended attempts: their numbers go on after a retry, a retry prefers another node,
-/// and a failing node is set aside.
+/// From this version on the state remembers ended attempts: their numbering continues after a retry, a retry prefers
+/// another node, and a failing node is quarantined.
 pub const PAST_ATTEMPTS: u32 = 3;
 
 /// From this version on the reason of a failing node, which is part of the state, says that it is quarantined.
@@ -107,11 +107,12 @@ pub const BACKUPS: u32 = 3;
 
 /// From this version on pools rent VMs from provider accounts.
 pub const RENTALS: u32 = 3;
-/// From this version on a new pool of machines without a stated size takes each machine as one node with what it has.
+/// From this version on, in a new machine pool without a node size, each machine becomes one node with its full capacity.
 pub const UNEQUAL_MACHINES: u32 = 3;
 /// From this version on the drain of a node can have a deadline.
 pub const DRAIN_DEADLINES: u32 = 3;
-/// From this version on an attempt that an unhealthy machine has not started, or that is given back, uses up no try.
+/// From this version on an attempt counts against no retry limit if an unhealthy machine never started it, or its worker
+/// gave it back.
 pub const REFUSED_STARTS: u32 = 3;
 /// From this version on the log carries metrics, parameters and tags to history.
 pub const TRACKING: u32 = 3;
@@ -136,7 +137,7 @@ pub const SCHEDULES: u32 = 3;
 
 /// From this version on workspaces have endpoints and deployments.
 pub const ENDPOINTS: u32 = 3;
-/// The start of a gang that requires one domain is refused if its nodes are in several.
+/// From this version on `apply` refuses to start a gang across several domains if it requires a single one.
 pub const GANG_DOMAINS: u32 = 3;
 /// From this version on the use of a run that names no team counts for the team of its pool.
 pub const USAGE_OF_POOLS: u32 = 3;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// What a client may request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ClientCommand {
-    /// Submits a run. The same name and digest again are the same run.
+    /// Submits a run. Repeating a submission with the same name and digest returns the existing run.
     Submit(Box<Submit>),
     Cancel(RunSelector),
     /// Queues failed and cancelled elements again.
@@ -50,7 +50,7 @@ pub enum ClientCommand {
     /// A drill: drains a node as if its provider evicted it.
     EvictNode {
         node: NodeId,
-        /// How long the node stays.
+        /// The time until the node is gone.
         notice: Millis,
     },
     SetQuota {
@@ -64,7 +64,7 @@ pub enum ClientCommand {
     Keep {
         workspace: String,
         run: String,
-        /// At least until this moment; as long as other runs when absent.
+        /// When absent, the usual retention applies.
         until: Option<WallMicros>,
     },
     /// Holds a run, so that none of its waiting elements starts, or releases it.
@@ -93,7 +93,7 @@ pub enum ClientCommand {
     ResumeNode {
         node: NodeId,
     },
-    /// Cordons all nodes of a pool, also those on their way. The pool requests no more.
+    /// Cordons all nodes of a pool, including those that are still booting, and stops the pool from growing.
     DrainPool {
         workspace: String,
         pool: String,
@@ -137,8 +137,8 @@ pub enum ClientCommand {
         name: String,
         version: String,
     },
-    /// Creates a pool whose nodes are machines that join, or changes one. The number of its nodes follows from them.
-    /// If the size has no capacity, each machine of a new pool is one node with what it has.
+    /// Creates or changes a pool of machines that join. Its node count follows the machines. If a new pool's size has no
+    /// capacity, each machine becomes one node with its full capacity.
     ApplyMachinePool(Box<PoolSettings>),
     AddJoinToken {
         /// Digest of the token's secret.
@@ -148,7 +148,7 @@ pub enum ClientCommand {
     RemoveJoinToken {
         id: ContentId,
     },
-    /// A machine joins a pool. The same machine again gets the same nodes.
+    /// Adds a machine to a pool. A repeated request returns the same nodes.
     JoinMachine(Box<JoiningMachine>),
     /// A controller joins with a token.
     JoinController {
@@ -175,7 +175,7 @@ pub enum ClientCommand {
     /// Ends the renewal of the CA, even if some members still have certificates of the former one. The leader
     /// sends this itself once no member has any.
     EndAuthorityRenewal {
-        /// The new CA. If it is that of another renewal, nothing changes.
+        /// The new CA. The command is ignored unless this is the CA of the renewal in progress.
         id: ContentId,
     },
     /// Changes an asset of any kind.
@@ -198,7 +198,7 @@ pub enum ClientCommand {
     Track(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Submits or cancels steps, or ends their parent. The leader sends this itself.
     Tree(Box<TreeCommand>),
-    /// Notes which API has created a pool.
+    /// Records which API has created a pool.
     SetPoolOrigin {
         workspace: String,
         pool: String,
@@ -214,7 +214,7 @@ pub struct UserRequest {
 }
 
 impl ClientCommand {
-    /// The command with the user who sent it. `None` is the program itself, which needs no right.
+    /// Attributes the command to a user. With `None` it comes from the server itself, and no role is checked.
     #[must_use]
     pub fn requested_by(self, requester: Option<Requester>) -> ClientCommand {
         match requester {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 /// What the cluster knows of a controller's file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigFile {
-    /// Its keys of the shared configuration, with their values as JSON.
+    /// The shared settings in the file, with their values as JSON.
     pub shared: BTreeMap<String, String>,
-    /// Keys that stay in files but should agree, with digests of their values.
+    /// Digests of the settings that are not replicated, but should be equal on all controllers.
     pub compared: BTreeMap<String, String>,
 }
 
@@ -23,6 +23,6 @@ pub enum ConfigCommand {
     },
     /// A controller has started with this file.
     File { controller: ControllerId, file: ConfigFile },
-    /// The leader has waited until all leases have ended that were given before this revision.
+    /// All leases that were granted before this revision have expired.
     EndLongLeases { revision: u64 },
 }

@@ -22,7 +22,7 @@ pub enum Observation {
     /// The agent has attached.
     NodeReady {
         node: NodeId,
-        /// Drawn anew each time a node's folder is created.
+        /// A random number that changes whenever the node's directory is recreated.
         incarnation: u64,
     },
     /// The provider reported the domain of the VM.
@@ -40,10 +40,10 @@ pub enum Observation {
     /// The provider takes the VM away.
     NodeEvicted {
         node: NodeId,
-        /// How long the node stays; 0 if it is gone already.
+        /// The time until the node is gone; 0 if it is gone already.
         notice: Millis,
     },
-    /// The provider has no VM to give.
+    /// The provider refused to create the VM because of a shortage.
     NodeRefused {
         node: NodeId,
         scarce: Scarcity,
@@ -75,7 +75,7 @@ pub enum Observation {
     AttemptLost {
         fence: Fence,
     },
-    /// The health checks of a machine that joined have another result.
+    /// The result of a machine's health checks has changed.
     MachineChecked {
         node: NodeId,
         /// Why no run can start there; absent if all checks pass.
@@ -97,7 +97,7 @@ pub enum Observation {
         node: NodeId,
         /// The cloud's id of the VM.
         vm: String,
-        /// For how long it has been billed, at most since the node was requested.
+        /// How long ago billing began. It is capped at the time since the node was requested.
         ago: Millis,
     },
 }

@@ -43,8 +43,8 @@ pub enum PlanCommand {
         /// The pool that gets the quota.
         pool: PoolId,
     },
-    /// Ends a fair-share drain, because the quota is no longer needed or another node is drained instead. Also ends the
-    /// time for which a failing node is set aside.
+    /// Cancels a fair-share drain, because the quota is no longer needed or another node is drained instead. Also ends the
+    /// quarantine of a failing node.
     Stay {
         node: NodeId,
     },

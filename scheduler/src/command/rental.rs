@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// A change of a provider account, of one of its pools, or of one of its VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RentalCommand {
-    /// Creates or changes an account, as the leader's file describes it.
+    /// Creates or changes an account to match the leader's configuration file.
     SetAccount {
         account: String,
         terms: AccountTerms,
@@ -20,13 +20,13 @@ pub enum RentalCommand {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
-    /// Notes why the leader cannot list or delete the account's VMs, or that it can again.
+    /// Records why the leader cannot list or delete the account's VMs, or that it can again.
     SetProblem { account: String, problem: Option<String> },
     /// Sets the account's quota to the cloud's limits.
     ImportQuota {
         account: String,
         limits: Vec<CloudLimit>,
-        /// Leaves alone what the cloud has not changed since the last import, so that a lower limit of the operator stays.
+        /// Skips the limits that have not changed since the last import, so that an operator's changes stay.
         is_refresh: bool,
     },
     /// Creates or changes a pool whose `region` is the name of an account.
@@ -45,7 +45,8 @@ pub enum RentalCommand {
 /// What the scheduler knows of a provider account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountTerms {
-    /// Where the VMs are, such as `ec2 us-east-1`. It cannot change while the account has VMs: they would be out of sight.
+    /// Where the VMs are, such as `ec2 us-east-1`. It cannot change while the account has VMs, because they could no longer
+    /// be listed.
     pub location: String,
     pub limits: SpendingLimits,
     pub max_vms: u32,

@@ -51,7 +51,7 @@ pub struct PoolSettings {
 }
 
 impl PoolSettings {
-    /// Whether they say what a node offers. Only those of a pool of machines need not.
+    /// Whether the settings give a node size. Only a pool of machines may omit it.
     pub fn has_size(&self) -> bool {
         self.size.capacity != Resources::default()
     }

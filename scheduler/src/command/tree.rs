@@ -4,8 +4,8 @@ use crate::ids::{ContentId, RunId};
 use crate::job::{Ending, Job};
 use serde::{Deserialize, Serialize};
 
-/// One [`TreeAction`](crate::tree::TreeAction), with all that the core cannot know. It is refused once the parent is
-/// cancelled or has ended.
+/// A [`TreeAction`](crate::tree::TreeAction), completed by the driver with jobs and results. It is refused once the parent
+/// is cancelled or has ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TreeCommand {
     /// Adds a step, unless its position has one.
@@ -16,13 +16,13 @@ pub enum TreeCommand {
         /// The step ends at once: it is reused, or cannot be submitted.
         result: Option<RunResult>,
     },
-    /// Cancels steps. Does nothing if the parent has another revision by now.
+    /// Cancels steps. It is ignored if the parent's revision has changed since the decision.
     Cancel { parent: RunId, revision: u64, positions: Vec<u32> },
-    /// Ends the parent. Does nothing if it has another revision by now.
+    /// Ends the parent. It is ignored if the parent's revision has changed since the decision.
     End { parent: RunId, revision: u64, result: RunResult },
-    /// Cancels those of these trials that are open, and notes why.
+    /// Cancels these trials unless they have ended, and records why.
     Stop { parent: RunId, trials: Vec<(u32, TrialVerdict)> },
-    /// Retries those of these trials that are [asked for again](TrialVerdict::Again).
+    /// Retries these trials if their verdict is [`TrialVerdict::Again`].
     Resume { parent: RunId, positions: Vec<u32> },
 }
 
@@ -31,7 +31,7 @@ pub enum TreeCommand {
 pub struct StepRecord {
     /// Its number among the steps of its parent.
     pub position: u32,
-    /// Digests by which later steps find this one. The driver chooses what they mean.
+    /// Cache keys by which later steps find this one for reuse. The driver defines them.
     pub marks: Vec<ContentId>,
     /// The name of the run that computed its result, if it was reused.
     pub reused_from: Option<String>,
@@ -45,7 +45,7 @@ pub struct StepRecord {
 /// What is known of a trial beyond its run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialRecord {
-    /// Its point of the search space, in the driver's words.
+    /// The trial's point in the search space, in the driver's encoding.
     pub values: String,
     pub verdict: Option<TrialVerdict>,
 }
@@ -53,7 +53,7 @@ pub struct TrialRecord {
 /// What a sweep has decided about a trial. The texts are for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrialVerdict {
-    /// It was stopped, and a retry of the sweep leaves it so.
+    /// The early termination policy stopped it. A retry of the sweep does not resume it.
     Poor(String),
     /// It was stopped because the sweep reached a limit.
     OverLimit(String),
@@ -65,12 +65,12 @@ pub enum TrialVerdict {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunResult {
     pub ending: Ending,
-    /// How it came to this end, for people.
+    /// A human-readable reason for the ending.
     pub why: String,
     /// As in a [`Report`](crate::message::Report).
     #[serde(with = "serde_bytes")]
     pub artifacts: Vec<u8>,
-    /// The run whose metrics it gets.
+    /// The reused run, whose metrics are copied.
     pub reused: Option<RunId>,
 }
 

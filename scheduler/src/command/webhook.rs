@@ -24,7 +24,7 @@ impl WebhookEvent {
         "budget.reached",
     ];
 
-    /// An event with those values that are not empty. Long ones are cut.
+    /// Creates an event. Empty values are omitted, and long ones are truncated.
     pub fn new(kind: &str, data: &[(&str, &str)]) -> WebhookEvent {
         let given = data.iter().filter(|(_, value)| !value.is_empty());
         let data = given.map(|(key, value)| ((*key).to_owned(), value.chars().take(500).collect()));
@@ -32,14 +32,14 @@ impl WebhookEvent {
     }
 }
 
-/// Names a trouble that lasts, such as a used-up budget, so that it is told once.
+/// Identifies an ongoing problem, such as an exhausted budget, so that it is reported only once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TroubleKey {
     pub workspace: String,
     pub subject: String,
 }
 
-/// A report of the leader.
+/// The leader's report of new and resolved problems, or of deliveries to one webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebhookCommand {
     Troubles {
@@ -51,7 +51,7 @@ pub enum WebhookCommand {
         /// The messages that were delivered, or that the webhook does not want.
         done: Vec<u64>,
         delivered: u64,
-        /// The message that failed after those, with the reason. A test has the number 0.
+        /// The number of the message whose delivery failed, with the reason. A test message has the number 0.
         failure: Option<(u64, String)>,
     },
 }

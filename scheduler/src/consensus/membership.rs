@@ -40,7 +40,7 @@ impl MembershipChange {
     pub(super) fn to_raft(&self) -> ConfChangeV2 {
         let mut change = ConfChangeV2::default();
         if !self.steps.is_empty() {
-            // Explicit: a change of ours ends joint consensus. The library would not end it after a change of leader.
+            // Leave joint consensus explicitly, because the library's automatic exit does not survive a change of leader.
             let transition = match self.steps.len() {
                 1 => ConfChangeTransition::Auto,
                 _ => ConfChangeTransition::Explicit,

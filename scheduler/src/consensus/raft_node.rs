@@ -18,7 +18,7 @@ use raft::{Config, ProgressState, RawNode, SnapshotStatus, StateRole};
 use std::collections::{BTreeSet, VecDeque};
 use thiserror::Error;
 
-/// The most bytes of entries that stay in memory for a snapshot whose transfer does not end.
+/// The maximum size of the entries that are kept in memory while a snapshot transfer is stalled.
 const TRANSFER_BYTES: u64 = 1 << 30;
 
 /// What a controller reads back from its disk when it starts.
@@ -192,13 +192,13 @@ impl Consensus {
         self.leads()
     }
 
-    /// Notes that another controller cannot be reached.
+    /// Records that another controller cannot be reached.
     pub fn unreachable(&mut self, peer: u64) {
         self.node.report_unreachable(peer);
         self.pin_timeout();
     }
 
-    /// Notes whether a snapshot reached another controller.
+    /// Records whether a snapshot reached another controller.
     pub fn snapshot_sent(&mut self, to: u64, delivered: bool) {
         let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(to, status);
@@ -307,7 +307,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Notes that entries up to and including `index` are applied. Drops the oldest from memory unless a
+    /// Records that entries up to and including `index` are applied. Drops the oldest from memory unless a
     /// follower needs them.
     pub fn applied(&mut self, index: u64, limits: &Limits) {
         self.node.raft.commit_apply(index);
@@ -346,12 +346,12 @@ impl Consensus {
         self.node.store().point(index)
     }
 
-    /// Notes that a snapshot up to `index` is being saved.
+    /// Records that a snapshot up to `index` is being saved.
     pub fn snapshot_started(&mut self, index: u64) {
         self.node.mut_store().set_saving(index);
     }
 
-    /// Notes that a snapshot is durable and can be sent.
+    /// Records that a snapshot is durable and can be sent.
     pub fn snapshot_saved(&mut self, point: SnapshotPoint) {
         self.node.mut_store().set_saved(point);
     }

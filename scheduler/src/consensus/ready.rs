@@ -46,7 +46,7 @@ impl Consensus {
         }
     }
 
-    /// Notes that the write `number` and all before it are durable. Returns what waited for them.
+    /// Records that the write `number` and all before it are durable. Returns what waited for them.
     pub fn persisted(&mut self, number: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
         self.release(number, &mut output);

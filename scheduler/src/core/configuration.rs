@@ -1,7 +1,7 @@
-//! Has the core's limits follow the shared configuration.
+//! Keeps the core's limits in sync with the shared configuration.
 //!
-//! A lower `lost_after` holds for new leases at once. But a machine that is cut off keeps its longer lease, so nodes count as
-//! lost by the longer time until one leader has itself given only short leases for that long.
+//! A lower `lost_after` applies to new leases at once, but a machine that is cut off still holds a long one. The old
+//! timeout therefore stays in force until a single leader has granted only short leases for that long.
 
 use super::Core;
 use crate::command::{ClientCommand, Command, ConfigCommand};

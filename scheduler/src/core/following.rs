@@ -9,10 +9,10 @@ use crate::node_monitor::NodeMonitor;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// What the leader has told about itself last.
+/// The leader's most recent status, as a follower has received it.
 pub(super) struct FollowedLeader {
     status: LeaderStatus,
-    /// When it was told, on this controller's clock.
+    /// When the status arrived, on this controller's clock.
     told: Millis,
     /// When observations of attempts that have ended were dropped last.
     cleaned: Millis,
@@ -59,7 +59,7 @@ impl Core {
         }
     }
 
-    /// Takes over what the leader has told, as soon as the leader's entries are applied here.
+    /// Adopts the leader's view as soon as this controller has applied the same entries.
     pub(super) fn leader_said(&mut self, token: ClientToken, view: Box<LeaderView>) {
         self.reads.confirmed.push((view.applied, vec![Reader::Follower(token, view)]));
         self.answer_reads();

@@ -97,7 +97,7 @@ impl Core {
             }
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
             FromWorker::Evicted { notice } => {
-                // A notice of 0 would say that the VM is gone, but it has just spoken.
+                // A notice of 0 would mean that the VM is gone, but it has just sent this message.
                 if self.state.rentals().vm(node).is_some() {
                     self.observe(Observation::NodeEvicted { node, notice: notice.max(Millis(1)) });
                 }

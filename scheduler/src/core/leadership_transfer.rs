@@ -23,7 +23,7 @@ impl Core {
         message.has_room = self.pressure.is_none();
     }
 
-    /// Notes whether another controller has disk space.
+    /// Records whether another controller has disk space.
     pub(super) fn note_disk_space(&mut self, message: &PeerMessage) {
         if self.leading.is_none() || message.term != self.consensus.term() || !is_answer(message.kind) {
             return;

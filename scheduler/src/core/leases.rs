@@ -1,9 +1,9 @@
-//! Leases of machines that joined: each lets leased attempts run there until they may start elsewhere.
+//! Grants leases to machines that joined. An attempt may run only under a valid lease, and is not restarted elsewhere
+//! before that expires.
 //!
-//! The leader gives up a node when it has not heard it for `lost_after`. A machine cannot know when it was heard, so it asks,
-//! and its lease counts from the moment when it sent the question. A later leader trusts all nodes from its own start on,
-//! which may be before the question arrived at a leader that is deposed and does not know it. So the answer waits until a
-//! round of the followers has confirmed this leader.
+//! The leader declares a node lost after `lost_after` of silence. A machine cannot know when its messages arrive, so its
+//! lease counts from when it sent the request. A deposed leader could grant a lease that outlasts its successor's timeout,
+//! so the reply waits until a quorum has confirmed the leadership.
 
 use super::Core;
 use super::pending_reads::{LeaseRequest, Reader};
@@ -36,7 +36,7 @@ impl Core {
         }
     }
 
-    /// Notes which machines a proposed entry declares lost. That can no longer be withdrawn.
+    /// Records which machines a proposed entry declares lost. That can no longer be withdrawn.
     pub(super) fn note_losses(&mut self, commands: &[Command]) {
         let lost = |command: &Command| match command {
             Command::Observed(Observation::NodeLost { node }) => Some(*node),

@@ -118,8 +118,8 @@ impl Core {
             .member_info
             .iter()
             .filter(|(id, card)| self.state.controller(**id).is_some_and(|known| known.card != **card));
-        // Cards overtake requests: a learner's vote depends on its card, and must not wait for a backlog. So no older card
-        // may stay behind them.
+        // Cards jump the queue, because a learner's promotion depends on its card. Drop older queued cards, which would
+        // otherwise overwrite the new ones.
         self.waiting
             .retain(|(command, _)| !matches!(command, Command::Observed(Observation::ControllerSeen { .. })));
         for (id, card) in changed.rev() {

@@ -12,7 +12,7 @@ pub(super) enum Reader {
     Follower(ClientToken, Box<LeaderView>),
 }
 
-/// A machine's question whether its lease is renewed.
+/// A machine's request to renew its lease.
 pub(super) struct LeaseRequest {
     pub(super) node: NodeId,
     pub(super) sent: Millis,

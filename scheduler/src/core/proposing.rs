@@ -11,8 +11,8 @@ use crate::state::nodes::Node;
 use crate::stored;
 use std::collections::BTreeSet;
 
-/// Requests are refused while more than this many entries would precede them. Clients repeat what is answered too late, and
-/// a queue without a limit would hold these copies long after the cause.
+/// Requests are refused once the backlog would fill this many entries. Clients retry slow requests, and an unbounded queue
+/// would hold the duplicates long after the overload has ended.
 const BACKLOG_ENTRIES: usize = 256;
 
 impl Core {

@@ -49,7 +49,7 @@ pub fn explain(fork: Fork, run: RunId) -> Advice {
     advise(IndexedFork::around(fork, run), run, true)
 }
 
-/// Does the same; `submitted` tells whether the run is really in the queue.
+/// Like [`explain`], on an indexed fork. `submitted` is false in a dry run.
 pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> Advice {
     let reasons = reasons(&mut present, run);
     if reasons.is_empty() && !waits(&present, run) {
@@ -58,7 +58,7 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if present.state().has_steps(run)
         || matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }])
     {
-        // A parent is never placed, and only a client can end the rest, so no future shows a start.
+        // No simulation would show a start: a parent is never placed, and only a client can end a hold or a drain.
         return Advice { reasons, ..Advice::default() };
     }
     let (estimate, range) = estimate_range(&present, run, EstimateEffort::for_people(&present));

@@ -262,7 +262,7 @@ pub enum Blocker {
     TooLarge {
         pool: String,
         need: String,
-        /// The machines with the most vCPU, memory and GPUs, each with what it has.
+        /// The names and sizes of the machines with the most vCPU, memory and GPUs.
         largest: Vec<String>,
     },
     /// The cluster was restored, and has not taken over yet.

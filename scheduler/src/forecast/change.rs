@@ -64,7 +64,7 @@ pub enum Raise {
     Budget(u64),
 }
 
-/// How a run could be submitted differently; what is absent stays.
+/// The changes with which a run could be resubmitted. Absent fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resubmission {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ impl Change {
                     run: found.name.to_string(),
                     element: None,
                 };
-                // Such as the labels that the run requires.
+                // Keep the run's optional settings, such as its required labels.
                 let again = match state.settings(run) {
                     Some(settings) => ClientCommand::SubmitJob(Box::new(Job::new(submit, settings.clone()))),
                     None => ClientCommand::Submit(Box::new(submit)),
@@ -164,7 +164,7 @@ impl Change {
         }
     }
 
-    /// The same as shell commands.
+    /// The [`actions`](Change::actions) as shell commands.
     pub fn commands(&self, state: &State, run: &Run, submitted: bool) -> Vec<String> {
         let workspace = state.workspace_name(run.workspace);
         self.actions(state, run, submitted).iter().map(|action| action.command_in(workspace)).collect()

@@ -18,7 +18,7 @@ const COMPARED: usize = 8;
 /// How many steps each of the two futures may take.
 const STEPS: usize = 2048;
 
-/// Names of other runs that a change is at the expense of.
+/// The names of the runs that a change stops or delays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CostToOthers {
     /// They are stopped, and queued again.
@@ -28,7 +28,7 @@ pub(super) struct CostToOthers {
 }
 
 impl CostToOthers {
-    /// As the end of a sentence; empty if the change costs others nothing.
+    /// A clause to append to the suggestion; empty if no other run is affected.
     pub(super) fn clause(&self) -> String {
         let list = |runs: &[String]| list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>());
         let stops = match self.stops.as_slice() {

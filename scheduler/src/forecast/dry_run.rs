@@ -127,7 +127,7 @@ fn stops(event: &Event, run: RunId) -> Option<RunId> {
     }
 }
 
-/// Nodes that were requested at this very moment exist on the fork alone.
+/// Reports nodes that only the dry run has requested as "would be requested" instead of "booting".
 pub(super) fn as_if_submitted(mut advice: Advice) -> Advice {
     for reason in &mut advice.reasons {
         if let Blocker::Booting { pool, nodes, for_ms: ..1000 } = reason {
@@ -140,7 +140,7 @@ pub(super) fn as_if_submitted(mut advice: Advice) -> Advice {
 fn price(state: &State, run: RunId) -> Option<Price> {
     let run = state.run(run)?;
     let pool = state.pool(run.pool)?;
-    // Of unequal machines it fills the most if it gets the small ones.
+    // With unequal machines, assume the worst case, in which the run gets the smallest ones that can hold it.
     let each = pool
         .sizes
         .iter()

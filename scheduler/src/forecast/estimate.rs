@@ -20,12 +20,12 @@ const HORIZON: Millis = Millis::seconds(32 * 24 * 3600);
 pub struct EstimateEffort {
     /// How many futures are simulated.
     pub futures: u32,
-    /// Decisions and events over all futures; a thousand take about as long as planning takes for them.
+    /// The budget of decisions and events for all futures together.
     pub steps: u64,
 }
 
 impl EstimateEffort {
-    /// As much as a user waits for: fewer futures if the queue is long, since each copies it.
+    /// An effort that suits an interactive request. A long queue gets fewer futures, since each one copies it.
     pub fn for_people(present: &IndexedFork) -> EstimateEffort {
         let runs = present.state().runs().len() as u64;
         EstimateEffort { futures: (2_000_000 / (runs + 1)).clamp(3, 20) as u32, steps: 20_000 }
@@ -37,7 +37,7 @@ impl EstimateEffort {
 pub struct Estimate {
     /// The run has started by then in half of the simulated futures.
     pub p50_ms: Option<u64>,
-    /// By then in nine of ten; absent if too few futures were simulated to tell.
+    /// The run has started by then in 90% of the futures; absent if too few were simulated to tell.
     pub p90_ms: Option<u64>,
     /// The earliest start in the simulated futures.
     #[serde(default)]
@@ -82,7 +82,7 @@ pub fn estimate(present: &IndexedFork, run: RunId, thought: EstimateEffort) -> E
     estimate_with(present, run, thought, &mut LikelyDurations::of(present, run))
 }
 
-/// Leaves in `durations` what the futures met that is unknown.
+/// Like [`estimate`], but records in `durations` which unknown durations and domains the simulations had to guess.
 pub(super) fn estimate_with(
     present: &IndexedFork,
     run: RunId,
@@ -125,8 +125,7 @@ pub(super) fn estimate_with(
         unsure = Some(UnknownStart::Never);
     }
     started.sort_unstable();
-    // The first moment by which the run has started in `percent` of the cases. What really happens is one future more,
-    // so a few simulated ones say nothing about nine of ten.
+    // A percentile of the start times. Reality counts as one more sample, so a few futures yield no 90th percentile.
     let by = |percent: usize| {
         let rank = if futures == 1 { 1 } else { ((futures as usize + 1) * percent).div_ceil(100) };
         started.get(rank - 1).map(|after| after.0)

@@ -13,7 +13,7 @@ use crate::time::Millis;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Attempts of unknown duration that are remembered, for the names of their runs.
+/// How many runs of unknown duration are recorded, so that an explanation can name them.
 const REMEMBERED: usize = 64;
 
 /// The pool in which a run needs nodes of one domain; `None` if it does not.
@@ -73,7 +73,7 @@ impl DurationModel for AllEnds {
     }
 }
 
-/// When attempts end whose duration is unknown.
+/// The assumption about when attempts of unknown duration end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UnknownEnds {
     /// As others in their pool did; never if none has ended there.
@@ -150,7 +150,7 @@ impl LikelyDurations {
         mix(mix(mix(self.seed) ^ of.0) ^ of.1) % below.max(1)
     }
 
-    /// The rest of an attempt whose duration is unknown; `likely` is a guess from others.
+    /// The assumed remaining time of an attempt of unknown duration. `likely` is a guess based on other runs.
     fn unknown_rest(&mut self, run: RunId, why: UnknownDuration, likely: Option<Millis>) -> Option<Millis> {
         if self.unknown.len() < REMEMBERED && self.unknown.iter().all(|(known, _)| *known != run) {
             self.unknown.push((run, why));

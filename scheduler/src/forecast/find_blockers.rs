@@ -76,7 +76,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let mut of_nodes = Vec::new();
     let lacks = missing_nodes(present, &state, run, (found, pool), &mut of_nodes);
     let coming = present.index.pool_nodes(found.pool).map_or(0, |nodes| nodes.coming().len() as u64);
-    // Otherwise the nodes that the run lacks are on their way.
+    // Limits on growth matter only if the run needs more nodes than are already booting for it.
     let mut of_growth = Vec::new();
     let needs_nodes = of_nodes.iter().any(|reason| {
         matches!(
@@ -172,7 +172,7 @@ fn reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Blocker
     })
 }
 
-/// What happened to the run before.
+/// Adds the run's earlier interruptions and moves, or its wait for a low-priority VM.
 fn earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &mut Vec<Blocker>) {
     let waiting = run.elements.next_waiting().and_then(|element| run.elements.state(element));
     if let Some(ElementState::Waiting(Tries { preempted, evicted, .. })) = waiting
@@ -292,7 +292,8 @@ fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a s
     unfit.collect()
 }
 
-/// What a run needs, if no machine of its pool has that: it came before the machines, or the large ones have left.
+/// Reports a run that no machine of its pool can hold. That happens if it was submitted before any joined, or the large
+/// ones have left.
 fn too_large(state: &State, run: &Run, pool: &Pool) -> Option<Blocker> {
     let Need::Part(part) = &run.need else { return None };
     (!pool.can_hold(&run.need)).then(|| Blocker::TooLarge {
@@ -316,7 +317,7 @@ fn missing_labels(state: &State, id: RunId, (run, pool): (&Run, &Pool)) -> Optio
     (!nodes.any(|(node, _)| state.fulfils(node, id))).then_some(missing)
 }
 
-/// What a node has free, also what it has nothing of although the run needs it.
+/// Describes a node's free resources, including an exhausted one that the run needs.
 fn free_for(free: &Resources, need: &Need) -> String {
     let text = amount(free);
     match need {

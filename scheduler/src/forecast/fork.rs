@@ -67,7 +67,7 @@ impl Fork {
     }
 }
 
-/// Only this many runs of a long queue are simulated: the others start after them, or hardly before.
+/// Only the first runs of a long queue are simulated, since later ones rarely start before them.
 const QUEUE: usize = 50_000;
 
 /// A fork with its index, from which futures start. The index takes long to make if many runs wait.

@@ -24,8 +24,8 @@ pub enum UnknownDuration {
 /// A probability of 1; chances are parts of it.
 const ALL: u64 = 1 << 32;
 
-/// The next run outlasts all before it in one of `ended + 1` cases. Only from this many ended runs on that is less than
-/// one of ten, so that nine of ten can be told.
+/// The number of ended runs that a 90th percentile needs: the next run outlasts all of them with probability `1 / (ended +
+/// 1)`.
 const ENOUGH: u64 = 9;
 
 /// How likely each duration is.

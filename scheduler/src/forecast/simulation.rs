@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a provider takes to refuse a node.
 const REFUSES: Millis = Millis(100);
 
-/// After this many passes in a row without a decision, the planner waits for something that does not come.
+/// A step gives up after this many consecutive passes without a decision.
 const LOOKS: usize = 1000;
 
 /// Events that come by themselves.
@@ -93,7 +93,7 @@ impl<O: DurationModel> Simulation<O> {
         &self.outside
     }
 
-    /// The same model, to change it.
+    /// Mutable access to the duration model.
     pub fn outside_mut(&mut self) -> &mut O {
         &mut self.outside
     }
@@ -134,7 +134,7 @@ impl<O: DurationModel> Simulation<O> {
                 return Some(events);
             }
             let next = self.upcoming.first().map(|(at, _)| *at);
-            // Without an end, looking alone could go on for ever.
+            // Without an end, the planner's wake-ups alone would keep this loop running for ever.
             let look = self.look_again.filter(|_| end != Millis::NEVER);
             if !next.into_iter().chain(look).any(|at| at < end) {
                 return None;

@@ -30,7 +30,7 @@ pub struct StepsForecast {
     pub ends: Option<Millis>,
     /// By pool: the nodes that steps use, for as long as they do.
     pub prices: BTreeMap<String, Price>,
-    /// If there is no end: the step that waits, unless the parent itself does, and why.
+    /// If `ends` is absent, the position of the step that is stuck; `None` if the parent itself waits. `advice` says why.
     pub waiting: Option<u32>,
     pub advice: Advice,
     /// Runs that would be preempted for steps, and queued again.
@@ -88,7 +88,8 @@ pub fn dry_run_steps(
                     positions
                         .into_iter()
                         .try_for_each(|step| forecast.submit(&mut course, parent, step, steps))?;
-                    // Those with a result have ended, perhaps without a new revision.
+                    // Steps that came with a result have already ended, perhaps without changing the revision, so decide
+                    // again.
                     decided = None;
                 }
                 Some(TreeAction::End(_)) => {

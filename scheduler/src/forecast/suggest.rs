@@ -296,8 +296,8 @@ impl<'a> SuggestionSearch<'a> {
     }
 }
 
-/// The other pools that could execute the run, without those of other teams. A run that has its node for itself may
-/// need all that the node offers. Nodes with GPUs are too dear for a run that needs none.
+/// The other pools that could execute the run, except those of other teams. A whole-node run needs nodes at least as large
+/// as its current ones. GPU pools are too expensive to suggest for a run in a pool without GPUs.
 fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (PoolId, &'a Pool)> {
     let own = state.pool(run.pool).map(Pool::capacity);
     let of_its_team = |pool: &Pool| pool.settings.team.as_deref().is_none_or(|team| team == run.team());

@@ -1,6 +1,7 @@
-//! Finds the troubles that webhooks are told: pools that cannot grow, nodes that are set aside, budgets that are reached.
+//! Finds the problems that are reported to webhooks: pools that cannot grow, quarantined nodes, and exhausted budgets.
 //!
-//! A trouble is told to the workspace of its pool, without amounts or errors to which other workspaces contribute.
+//! A problem is reported to the workspace of its pool, without amounts or errors that would reveal the activity of other
+//! workspaces.
 
 use super::blocker::Blocker;
 use super::find_blockers::growth_limits;
@@ -17,7 +18,7 @@ use crate::state::rentals::SpendingKind;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// A trouble that comes and goes is told at most once in this time.
+/// A problem that flaps is reported at most once in this time.
 const QUIET: Millis = Millis::seconds(600);
 
 /// The troubles that have begun or ended since the state was last told; `None` if there are none.
@@ -53,7 +54,7 @@ fn troubles(
         found
             .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
     }
-    // A pool that has the size that its owner allows is in no trouble, whatever else would stop it.
+    // A pool at its `max_instances` is not reported, whatever else would stop it from growing.
     let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
     let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
     if lacks > 0 && !is_full && !reasons.is_empty() {

@@ -1,11 +1,11 @@
-//! Fits what a user is told to one workspace: runs and pools of other workspaces have no names.
+//! Hides the names of other workspaces' runs and pools in explanations.
 
 use crate::ids::{PoolId, RunId};
 use crate::state::State;
 
 /// Stands for the name of a run that the user may have no right to see. No name has spaces.
 pub const OTHER_RUN: &str = "a run of another workspace";
-/// The same for a pool.
+/// Replaces the name of a pool that the user may have no right to see.
 pub(super) const OTHER_POOL: &str = "a pool of another workspace";
 
 /// The name of `run` in an answer about the run `own`.

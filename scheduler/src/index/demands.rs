@@ -10,7 +10,7 @@ use crate::time::Millis;
 /// One demand of a team, or several of one class.
 pub(crate) type Demands = KdBranch<DemandBounds>;
 
-/// What is no amount in a demand. Each class has a tree of its own.
+/// The attributes of a demand that cannot be ordered by size. Each class has its own tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DemandClass {
     is_gang: bool,
@@ -26,12 +26,12 @@ impl DemandClass {
     }
 }
 
-/// What is known of some demands without a look at each.
+/// A summary of all demands in a branch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct DemandBounds {
-    /// The least of each amount: where this does not fit, none of them does.
+    /// The minimum of each amount. If this does not fit, no demand in the branch does.
     pub(crate) least: Demand,
-    /// The first of all their runs.
+    /// The rank of the first run in the branch.
     pub(crate) first: Rank,
     /// The earliest moment at which the first run of a demand was queued.
     pub(crate) queued: Millis,
@@ -71,7 +71,7 @@ impl KdBounds for DemandBounds {
 }
 
 impl Demands {
-    /// The part with the first run, and the other one; `None` for a single demand.
+    /// The two sub-branches, starting with the one that has the first run; `None` for a single demand.
     pub(crate) fn in_order(&self) -> Option<[&Demands; 2]> {
         let [one, other] = self.sides()?;
         Some(if one.bounds.first < other.bounds.first { [one, other] } else { [other, one] })

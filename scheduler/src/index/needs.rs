@@ -1,4 +1,4 @@
-//! The waiting elements that start one by one, by need: all that the size of a pool depends on.
+//! Counts the waiting elements outside gangs by need, which is enough to compute how many nodes they require.
 
 use crate::resources::{Need, Resources};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ fn amounts(resources: &Resources) -> [u128; 3] {
 }
 
 impl NeedCounts {
-    /// Counts more or fewer elements.
+    /// Adds `more` elements with this need, or removes some if it is negative.
     pub(crate) fn add(&mut self, need: Need, more: i64) {
         let count = self.by_need.entry(need).or_default();
         *count = count.saturating_add_signed(more);

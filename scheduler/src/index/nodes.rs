@@ -37,7 +37,7 @@ struct ReadyNode {
     clears: Millis,
 }
 
-/// When a node should be free; of equal moments, and of unknown ones, the emptiest node first.
+/// The sort key for when a node should be free. The emptiest node wins a tie.
 type Clearing = (Millis, Reverse<(u64, u64)>);
 
 impl ReadyNode {
@@ -68,7 +68,7 @@ impl IndexedNode {
 pub struct PoolNodes {
     rooms: CapacityIndex<FragmentationAware>,
     idle: BTreeSet<(Millis, NodeId)>,
-    /// Only of unequal machines: the idle ones by GPUs, vCPU and memory.
+    /// The idle nodes by GPUs, vCPU and memory. It is empty unless the machines are unequal.
     idle_by_size: BTreeSet<((u32, u64, u64), NodeId)>,
     clearing: BTreeSet<(Clearing, NodeId)>,
     coming: BTreeSet<(Millis, NodeId)>,
@@ -104,8 +104,8 @@ impl PoolNodes {
         self.rooms.rule().are_nodes_unequal()
     }
 
-    /// The idle nodes in the order in which runs get them whole: the smallest of unequal ones first, otherwise the one
-    /// that has been idle for the shortest time, so that the others can be released.
+    /// The idle nodes in the order in which whole-node runs get them. Among unequal machines the smallest comes first.
+    /// Otherwise the most recently used does, so that the others can be released.
     fn whole(&self) -> impl Iterator<Item = NodeId> + '_ {
         let equal = (!self.are_unequal()).then(|| self.idle.iter().rev().map(|(_, node)| *node));
         self.idle_by_size.iter().map(|(_, node)| *node).chain(equal.into_iter().flatten())
@@ -133,7 +133,7 @@ impl PoolNodes {
         self.rooms.iter().map(move |(node, room)| (free(room), node))
     }
 
-    /// The idle nodes, each with the moment since when; the longest idle first.
+    /// The idle nodes with the time when each became idle, the earliest first.
     pub fn idle(&self) -> impl DoubleEndedIterator<Item = (Millis, NodeId)> + ExactSizeIterator + '_ {
         self.idle.iter().copied()
     }
@@ -240,8 +240,8 @@ impl PoolNodes {
         hosts
     }
 
-    /// One of the nodes that together have room for so many elements, except for those in `without`; `None` if there
-    /// is too little room.
+    /// Checks whether the nodes outside `without` have room for this many elements. If so, returns the last node that was
+    /// needed.
     pub(crate) fn last_host(&self, need: &Need, elements: u64, without: &BTreeSet<NodeId>) -> Option<NodeId> {
         let mut room = 0;
         self.visit_hosts(need, |node, times| {

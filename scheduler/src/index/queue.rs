@@ -61,7 +61,7 @@ struct QueuedRun {
 pub struct Ranked<'a> {
     shape: &'a ShapeQueue,
     first: Option<(Rank, u32)>,
-    /// The runs behind the first, once one of them was asked for.
+    /// The remaining runs. The iterator is created lazily.
     others: Option<btree_map::Iter<'a, Rank, QueuedRun>>,
 }
 
@@ -79,7 +79,7 @@ impl Iterator for Ranked<'_> {
 /// The waiting runs with one demand.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShapeQueue {
-    /// Apart from the others, since a pass mostly reads only this one, and many demands have no other.
+    /// The first run is stored inline, since a pass usually reads no other, and many demands have only one run.
     first: Option<(Rank, QueuedRun)>,
     others: BTreeMap<Rank, QueuedRun>,
     waiting: u64,

@@ -30,7 +30,7 @@ pub struct ObservedAttempt {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptChanges {
     pub attempts: Vec<(Fence, ObservedAttempt)>,
-    /// The number of the last change here, with which the next question begins.
+    /// The number of the last change included, which is the cursor for the next request.
     pub last: u64,
     /// Whether later changes did not fit.
     pub has_more: bool,

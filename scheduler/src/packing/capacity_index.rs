@@ -12,13 +12,12 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::ControlFlow;
 
-/// A ranking drops groups that no longer exist after this many births at least. Small in tests, so that
-/// it happens there.
+/// The minimum number of new groups between two prunings of a ranking. It is small in tests, so that they cover pruning.
 const GONE: u64 = if cfg!(test) { 2 } else { 512 };
 
-/// A shape gets a ranking when it is asked for this often. Where every run differs, each would displace another one.
+/// A shape gets a ranking after this many lookups. Otherwise one-off shapes would keep evicting useful rankings.
 const FREQUENT: u8 = if cfg!(test) { 2 } else { 8 };
-/// For how many shapes without a ranking the questions are counted.
+/// The maximum number of shapes without a ranking whose lookups are counted.
 const RARE_SHAPES: usize = 1024;
 
 /// The free capacity of all nodes, rated by a rule.
@@ -28,8 +27,7 @@ pub struct CapacityIndex<R> {
     /// The free capacity of each node, and the slot of its group.
     nodes: PageMap<NodeId, (FreeCapacity, u32)>,
     groups: Groups,
-    /// The ranking of each shape: [`SHAPES`] at most, and the one that was not asked for the longest
-    /// is forgotten first.
+    /// Maps a shape to its index in `rankings`. Beyond [`SHAPES`] entries, the least recently used one is evicted.
     shapes: BTreeMap<TaskShape, usize>,
     rankings: Vec<Ranking>,
     /// How often shapes without a ranking were asked for lately.
@@ -47,8 +45,7 @@ struct Ranking {
     groups: BinaryHeap<(GroupRank, GroupId)>,
     /// Groups from this birth on are not yet rated.
     rated: u64,
-    /// At this birth all groups that no longer exist are dropped. The next time is after as many births as
-    /// there were groups.
+    /// The birth count at which dead groups are pruned next. The interval grows with the ranking, which amortises the cost.
     sift_at: u64,
     asked: u64,
 }
@@ -61,7 +58,7 @@ pub struct NodeChoice {
     pub rating: Rating,
 }
 
-/// Equal if capacities and rules are: what is remembered to find nodes faster does not matter.
+/// Compares the rule and the capacities, and ignores the caches.
 impl<R: PartialEq> PartialEq for CapacityIndex<R> {
     fn eq(&self, other: &CapacityIndex<R>) -> bool {
         let rooms = |rooms: &CapacityIndex<R>| {
@@ -166,7 +163,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
         Some(NodeChoice { node, devices, rating })
     }
 
-    /// Visits the nodes on which a shape fits, each with how often it does, until `visit` breaks.
+    /// Calls `visit` with each node on which the shape fits and the number of times it fits there, until `visit` breaks.
     pub(crate) fn hosts<T>(
         &self,
         shape: &TaskShape,
@@ -266,7 +263,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
             ranking.groups.retain(|(_, group)| self.groups.first(*group).is_some());
             ranking.sift_at = births + GONE.max(ranking.groups.len() as u64);
         }
-        // All of them are rated before the first is ranked: the program then waits for memory once, and not for each.
+        // `extend` rates all groups before it reorders the heap, so that their cache misses overlap.
         ranking.groups.extend(self.groups.since(ranking.rated, shape).filter_map(
             |NewGroup { group, first }| {
                 let rating = self.ratings.of((group.slot, number), || {

@@ -71,8 +71,8 @@ impl FreeCapacity {
         })
     }
 
-    /// All placements of a task that differ: for a shared GPU one device for each amount that is free,
-    /// the fullest first.
+    /// The distinct placements of a task. A task that shares a GPU has one for each distinct free amount, the fullest
+    /// device first.
     pub fn ways<'a>(&'a self, shape: &'a TaskShape) -> impl Iterator<Item = (Devices, FreeCapacity)> + 'a {
         let mut least = self.fits(shape).then_some(shape.gpu.parts().1);
         std::iter::from_fn(move || {
@@ -89,7 +89,7 @@ impl FreeCapacity {
         })
     }
 
-    /// The same value for all nodes that are alike for every task.
+    /// A normal form that is equal for all nodes that are interchangeable for placement.
     pub(super) fn canonical(&self) -> FreeCapacity {
         FreeCapacity { gpus: self.gpus.sorted(), ..*self }
     }

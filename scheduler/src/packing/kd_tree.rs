@@ -6,7 +6,7 @@
 /// The place of an item in a tree; see [`interleaved`] for its first word.
 pub(crate) type KdKey = [u64; 6];
 
-/// The first bit in which equal keys differ: one past the last.
+/// What `first_difference` returns for equal keys: one past the last bit.
 const SAME: u32 = 6 * u64::BITS;
 
 /// An item, or the bounds of several.
@@ -14,7 +14,7 @@ pub(crate) trait KdBounds: Copy {
     /// The place of a single item. Items with equal keys replace each other.
     fn key(&self) -> KdKey;
 
-    /// The bounds of both.
+    /// The smallest bounds that include `self` and `other`.
     fn join(&self, other: &Self) -> Self;
 }
 

@@ -1,4 +1,6 @@
-//! Groups nodes that are alike for every task, so that each group is rated once.
+//! Groups nodes with equal free capacity, so that each group is rated once. A group is "born" when it gets its first node,
+//! and again when a node with a lower id joins. Births are numbered, so that a ranking can catch up on those that it
+//! missed.
 
 use super::kd_tree::{KdBounds, KdBranch, KdKey, KdTree, interleaved};
 use super::{FreeCapacity, Gpus, PlacementRule, TaskShape};
@@ -6,21 +8,21 @@ use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-/// How many capacities are remembered that no node has now: many return soon. Small in tests, so that some
-/// are forgotten there.
+/// How many empty groups are cached, since the same capacities tend to recur. It is small in tests, so that they cover
+/// eviction.
 const REMEMBERED: usize = if cfg!(test) { 2 } else { 2048 };
 
 /// The groups, and the order in which they were born.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups {
     slots: Vec<NodeGroup>,
-    /// The fields of each slot that are read most, apart from the others so that they lie close together in memory.
+    /// The frequently read fields of each slot, stored separately for cache locality.
     heads: Vec<GroupHead>,
     /// How many slots have nodes.
     alive: usize,
-    /// Where the search for a slot to reuse goes on.
+    /// The clock hand: where the search for an empty slot to reuse continues.
     hand: usize,
-    /// The slots of all remembered capacities.
+    /// Maps a free capacity to its slot, even if no node has that capacity now.
     by_room: BTreeMap<FreeCapacity, u32>,
     /// The slots that have nodes, by capacity.
     by_size: KdTree<RoomBounds>,
@@ -47,12 +49,12 @@ struct GroupHead {
 #[derive(Clone, Debug)]
 pub(super) struct NodeGroup {
     pub(super) room: FreeCapacity,
-    /// What the rule counts in the capacity.
+    /// The cached result of [`PlacementRule::count`] for `room`.
     pub(super) counted: i64,
     pub(super) nodes: BTreeSet<NodeId>,
 }
 
-/// Sums that show, without a look at the group, that most shapes do not fit.
+/// A birth, with a copy of the group's totals, which rules out most shapes without reading the group.
 #[derive(Clone, Copy, Debug)]
 struct GroupBirth {
     group: GroupId,
@@ -61,7 +63,7 @@ struct GroupBirth {
     gpu_milli: u32,
 }
 
-/// The most that any of some groups has free.
+/// The maximum of each free resource over the groups in a branch.
 #[derive(Clone, Copy, Debug)]
 struct RoomBounds {
     cpu: u64,
@@ -106,8 +108,7 @@ impl Groups {
         self.births
     }
 
-    /// The first node of a group, never one before the node with which it was born; `None` if the group
-    /// no longer exists.
+    /// The lowest node id in a group, which can only have risen since its birth; `None` if the group no longer exists.
     pub(super) fn first(&self, group: GroupId) -> Option<NodeId> {
         let head = self.heads[group.slot as usize];
         head.first.filter(|_| head.birth == group.birth)
@@ -228,7 +229,7 @@ impl Groups {
         (room, *counted)
     }
 
-    /// The groups from a birth on in which a shape may fit.
+    /// The groups that were born at or after `birth` and may have room for the shape.
     pub(super) fn since(&self, birth: u64, shape: &TaskShape) -> impl Iterator<Item = NewGroup> {
         // Some of the groups born since may have been dropped, but none was added, so they are at the end.
         let most = usize::try_from(self.births - birth).unwrap_or(usize::MAX);

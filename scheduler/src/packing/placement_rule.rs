@@ -36,7 +36,7 @@ pub struct RatedPlacement {
 
 /// Rates the placements of a task.
 pub trait PlacementRule {
-    /// What the rule counts in a free capacity: computed once while the capacity is rated for many shapes.
+    /// Precomputes the part of a rating that depends only on the free capacity, so that many shapes can share it.
     fn count(&self, room: &FreeCapacity) -> i64;
 
     /// The best placement for a task of this shape, where `counted` is the result of [`PlacementRule::count`]; `None` if the
@@ -48,7 +48,7 @@ pub trait PlacementRule {
 /// three published workloads exact gains leave 0.1 to 1.5 points more of the GPUs unused, while steps of 60 to 125
 /// thousandths differ by 0.4 among themselves.
 const STEP: i64 = 80;
-/// No two gains differ by this much: all GPUs of a node are 200 steps.
+/// A penalty that outweighs any gain: all GPUs of a node together make only 200 steps.
 const BEYOND_ANY_GAIN: i32 = 1000;
 
 /// Places a task where the free GPUs that typical tasks cannot use grow least, or shrink most. At equal gain a task
@@ -98,7 +98,7 @@ impl PlacementRule for FragmentationAware {
             let rating = if fullest { Rating::fullest(gain, &left) } else { Rating::plain(gain) };
             RatedPlacement { rating, devices }
         });
-        // Of equal placements the first: the fullest device.
+        // The first placement wins a tie, because it uses the fullest device.
         rated.reduce(|best, next| if next.rating > best.rating { next } else { best })
     }
 }

@@ -1,9 +1,9 @@
-//! Remembers how each free capacity is rated for each shape: the same capacities return again and again. The ratings
-//! of one capacity lie together in memory, since shapes ask for the same capacities one after another.
+//! Caches the rating of each free capacity for each shape, since the same capacities keep recurring. The ratings of one
+//! capacity are contiguous in memory, because they are read in close succession.
 
 use super::Rating;
 
-/// For how many shapes ratings are remembered. Small in tests, so that some are forgotten there.
+/// The number of shapes whose ratings are cached. It is small in tests, so that they cover eviction.
 pub(super) const SHAPES: usize = if cfg!(test) { 3 } else { 512 };
 
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,7 @@
 //! Chooses a pool for a submission, and tells whether a run could ever start in one.
 //!
-//! A server queues a run that is beyond a limit, since an operator may raise it. These are for a driver that refuses such a run.
+//! A server queues a run that exceeds a limit, since an operator may raise it. These functions are for drivers that refuse
+//! such a run instead.
 
 use crate::command::Submit;
 use crate::ids::{NodeId, PoolId};
@@ -12,7 +13,7 @@ use crate::state::quota::Account;
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// What a pool would need to start a run, and may not have.
+/// The limit that prevents a run from ever starting in a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LackOfRoom {
     #[error("it needs {nodes} of the nodes of pool {pool} at once, whose limit is {most}")]
@@ -53,7 +54,8 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
     Ok(pool.settings.name.clone())
 }
 
-/// Why `members` elements cannot start at once in this pool, even if all attempts end but those that have `kept` of their nodes.
+/// Why `members` elements can never start together in this pool. `kept` lists the resources that stay in use on each node;
+/// all other attempts are assumed to end.
 pub fn no_room(
     state: &State,
     id: PoolId,
@@ -82,7 +84,7 @@ pub fn no_room(
     let (vcpu, more_vcpu) = (nodes * u64::from(size.vcpu), more * u64::from(size.vcpu));
     let is_allowed = quota.could_ever(&account, vcpu)
         && quota.could_ever(&Account { team: None, ..account.clone() }, kept_vcpu + more_vcpu);
-    // The total grows to the sum of what the teams own.
+    // A parent's quota is at least the sum of its teams' quotas, so more may be available than its allowance says.
     let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;
     is_short.then(|| LackOfRoom::Quota { pool: name.clone(), vcpu })
 }

@@ -4,7 +4,7 @@ use crate::state::State;
 use crate::state::authority::Renewal;
 use crate::time::Millis;
 
-/// How long it stays trusted at least: clients that are seldom used learn the new one in that time.
+/// The minimum time for which the former CA stays trusted, so that rarely used clients can learn the new one.
 const OVERLAP: Millis = Millis::seconds(7 * 24 * 3600);
 
 /// When a renewal may end by itself, in the cluster's time.

@@ -1,9 +1,9 @@
 //! Decides whether the copies of files and history allow a change of members.
 //!
-//! A file is acknowledged once a majority of the voters has it. A new controller votes only when it has all files, and a voter
-//! is removed only when a majority of the remaining ones has them. Each such step is a change of its own, with a survey of its
-//! own: so a successor already votes, and gets what arrives, while the survey for the removal is made. Only a voter that is not
-//! heard is swapped for its successor in one change.
+//! A file is acknowledged once a majority of the voters has it. A new controller therefore votes only when it has all
+//! files, and a voter is removed only when a majority of the remaining ones has them. Each step is a separate change with
+//! its own survey, so a successor already receives new files during the survey for the removal. Only an unreachable voter
+//! is swapped for its successor in a single change.
 
 use crate::consensus::Members;
 use crate::controllers::FileSurvey;

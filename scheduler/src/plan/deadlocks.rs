@@ -1,4 +1,4 @@
-//! Finds attempts that wait for runs which cannot start before they have ended.
+//! Detects deadlocks: attempts that wait for runs which need the capacity that those attempts hold.
 
 use super::admission::no_room;
 use crate::ids::{Fence, NodeId, RunId};
@@ -6,7 +6,8 @@ use crate::resources::Resources;
 use crate::state::State;
 use std::collections::BTreeMap;
 
-/// The attempt that has done least, of those whose waits can never end. An attempt goes on when any of its runs has ended.
+/// The newest deadlocked attempt, which has the least work to lose. An attempt can continue once any run that it waits for
+/// has ended.
 pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
     let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();
     for (fence, run) in

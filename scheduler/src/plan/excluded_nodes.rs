@@ -6,8 +6,8 @@ use crate::index::PoolNodes;
 use crate::state::pools::Pool;
 use std::collections::BTreeSet;
 
-/// Silent nodes, and as many as the pool has above `max_instances`: those that should be free first, since they
-/// are released then.
+/// The silent nodes, plus the pool's surplus over `max_instances`. The surplus consists of the nodes that should be free
+/// first, so that they can be released soon.
 pub(super) fn excluded_nodes(
     situation: &Situation<'_>,
     pool: &Pool,

@@ -43,7 +43,8 @@ struct DonorPool {
     idle: u32,
     /// The share of the pool's owner.
     share: Standing,
-    /// vCPU of the pool's nodes without cordoned ones: those must not cost it the last node that takes runs.
+    /// The vCPU of the pool's nodes. Cordoned nodes are excluded, or the pool could lose its last usable node because of
+    /// them.
     has: u64,
     pool: Reverse<PoolId>,
     spare: u32,
@@ -228,7 +229,7 @@ impl<'a> DrainSearch<'a> {
         is_enough
     }
 
-    /// What refuses as a whole: another workspace, another team of the same workspace, or a single pool of
+    /// The scope of a refusal to give up a node: another workspace, another team of the same workspace, or a single pool of
     /// the same owner.
     fn refusal_unit(&self, pool: PoolId, account: &Account) -> (String, Option<String>, Option<PoolId>) {
         let requester = &self.request.account;

@@ -21,8 +21,8 @@ pub(super) struct FairShareOrder {
     groups: Vec<BinaryHeap<Reverse<(RequestRank, usize)>>>,
     /// The workspaces by rank, each with its first request.
     best: BinaryHeap<Reverse<(Level, usize, usize)>>,
-    /// The standing of each pool after a batch of so many nodes, and whether that is within its own quota. A long queue
-    /// has many gangs that lack as many nodes. Valid until the next grant.
+    /// Caches standings by pool and batch size until the next grant, since many gangs in a long queue need equally many
+    /// nodes.
     standings: BTreeMap<(PoolId, u64), (Standing, bool)>,
     now: Now,
 }

@@ -46,7 +46,7 @@ pub(super) fn fall_back(
         others.iter().copied().filter(|(_, other)| other.settings.tier == Tier::LowPriority).collect();
     let (mut moves, mut searched_at) = (RUNS, None);
     for (_, _, shape) in queue.shapes() {
-        // Mostly the fallbacks are full too, or become so with the first moves.
+        // The fallbacks are usually full, or fill up after a few moves, so check that before walking the rest of the queue.
         if searched_at.replace(moves) != Some(moves)
             && !any_can_move(situation, queue, (&others, pools), growth, plan)
         {

@@ -44,8 +44,8 @@ pub(super) fn nearest(
     most.into_iter().flatten().map(|(node, _)| node).collect()
 }
 
-/// How many more members must fit into the domain with the most free capacity, for a gang that fits only into several.
-/// The free capacity grows to no more than twice what the gang needs.
+/// For a gang that fits only across several domains: for how many members the best domain lacks room. The result is capped
+/// so that the total free capacity grows to at most twice the gang's size.
 pub(super) fn missing_nearby(
     state: &State,
     nodes: &PoolNodes,

@@ -82,12 +82,12 @@ struct QuotaGrants<'a> {
     taken: NodesTakenInPass,
     /// Accounts for which quota is reserved.
     reserved_for: BTreeSet<Account>,
-    /// The smallest batch that each pool was refused since the last grant, by whether others may lose nodes for it.
+    /// The smallest batch that was refused since the last grant, by pool and `may_take`. Larger batches need not be tried.
     refused: BTreeMap<(PoolId, bool), u64>,
 }
 
 impl QuotaGrants<'_> {
-    /// A single request needs no order.
+    /// The fast path for a single request: grants all that the free quota allows.
     fn grant_at_once(&mut self, single: &mut NodeRequest, plan: &mut Plan) {
         let room = self.quota.room(&single.account, single.vcpu, self.now).min(single.nodes);
         let granted = room - room % single.batch;

@@ -170,7 +170,8 @@ fn delays_removal(
         return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
     }
     let survey = standing.survey.filter(|_| voters.contains(&id.0))?;
-    // A voter that is not heard goes as its successor comes: one more voter in between would only raise the majority.
+    // An unreachable voter is removed in the same change that promotes its successor, since an extra voter in between would
+    // only raise the quorum.
     let is_swap = |other: u64| {
         !standing.hears(id.0)
             && state.controller(ControllerId(other)).is_some_and(|new| new.replaces == Some(id))

@@ -16,7 +16,8 @@ pub(super) fn nodes_for_singles(
     pool: &Pool,
     most: u64,
 ) -> u64 {
-    // The sums show at once that a long queue fills all nodes. Of unequal machines, some needs may exceed the capacity.
+    // Shortcut for a long queue, whose total need already fills `most` nodes. It is not valid for unequal machines, where
+    // some needs may exceed the capacity.
     let is_all = elements == waiting.elements() - placed.elements();
     if is_all && !pool.is_unequal() && waiting.least_nodes(placed, pool.capacity()) >= most {
         return most;

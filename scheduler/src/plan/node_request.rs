@@ -9,7 +9,7 @@ pub(super) struct NodeRequest {
     pub(super) account: Account,
     /// vCPU of one node.
     pub(super) vcpu: u64,
-    /// This many nodes are of use only together: those that a gang lacks.
+    /// How many nodes must be granted together: 1, or all that a gang lacks.
     pub(super) batch: u64,
     /// How many nodes, in whole batches.
     pub(super) nodes: u64,

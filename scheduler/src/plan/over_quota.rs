@@ -16,7 +16,7 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Sheds all VMs of the pools whose money for the month is spent. A long queue would keep them busy for ever.
+/// Sheds all VMs of the pools that have reached a monthly cost limit. Otherwise a long queue would keep them busy for ever.
 pub(super) fn shed_unpaid(situation: &Situation<'_>, index: &Index, plan: &mut Plan) {
     let state = situation.state;
     if situation.drain != DrainMode::No || state.rentals().is_empty() {

@@ -47,8 +47,7 @@ pub enum DrainMode {
 pub struct Plan {
     /// For the next log entry.
     pub commands: Vec<PlanCommand>,
-    /// Requests for the same entry, as a client would make them: releases that lack a decision of the planner can
-    /// still apply them.
+    /// Decisions expressed as client commands, so that older releases without a matching [`PlanCommand`] can apply them.
     pub requests: Vec<ClientCommand>,
     /// When to plan again even if nothing has happened until then.
     pub look_again: Option<Millis>,
@@ -57,8 +56,8 @@ pub struct Plan {
     pub waits: bool,
     /// Pools in which the step budget ran out.
     pub unfinished: BTreeSet<PoolId>,
-    /// Pools for which quota on its way is reserved, that have nodes above a quota, or whose gang has just lost its quota
-    /// to another pool. The next pass must include them, since only the plan knows of that.
+    /// Pools that the next pass must include even if they have not changed: those that were promised quota, have nodes
+    /// above a quota, or whose gang has just lost its quota to another pool.
     pub holds: BTreeSet<PoolId>,
     /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
     pub over_quota: BTreeSet<NodeId>,
@@ -75,7 +74,7 @@ pub struct ReservedNodes {
     pub run: RunId,
     /// When the run should have them; [`Millis::NEVER`] if that is unknown.
     pub from: Millis,
-    /// Those that exist already.
+    /// The reserved nodes that already exist.
     pub nodes: Vec<NodeId>,
 }
 

@@ -29,7 +29,7 @@ use crate::time::Millis;
 use skipping::KnownFits;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The placement of one pool's runs in a pass. What it leaves refers to the queue, which lives for `'q`.
+/// Places the runs of one pool during a pass. Its result borrows from the queue for `'q`.
 pub(super) struct PoolPlacement<'a, 'q> {
     situation: &'a Situation<'a>,
     id: PoolId,
@@ -42,7 +42,7 @@ pub(super) struct PoolPlacement<'a, 'q> {
     /// How many more nodes the pool could request now.
     growth: u32,
     reservations: Reservations,
-    /// Nodes on which nothing may be placed that takes this long and has this requirement.
+    /// Caches the nodes that are barred to a run, by its expected time and the hash of its required labels.
     barred: BTreeMap<(Millis, u64), BTreeSet<NodeId>>,
     known: KnownFits,
     unplaced: Unplaced<'q>,
@@ -120,7 +120,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         key
     }
 
-    /// The barred nodes and those on which the run has failed, if there are such. It goes to these only if it fits nowhere else.
+    /// The barred nodes plus those on which the run has failed; `None` if it has failed nowhere. The run returns to such a
+    /// node only if it fits nowhere else.
     fn avoided(&self, run: RunId, barred: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let failed_on = self.situation.state.run(run)?.failed_on()?;
         (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | barred)
@@ -368,7 +369,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PlaceResult::Placed(most)
     }
 
-    /// Of the nodes that are as good as `best`, the one that has most of the run's data and environment, if any has some.
+    /// Among the nodes that are as good as `best`, chooses the one most likely to have the run's data and environment
+    /// cached.
     fn with_its_data(
         &self,
         run: RunId,
@@ -378,7 +380,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     ) -> Option<(NodeId, Devices)> {
         let (state, nodes) = (self.situation.state, self.nodes.pool(self.id)?);
         let holders = state.settings(run)?.locality.iter().map(|key| state.locality.nodes(*key));
-        // A run that reserves nothing leaves a node's capacity as it is, and the node is not idle.
+        // Full free capacity does not prove that a node is idle, because a run may reserve nothing.
         let is_idle = |node| state.node(node).is_some_and(|node| node.attempts.is_empty());
         let is_equal = |node: &NodeId| {
             !without.contains(node)

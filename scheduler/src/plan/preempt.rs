@@ -28,12 +28,12 @@ const PAUSE: Millis = Millis::seconds(10);
 /// For how many runs one pass considers preemption.
 const RUNS: usize = 4;
 
-/// How many of the first runs that do not fit a pass must know: any one shows that runs wait.
+/// How many blocked runs a pass must record. Without preemption one is enough, to show that runs are waiting.
 pub(super) fn candidates(pool: &Pool) -> usize {
     if pool.settings.policy.preemption == Preemption::None { 1 } else { RUNS }
 }
 
-/// From when on runs of a pool may be stopped for others again.
+/// The end of the cooldown after the pool last lost a run or a node.
 pub(super) fn rests_until(pool: &Pool) -> Millis {
     if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(PAUSE) }
 }
@@ -224,7 +224,7 @@ fn node_preemption(
     Some(NodePreemption { band, lost, node: id, members, victims: chosen })
 }
 
-/// One victim of each gang, and the other members by that victim: they stop with it, and no more is lost.
+/// Keeps one victim of each gang, and maps it to the gang's other members, which stop with it at no further cost.
 fn one_of_each_gang(state: &State, victims: Vec<Victim>) -> (Vec<Victim>, BTreeMap<Fence, Vec<Victim>>) {
     let is_gang = |run: &RunId| state.run(*run).is_some_and(|run| run.gang().is_some());
     let mut first: BTreeMap<RunId, Fence> = BTreeMap::new();
@@ -272,7 +272,8 @@ impl<'a> Entitlement<'a> {
         Entitlement { situation, pool, band: waiting.band, team: waiting.team(), share }
     }
 
-    /// Lower bands always; in the same band, a team whose share would still not be smaller after the loss.
+    /// A run of a lower band may always be preempted. Within the same band, the victim's team must keep at least the share
+    /// that the waiting run's team reaches.
     fn may_preempt(&self, victim: &Victim) -> bool {
         if mutants::is(Mutant::PreemptEquals) {
             return true;

@@ -1,5 +1,5 @@
-//! Quota as it will be once the nodes that are leaving are gone: what becomes free anyway is taken from no account,
-//! and is kept for the first request instead of going to others in small pieces.
+//! Projects quota to the time when departing nodes are gone. Quota that becomes free anyway need not be taken from any
+//! account, and is kept for the first request instead of going to others piecemeal.
 
 use super::pass::{Plan, Situation};
 use crate::command::PlanCommand;
@@ -17,11 +17,11 @@ const PATIENCE: Millis = Millis::seconds(300);
 /// The quota of the near future, updated during a pass.
 pub(super) struct ProjectedQuota {
     now: Now,
-    /// Once the nodes are gone that are stopped or released.
+    /// The quota once the stopped and released nodes are gone.
     pub(super) soon: Quota,
-    /// Once nodes in fair-share drain are gone too, whose runs end by themselves.
+    /// Like `soon`, but also without the nodes in fair-share drain, which wait for their runs to end.
     pub(super) later: Quota,
-    /// What each owner has without the nodes that it gives up, however long they take.
+    /// Like `later`, but also without the released nodes that are overdue. Shares are compared on this.
     pub(super) held: Quota,
     /// Nodes in fair-share drain that a request may still need.
     pub(super) draining: Vec<NodeId>,

@@ -32,7 +32,8 @@ struct ReclaimCandidate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReclaimScope {
     other_workspaces: bool,
-    /// The workspace's quota is theirs as well, so only a team's own quota gives a claim against them.
+    /// Whether it may reclaim within its own workspace. That takes the team's own quota, because siblings share the
+    /// workspace's.
     siblings: bool,
 }
 
@@ -177,7 +178,7 @@ fn fewest<'a>(
     Some(taken)
 }
 
-/// Whether one more node of the pool would leave the account less quota: one of another family may not.
+/// Whether the pool's nodes reduce the quota that is available to `from`. Nodes of another family may not.
 pub(super) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: Now) -> bool {
     let (account, vcpu) = (pool.account(), pool.capacity().vcpu.into());
     let had = quota.available(from, now);

@@ -2,7 +2,7 @@
 //! a delay for them.
 //!
 //! EASY backfill reserves for the first run only, conservative backfill for each run in turn. Reservations are
-//! computed anew in each pass, from when the nodes should be free, or ready if they are on their way: an attempt that
+//! recomputed in each pass, from when the nodes should be free, or ready if they are on their way: an attempt that
 //! ends early or late moves them.
 //!
 //! Nodes that do not exist yet count only for what the existing ones leave missing, since a pool requests no more than
@@ -45,7 +45,7 @@ pub(super) struct ReservationRequest<'a> {
     pub(super) without: &'a BTreeSet<NodeId>,
     /// How many nodes the pool could request, beside those on their way; `None` if neither may be counted on.
     pub(super) growth: Option<u32>,
-    /// From when on nodes are reserved even if it is unknown when they will be free.
+    /// After this time, nodes are reserved even if it is unknown when they will be free.
     pub(super) patience_ends: Millis,
 }
 
@@ -112,14 +112,14 @@ impl Reservations {
         let found = self.earliest(situation, pool, nodes, request);
         let (from, nodes) =
             found.filter(|(from, _)| *from != Millis::NEVER || request.patience_ends <= situation.now)?;
-        // Of unequal machines, this is only the least number.
+        // For unequal machines this is only a lower bound.
         let unnamed = least_nodes(pool, request.demand).saturating_sub(nodes.len());
         self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, unnamed });
         Some(from)
     }
 
-    /// For a run that demands at least this, at any later point of the pass: `None` if the pool has too few nodes, and
-    /// `NEVER` if it is unknown when they will be free.
+    /// A lower bound on the start of a reservation for this or any larger demand, valid for the rest of the pass. It is
+    /// `None` if the pool has too few nodes, and `NEVER` if it is unknown when they will be free.
     pub(super) fn not_before(
         &self,
         situation: &Situation<'_>,

@@ -74,8 +74,8 @@ pub(super) fn destination<'a>(
         };
         let fits = pool.can_hold(&need) && (!pool.is_unequal() || room() >= members);
         let wants = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));
-        // A pool that has failed lately is tried for its own runs already. Long after a failure it may have none, so
-        // this run tries it.
+        // Avoid a pool that has failed recently. Long after the failure it may have no runs of its own to probe it, so this
+        // run does.
         let healthy = !situation.state.has_failed(pool)
             || situation.state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= situation.now;
         let may_choose = situation.state.may_choose_pool(*id);

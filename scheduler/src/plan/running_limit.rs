@@ -124,7 +124,8 @@ fn gang_to_reserve_for(
             {
                 return false;
             }
-            // A larger gang may wait for new nodes where the least one is scattered.
+            // Ignore the topology for a whole branch: even if its smallest gang is scattered, a larger one may fit with new
+            // nodes.
             let demand = if demands.is_item() { least } else { Demand { topology: Topology::Any, ..least } };
             let fits =
                 fits_pool(situation, (pool, index.pool_nodes(id)), &demand, growth.nodes(id, pool), released);

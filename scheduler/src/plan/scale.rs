@@ -40,7 +40,7 @@ pub(super) fn scale(
     };
     let state = situation.state;
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
-    // A machine that joined returns, unless it was revoked.
+    // An unreachable machine that joined may come back, so it is kept unless it was revoked.
     let is_revoked = |node: &NodeId| state.machines().node(*node).is_some_and(|machine| machine.is_revoked);
     let goes = |node: &NodeId| pool.deleting || !state.is_own_machine(*node) || is_revoked(node);
     plan.commands.extend(nodes.unusable().filter(goes).map(|node| release(node, ReleaseReason::Unusable)));
@@ -69,7 +69,7 @@ pub(super) fn scale(
     node_requests(situation, Some(nodes), (released, growth), (id, pool), unplaced, plan)
 }
 
-/// Lets runs start again on failing nodes whose time is over.
+/// Ends the quarantines that have expired.
 fn restore_set_aside(situation: &Situation<'_>, nodes: &PoolNodes, plan: &mut Plan) {
     for (_, node) in nodes.cordoned() {
         match situation.state.set_aside_until(node) {
@@ -181,7 +181,7 @@ fn node_requests(
         pool.boot_failures.max(refusals) < FAILURES || retry_at.after(FAILURE_REST) <= situation.now;
     let request =
         |nodes, batch| NodeRequest { pool: id, account: account.clone(), vcpu, batch, nodes, has, may_take };
-    // After a failure a single node tests whether the provider can make nodes again. So it does with a new image.
+    // After a failure, or with a new image, probe with a single node before requesting more.
     if situation.state.has_failed(pool)
         || situation.state.rentals().pool(id).is_some_and(RentedPool::tries_image)
     {
@@ -194,7 +194,7 @@ fn node_requests(
     batches.chain(singles).chain(extra).collect()
 }
 
-/// More nodes than one pass can grant to a pool, even if all others lose theirs. A larger request would change nothing.
+/// An upper bound on the nodes that one pass can grant to a pool, even if all other pools lose theirs.
 fn most_granted(state: &State, pool: &Pool, growth: u64) -> u64 {
     let (region, tier) = (pool.settings.region.clone(), pool.settings.tier);
     let used = state.quota().usage(&QuotaKey { region, family: None, tier, workspace: None, team: None });
@@ -213,9 +213,10 @@ struct NodeSupply {
     limit: RunningLimit,
 }
 
-/// How many nodes each gang lacks, beside those that are free or on their way. A gang that exceeds the present quota
-/// requests nodes too, since its own quota may have been lent. Others lose nodes for such requests, so together they stay
-/// within the pool's maximum. Beyond that only a gang that lacks fewer nodes than all before it asks: they may be refused.
+/// Returns the number of nodes that each gang lacks beyond those that are free or booting. A gang requests nodes even
+/// beyond the free quota, since its own quota may be lent out. Such requests take nodes from others, so together they stay
+/// within the pool's maximum. The exception is a gang that lacks fewer nodes than all earlier ones, because those may be
+/// refused.
 fn gang_requests(
     situation: &Situation<'_>,
     nodes: Option<&PoolNodes>,

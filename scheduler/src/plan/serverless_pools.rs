@@ -44,7 +44,7 @@ fn may_move(from: &Pool, to: &Pool) -> bool {
     from.workspace == to.workspace && (is_fallback || (from.is_serverless() && is_dearer))
 }
 
-/// When the pool last had a run. One that ran there and then moved away has left only the use of its team.
+/// When the pool last had a run. A run that moved to another pool did not end here, so the teams' use is consulted too.
 fn last_use(pool: &Pool, now: Millis) -> Millis {
     if pool.nodes > 0 || pool.open_runs > 0 {
         now

@@ -49,15 +49,15 @@ pub(super) struct Unplaced<'a> {
     pub(super) shares: TeamShares<'a>,
     /// Elements that start one by one, and were placed.
     pub(super) placed: NeedCounts,
-    /// For how many of the others nodes may be requested.
+    /// How many unplaced elements outside gangs the pool may request nodes for.
     pub(super) singles: u64,
     /// In the order of their first runs, each with its team and the rank of that run.
     pub(super) gangs: Vec<(&'a str, Rank, BlockedGangs<'a>)>,
     /// The first of these gangs that the workspace may run.
     pub(super) first_gang: Option<RunId>,
     pub(super) scattered: Option<ScatteredGang>,
-    /// The first runs of demands that did not fit, in queue order over all teams. The list has no gap as far as preemption
-    /// reads it.
+    /// The first run of each demand that did not fit, in queue order across teams. Only the first `preempt::candidates`
+    /// entries are sure to be complete.
     pub(super) blocked: Vec<RunId>,
     /// The first run that lacks a node and whose elements start one by one.
     pub(super) first_single: Option<RunId>,
@@ -127,7 +127,7 @@ pub(super) struct GangWalk<'a> {
 }
 
 impl GangWalk<'_> {
-    /// The next gangs. It may skip all that demand at least as much as one for which `matters` is false.
+    /// Returns the next group of equal gangs. If `matters` rejects a demand, all larger ones may be skipped too.
     pub(super) fn next(&mut self, matters: impl Fn(&Demand) -> bool) -> Option<EqualGangs> {
         let Unplaced { queue, shares, limit, .. } = self.unplaced;
         loop {

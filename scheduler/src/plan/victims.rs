@@ -17,8 +17,8 @@ pub(super) const NODES: usize = 4096;
 /// An attempt that may be stopped; the cheapest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Victim {
-    /// The band in which its run was queued. A run that started first because of its band would do so again, and
-    /// be stopped again.
+    /// The run's current band, including promotions. With its original band, a promoted run would start first and be
+    /// preempted again, in a loop.
     pub(super) band: Band,
     /// vCPU times milliseconds since its last checkpoint. An attempt with a larger part of its node's GPUs or memory
     /// counts with that part of the vCPU.

@@ -10,7 +10,7 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 
 impl Reconciler {
-    /// Takes the answer to a call. What follows from it comes out of the next step.
+    /// Records the answer to a call. The next step returns the resulting calls and events.
     pub fn answer(&mut self, now: Millis, answer: CloudAnswer) {
         let failure = match &answer {
             CloudAnswer::Listed(result) => result.as_ref().err(),
@@ -51,7 +51,7 @@ impl Reconciler {
                 || nodes.contains_key(&known.vm.node)
         });
         for vm in vms {
-            // Azure lists a VM while it still looks for a host, so the answer to the request counts.
+            // Azure lists a VM while it is still looking for a host, so trust only the answer to the create call.
             if answered.contains(&vm.node) || self.nodes.get(&vm.node).is_some_and(|it| it.is_in_flight) {
                 continue;
             }

@@ -57,7 +57,7 @@ pub struct ListedVm {
     pub zone: String,
     /// Its private address; empty if the cloud does not tell.
     pub address: String,
-    /// How long it stays, if the listing announces its eviction.
+    /// The time until its eviction, if the listing announces one.
     pub notice: Option<Millis>,
 }
 
@@ -82,14 +82,14 @@ pub struct CallFailure {
     pub message: String,
 }
 
-/// What follows from a failed call.
+/// The kind of a failure, which decides whether and when the call is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
     /// The zone has no such VM, or its subnet no address.
     StockOut,
     Quota,
     Throttled {
-        /// As the cloud asks; 0 if it does not.
+        /// The delay that the cloud asks for; 0 if it names none.
         wait: Millis,
     },
     /// No answer came, or one that leaves open whether the call took effect.
@@ -98,20 +98,21 @@ pub enum FailureKind {
     Refused,
 }
 
-/// The times by which a reconciler works.
+/// The intervals and timeouts of a reconciler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pacing {
-    /// Between listings while VMs come or go. Calls that had no effect are repeated after twice this time.
+    /// The interval between listings while VMs are being created or deleted. Calls without effect are repeated after twice
+    /// this time.
     pub list_busy: Millis,
-    /// Between listings otherwise.
+    /// The interval between listings while nothing is changing.
     pub list_idle: Millis,
-    /// Between listings with leftovers.
+    /// The interval between listings that include leftovers.
     pub sweep: Millis,
-    /// For so long after a creation, "not found" means "not yet".
+    /// How long after its creation an eventually consistent cloud may report a VM as not found.
     pub settle: Millis,
-    /// For so long a zone is not asked again for a size that it is out of.
+    /// How long a zone is avoided for a size that is out of stock there.
     pub stock_out: Millis,
-    /// Between calls of any kind, after a burst of ten.
+    /// The minimum interval between calls, after a burst of ten.
     pub call: Millis,
 }
 

@@ -49,9 +49,10 @@ pub struct Reconciler {
 pub(super) struct Listing {
     pub(super) asked: Option<Millis>,
     pub(super) is_in_flight: bool,
-    /// The nodes whose requests were answered while it is in flight. Times cannot tell: the clock may stand still between steps.
+    /// The nodes whose create calls were answered while the listing was in flight. Timestamps could not show this, because
+    /// the clock may not advance between steps.
     pub(super) answered: BTreeSet<NodeId>,
-    /// When the last one that succeeded was asked for.
+    /// When the last successful listing was requested.
     pub(super) complete: Option<Millis>,
     pub(super) failure: Option<String>,
     swept: Option<Millis>,
@@ -64,9 +65,9 @@ pub(super) struct NodeRental {
     pub(super) is_in_flight: bool,
     /// When a request was last made that may have created a VM of which nothing is known.
     pub(super) uncertain: Option<Millis>,
-    /// When the first request failed that is being repeated.
+    /// When the request that is being retried first failed.
     pub(super) failing_since: Option<Millis>,
-    /// The state knows the VM.
+    /// Whether the VM has been reported to the core.
     pub(super) is_announced: bool,
     /// The state was told that the node has failed, or will be once the boot log is read.
     pub(super) failure: Option<String>,
@@ -81,7 +82,8 @@ pub(super) struct KnownVm {
     pub(super) settles: Millis,
     /// When to ask for its deletion again; never while that call is in flight.
     pub(super) delete_at: Option<Millis>,
-    /// It had settled when its deletion was last asked for. The answer may come much later, or after a newer listing.
+    /// Whether `settles` had passed when the deletion was last requested. Only then does "not found" prove that the VM is
+    /// gone.
     pub(super) was_settled: bool,
 }
 
@@ -160,7 +162,7 @@ impl Reconciler {
         std::mem::take(&mut self.next)
     }
 
-    /// The last leader may have requested a VM for any node.
+    /// Adopts a node from the previous leader, which may have requested a VM for it without recording that.
     fn inherit(&mut self, now: Millis, state: &State, id: NodeId, node: &Node) {
         self.rental(id).uncertain = Some(now);
         if let Some(known) = state.rentals().vm(id).filter(|known| !known.id.is_empty()) {
@@ -286,7 +288,8 @@ impl Reconciler {
         );
     }
 
-    /// Of two VMs either may join, so both stay until one has.
+    /// Waits for a node's VM to join, and fails the node if the VM stops or times out. If there are two VMs, both are kept
+    /// until one has joined.
     fn expect_join(&mut self, now: Millis, it: &NodeVms<'_>) {
         let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight)
         else {
@@ -314,7 +317,7 @@ impl Reconciler {
     }
 
     fn keep(&mut self, now: Millis, it: &NodeVms<'_>) {
-        // The agent has told its address. A VM with another one is a double, whose token was used up.
+        // The agent has reported its address. A VM with a different one is a duplicate that can no longer join.
         let is_joined = |vm: &&ListedVm| {
             mutants::is(Mutant::KeepFirstDouble)
                 || (!vm.address.is_empty() && *vm.address == *it.node.address)
@@ -332,7 +335,7 @@ impl Reconciler {
                 self.pass_on_notice(it, vm);
             }
         }
-        // A double that has ended may be listed before the VM that joined.
+        // A duplicate that has ended may be listed before the VM that joined.
         let ended = joined.filter(|vm| vm.state != VmState::Live && it.live().all(is_double));
         if let Some(vm) = ended {
             let reason = format!("VM {} was stopped or deleted in its cloud", vm.id);
@@ -363,7 +366,7 @@ impl Reconciler {
 
 const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
 
-/// Whether no node needs this VM or leftover. A node that this state has not reached may be one of a later leader.
+/// Whether this VM or leftover is an orphan. A node id that this state has not assigned yet may come from a later leader.
 fn is_unwanted(state: &State, vm: &ListedVm) -> bool {
     match state.node(vm.node) {
         Some(node) => vm.state == VmState::Leftover && !node.is_coming(),

@@ -5,7 +5,7 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// For so long a zone that has evicted a VM is the last choice of its pool.
+/// How long a zone stays a pool's last choice after it has evicted a VM.
 const AFTER_EVICTION: Millis = Millis::seconds(3600);
 
 /// A VM size, its tier and a zone. A cloud has stock of each separately.
@@ -18,7 +18,7 @@ pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
 /// The zones that are out of stock.
 #[derive(Debug, Default)]
 pub(super) struct ZoneHistory {
-    /// Until when, and what the cloud said.
+    /// When each market may be tried again, and the cloud's error message.
     closed: BTreeMap<Market, (Millis, String)>,
 }
 

@@ -146,7 +146,7 @@ impl State {
         changes
     }
 
-    /// Checks the right of the user who sent the command, if one did.
+    /// Applies a client's command. If a user sent it, checks the user's role first, and writes the audit log.
     fn apply_requested<'a>(
         &mut self,
         key: Option<RequestKey>,
@@ -159,7 +159,7 @@ impl State {
         self.check_right(request)?;
         context.by = Some(&request.by);
         let is_repeated = key.is_some_and(|key| self.keys.is_known(key));
-        // Before the change, which may remove the node, token or user.
+        // Describe the command first, because applying it may remove the node, token or user.
         let described = self.describe(request.command.bare());
         let outcome = self.apply_keyed(key, request.command.bare(), context)?;
         if !is_repeated {

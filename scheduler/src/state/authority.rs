@@ -19,7 +19,7 @@ pub struct Authority {
 /// A renewal that has not ended. Until then the new CA and the former one are trusted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// Forks share it.
+    /// The CA that replaces the current one.
     pub new: Arc<NewAuthority>,
     /// The cluster's time at which it began.
     pub begun: Millis,
@@ -62,14 +62,14 @@ impl Authority {
         self.renewal = Some(Renewal { new: Arc::new(new.clone()), begun, behind });
     }
 
-    /// Returns the CA that is the only one from now on.
+    /// Ends the renewal, and returns the new CA.
     pub(crate) fn end(&mut self) -> Option<Arc<NewAuthority>> {
         let Renewal { new, .. } = self.renewal.take()?;
         self.present = Some(new.id);
         Some(new)
     }
 
-    /// Notes which CA has issued a node's certificate. Returns whether the node is behind only since then.
+    /// Records which CA issued a node's certificate. Returns whether this adds the node to those that are behind.
     pub(crate) fn certified(&mut self, node: NodeId, by: ContentId) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
         if by == renewal.new.id {

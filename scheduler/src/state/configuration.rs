@@ -1,4 +1,4 @@
-//! The configuration that all controllers share. Values are JSON; the core reads only its own three numbers.
+//! The configuration that all controllers share. Values are JSON, and the core interprets only the three keys below.
 //!
 //! The state remembers each controller's file, so it can tell an edit, which changes the cluster, from an old value, which
 //! is only reported.
@@ -25,7 +25,7 @@ pub const RETENTION_RUNS: &str = "retention.runs";
 pub struct Configuration {
     values: BTreeMap<String, ConfigValue>,
     files: BTreeMap<ControllerId, ConfigFile>,
-    /// The highest number of a controller when the first values were taken; 0 before that.
+    /// The highest controller id at the time when the configuration was first shared; 0 before that.
     first_members: u64,
     revision: u64,
     longest_lease: Millis,
@@ -35,7 +35,7 @@ pub struct Configuration {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigValue {
     pub json: String,
-    /// The controller from whose file it is; `None` if a user has set it.
+    /// The controller whose file supplied the value; `None` if a user set it.
     pub file: Option<ControllerId>,
     pub changed: WallMicros,
 }
@@ -82,7 +82,8 @@ impl Configuration {
     fn take_file(&mut self, of: ControllerId, file: &ConfigFile, changed: WallMicros) {
         let value = |json: &String| ConfigValue { json: json.clone(), file: Some(of), changed };
         let Some(before) = self.files.insert(of, file.clone()) else {
-            // The first leader may be one that joined without any key, so the other files add what its own lacks.
+            // The first leader's file may be empty because that controller joined later, so the files of the other initial
+            // members fill in the missing keys.
             if of.0 <= self.first_members {
                 for (key, json) in &file.shared {
                     self.values.entry(key.clone()).or_insert_with(|| value(json));
@@ -100,7 +101,7 @@ impl Configuration {
             let Some(known) = self.values.get_mut(key).filter(|known| known.file == Some(of)) else {
                 continue;
             };
-            // A file with the same value comes first.
+            // The key was removed from this file. Fall back to another file, preferably one with the same value.
             let others = self.files.iter().filter_map(|(other, file)| Some((*other, file.shared.get(key)?)));
             match others.min_by_key(|(_, json)| **json != known.json) {
                 Some((other, json)) if *json == known.json => known.file = Some(other),
@@ -113,7 +114,7 @@ impl Configuration {
     }
 }
 
-/// A node is not lost before it is silent.
+/// Parses `lost_after`. It is at least one lease, since a node must count as silent before it counts as lost.
 fn lost_after(json: Option<&String>) -> Millis {
     let usual = Limits::default();
     json.and_then(|json| json.parse().ok()).map_or(usual.lost_after, Millis::seconds).max(usual.lease)

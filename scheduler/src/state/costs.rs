@@ -1,4 +1,5 @@
-//! What rented VMs cost, and what they did for it. Clouds bill by the wall clock, also while no controller leads.
+//! What rented VMs cost, split into work, lost work, boot and idle time. It follows the wall clock, because clouds keep
+//! billing while no controller leads.
 
 use super::State;
 use super::runs::Attempt;
@@ -15,7 +16,8 @@ use std::sync::Arc;
 /// A whole node, as `Resources::dominant_part` counts it.
 const WHOLE: u64 = 1_000_000;
 
-/// Billionths of a US dollar for this long at an hourly price in millionths. A short attempt costs less than a millionth.
+/// The cost of `micros` microseconds, in billionths of a US dollar, at an hourly `price` in millionths. The finer unit is
+/// needed because a short attempt costs less than a millionth.
 fn nanos(price: u64, micros: u64) -> u64 {
     u64::try_from(u128::from(price) * u128::from(micros) / 3_600_000).unwrap_or(u64::MAX)
 }
@@ -27,7 +29,7 @@ pub struct SpendingMeter {
     pub vms: u32,
     /// The sum of their prices, in millionths of a US dollar an hour.
     pub hourly: u64,
-    /// The same for those that exist.
+    /// The part of `hourly` that is due to VMs that already exist.
     billed: u64,
     at: WallMicros,
     /// Billionths of a US dollar from the start of the month of `at`.
@@ -70,13 +72,13 @@ impl SpendingMeter {
     }
 }
 
-/// Cost is counted separately for each of these.
+/// The dimensions by which cost is broken down.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CostKey {
     pub provider: Box<str>,
     pub workspace: Box<str>,
     pub pool: Box<str>,
-    /// That of the run, or else that of the pool; may be empty.
+    /// The run's team, or else the pool's team; empty if neither has one.
     pub team: Box<str>,
     /// Empty for boots and idle time.
     pub user: Box<str>,
@@ -88,9 +90,9 @@ pub struct CostParts {
     pub work: u64,
     /// Work since the last checkpoint of attempts that were interrupted.
     pub lost: u64,
-    /// From the creation of VMs until they were ready, or were deleted without having been.
+    /// The cost of VMs before they became ready, including VMs that never did.
     pub boot: u64,
-    /// All capacity of ready VMs that no run had, until they were gone.
+    /// The cost of the capacity that no run used on ready VMs.
     pub idle: u64,
     /// Microseconds for which VMs were billed. An attempt counts with its part of the VM.
     pub vm_micros: u64,
@@ -116,7 +118,7 @@ impl CostParts {
     }
 }
 
-/// Cost by day, for as long as use is remembered, and by run, for as long as the run is.
+/// Cost by day and by run. Days are kept for [`agreed::USAGE_KEPT`], and runs until they are dropped from the state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CostLedger {
     days: Arc<BTreeMap<WallMicros, Arc<BTreeMap<CostKey, CostParts>>>>,
@@ -161,7 +163,7 @@ impl CostLedger {
 }
 
 impl State {
-    /// The ledger with what the VMs have cost until `wall`. That of the state ends at the last change of each VM.
+    /// The ledger, brought up to date until `wall`. The stored one covers each VM only up to its last change.
     pub fn ledger_at(&self, wall: WallMicros) -> CostLedger {
         let mut state = State { wall, ..self.fork() };
         self.rentals.vms.iter().for_each(|(node, _)| state.bill(node));
@@ -203,7 +205,7 @@ impl State {
         }
     }
 
-    /// Each attempt pays for its largest part of any resource. If these add up to more than the VM, all pay less.
+    /// Each attempt pays for its dominant share of the VM. If the shares add up to more than the VM, they are scaled down.
     fn bill_span(&mut self, id: NodeId, day: WallMicros, micros: u64) -> Option<()> {
         let (node, vm) = (self.nodes.get(&id)?, self.rentals.vm(id)?);
         let (pool, capacity, price, was_ready) =

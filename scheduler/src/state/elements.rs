@@ -1,7 +1,7 @@
-//! The elements of a run. An array of a million takes a few numbers, and data for elements that have left the queue.
+//! The elements of a run, stored compactly: those that have never left the queue take no memory.
 //!
-//! A run that is not an array has one element. Elements leave the queue in order, and those that must run again
-//! return by number. An ended element takes two bits, and none once all have ended alike.
+//! A run that is not an array has one element. Elements leave the queue in order, and only requeued ones are listed
+//! individually. An ended element takes two bits, which are freed once all elements have the same ending.
 
 use crate::event::Ending;
 use crate::ids::Fence;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Ended attempts of an element, by what ended them.
+/// How many attempts of an element have ended, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tries {
     /// The program failed.
@@ -91,6 +91,7 @@ pub struct Elements {
     pub(crate) next: u32,
     /// Elements from here on were cancelled before they left the queue.
     pub(crate) cut: Option<u32>,
+    /// The elements before `next` that are waiting, usually because they were requeued.
     pub(crate) returned: BTreeMap<u32, Tries>,
     pub(crate) placed: BTreeMap<u32, Fence>,
     pub(crate) ended: EndedMap,
@@ -173,6 +174,7 @@ impl Elements {
         })
     }
 
+    /// The end of the range of elements that may still leave the queue for the first time.
     fn limit(&self) -> u32 {
         self.cut.unwrap_or(self.count)
     }
@@ -334,7 +336,7 @@ impl Elements {
         self.retry_with(only, &mut |_, _| Tries::default())
     }
 
-    /// The same, with the tries that `tries` gives for an element and its end.
+    /// Like `retry`, but `tries` supplies the attempt counters with which each element is requeued.
     pub(crate) fn retry_with(
         &mut self,
         only: Option<u32>,
@@ -353,6 +355,7 @@ impl Elements {
         lifted + single.into_iter().map(|element| u64::from(self.retry_one(element, tries))).sum::<u64>()
     }
 
+    /// Requeues the elements that were cancelled in bulk, and returns their number.
     fn lift_cut(&mut self) -> u32 {
         let Some(cut) = self.cut.take() else { return 0 };
         let lifted = (cut..self.count).filter(|&element| self.ended.get(element).is_none()).count() as u32;
@@ -360,7 +363,7 @@ impl Elements {
         lifted
     }
 
-    /// Restores the two bits of each element after all had ended alike.
+    /// Rebuilds the per-element endings, which are dropped when all elements have the same one.
     fn spread_endings(&mut self) {
         let all = [
             (self.completed, Ending::Completed),
@@ -397,7 +400,7 @@ impl Elements {
         true
     }
 
-    /// Replaces the cut by the ends of single elements, so that one of them can be queued again.
+    /// Marks each element from `cut` on as cancelled individually, so that a single one can be requeued.
     fn materialize_cut(&mut self) {
         self.spread_endings();
         if let Some(cut) = self.cut.take() {

@@ -12,19 +12,19 @@ pub struct PastAttempts {
     pub(crate) failed_on: BTreeSet<NodeId>,
     /// Whether it has succeeded on another node since.
     pub(crate) works_elsewhere: bool,
-    /// How often it succeeded on a node where it had failed. Such failures were its own.
+    /// How often it later succeeded on a node where it had failed, which shows that the node was not to blame.
     pub(crate) own_failures: u32,
-    /// How many attempts an ended element had, where its end does not tell. A gang has one entry.
+    /// The attempt counts of ended elements, where they differ from the usual count for the ending. A gang has one entry.
     pub(crate) counts: BTreeMap<u32, u32>,
 }
 
 /// The attempts that have failed on a node since its last success.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FailingNode {
-    /// Each element once, with how long its attempt lasted.
+    /// The elements that failed, each with the duration of its latest attempt.
     pub(crate) failures: Vec<(Slot, Millis)>,
-    /// How often the node was set aside in that time.
+    /// How often the node has been quarantined since its last success.
     pub(crate) times: u32,
-    /// When it takes runs again, if it is set aside.
+    /// When the quarantine ends; `None` if the node is not quarantined.
     pub(crate) until: Option<Millis>,
 }

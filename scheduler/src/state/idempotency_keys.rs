@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 type KeyedReply = Result<Outcome, Refusal>;
 
-/// Old replies that one entry drops, beside twice as many as it may add.
+/// One entry expires at most this many replies, plus two for each reply that it may add.
 const DROPPED_AT_ONCE: usize = 64;
 
 /// The replies of the last 24 hours, by key.
@@ -29,7 +29,7 @@ struct StoredReply {
 }
 
 impl IdempotencyKeys {
-    /// The reply to an earlier request with this key; a refusal if that was another request.
+    /// The stored reply for this key, or a refusal if the key was used for a different request.
     pub fn answer(&self, key: RequestKey, digest: u64) -> Option<KeyedReply> {
         let known = self.answers.get(&key)?;
         Some(if known.digest == digest { known.answer.clone() } else { Err(Refusal::KeyReused) })

@@ -4,12 +4,12 @@ use crate::ids::NodeId;
 use crate::page_map::PageMap;
 use serde::{Deserialize, Serialize};
 
-/// Keys share this many rows. A key takes the row of an earlier one, so nothing needs to be cleaned up.
+/// The size of the hash table. A colliding key overwrites the earlier one, so nothing needs to be cleaned up.
 const ROWS: u64 = 4096;
-/// The most nodes that are remembered for a key.
+/// The maximum number of nodes that are remembered for a key.
 const NODES: usize = 64;
 
-/// For keys of [`JobSettings::locality`](crate::job::JobSettings::locality), the nodes that got them last.
+/// Maps each key of [`JobSettings::locality`](crate::job::JobSettings::locality) to the nodes that most recently ran it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Locality(PageMap<u64, (u64, Vec<NodeId>)>);
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The region of all pools of machines that joined: their nodes count against no quota of VMs.
 pub const MACHINES_REGION: &str = "machines";
 
-/// The machines that joined, and what lets others join.
+/// The machines that joined, their pools, and the join tokens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Machines {
     /// The pools whose nodes are such machines.
@@ -123,7 +123,8 @@ impl Machines {
     }
 }
 
-/// How many nodes a machine is. A little memory may be missing, because the system keeps some for itself.
+/// How many nodes of this size fit on a machine. A little memory may be missing, because the operating system reserves
+/// some.
 pub(crate) fn nodes_on(machine: &Resources, node: &Resources) -> u32 {
     let memory = machine.memory_mib.saturating_mul(100) / (100 - agreed::MISSING_MEMORY_PERCENT);
     let parts = [

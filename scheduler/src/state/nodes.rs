@@ -34,8 +34,8 @@ pub struct Node {
     /// What the node offers, in a pool of unequal machines. Other nodes offer what their pool says.
     #[serde(default)]
     pub size: Option<Resources>,
-    /// When the runs that are still on a drained node are stopped. On the wall clock, since the cluster's time loses
-    /// the quiet time before each change of the leader.
+    /// When the runs that remain on a drained node are stopped. This is wall time, because the cluster's time can fall
+    /// behind when the leader changes.
     #[serde(default)]
     pub drain_deadline: Option<WallMicros>,
 }
@@ -106,7 +106,7 @@ impl Node {
         self.phase == NodePhase::Ready
     }
 
-    /// Whether its agent has attached, so that it may have runs and must be heard.
+    /// Whether its agent has attached, so that it may have runs and must send heartbeats.
     pub fn is_up(&self) -> bool {
         matches!(self.phase, NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. })
     }

@@ -24,8 +24,8 @@ pub const THIS_MACHINE: &str = "this-machine";
 /// Assumed boot time of a pool whose nodes never booted.
 const BOOT: Millis = Millis::seconds(60);
 
-/// What a run without `cpus`, `memory` and `gpus` reserves of the machine of `tidegate up`: a quarter, so that it keeps out neither
-/// an endpoint nor its own children. It may use the whole machine.
+/// The share of the `tidegate up` machine that a run reserves if it gives no `cpus`, `memory` or `gpus`. A quarter leaves
+/// room for an endpoint and for the run's own children. The run may still use the whole machine.
 pub fn plain_share(machine: &Resources) -> Resources {
     Resources { vcpu: machine.vcpu / 4, memory_mib: machine.memory_mib / 4, gpu_milli: 0 }
 }
@@ -41,13 +41,13 @@ pub struct Pool {
     pub nodes: u32,
     /// Runs queued for it or running on it.
     pub open_runs: u64,
-    /// VMs in a row that could not be created.
+    /// The number of consecutive failures to create a VM.
     pub boot_failures: u32,
     /// No node is requested before this moment.
     pub retry_at: Millis,
     /// What the provider said when it last failed to create a VM.
     pub last_failure: Option<String>,
-    /// Recent time from the request for a node until it was ready; 0 if none ever was.
+    /// A moving average of the time from requesting a node until it is ready; 0 before the first boot.
     pub boot_time: Millis,
     /// Recent run times of completed attempts.
     pub run_times: Durations,
@@ -100,7 +100,7 @@ impl Pool {
         self.settings.name.starts_with(SERVERLESS)
     }
 
-    /// Whether its only node stands for a machine that has no more than that node offers.
+    /// Whether this is the pool whose single node represents the server's own machine.
     pub fn is_this_machine(&self) -> bool {
         self.settings.size.name == THIS_MACHINE
     }
@@ -112,8 +112,8 @@ impl Pool {
             && self.settings.name == DEFAULT_POOL
     }
 
-    /// The capacity of one node. Of unequal machines it is the most that any has of each resource, which is the unit of
-    /// the teams' shares; perhaps no machine has all of that.
+    /// The capacity of one node. For unequal machines it is the maximum of each resource, which may exceed every single
+    /// machine. Team shares are measured in this unit.
     pub fn capacity(&self) -> &Resources {
         &self.settings.size.capacity
     }
@@ -157,7 +157,7 @@ impl Pool {
         self.teams.retain(|_, history| !history.is_forgotten(now));
     }
 
-    /// Notes that a VM could not be created. The pause grows with each failure.
+    /// Records that a VM could not be created. The pause grows with each failure.
     pub fn boot_failed(&mut self, now: Millis, reason: String) {
         let pause = if mutants::is(Mutant::EndlessPause) {
             Millis::seconds(3600)
@@ -169,7 +169,7 @@ impl Pool {
         self.last_failure = Some(reason);
     }
 
-    /// Notes that a node was ready after this time. Earlier failures no longer count.
+    /// Records a successful boot, and resets the back-off.
     pub fn boot_succeeded(&mut self, took: Millis) {
         self.boot_time = match self.boot_time.0 {
             0 => took,

@@ -77,7 +77,7 @@ impl Account {
         }
     }
 
-    /// The trees in which the nodes count.
+    /// The two trees in which the account is charged: that of its family, then that of all families.
     fn trees(&self) -> impl Iterator<Item = TreeKey> + '_ {
         [Some(self.family.clone()), None].into_iter().map(|family| TreeKey {
             region: self.region.clone(),
@@ -149,7 +149,7 @@ pub enum Why {
     Limit { limit: u64, used: u64 },
     /// All quota of the region is used or kept for its owners. Amounts are in vCPU.
     Lent {
-        /// What all accounts have together.
+        /// The total quota that the accounts can share.
         all: u64,
         used: u64,
     },
@@ -250,7 +250,8 @@ impl Quota {
         self.trees.values().any(|tree| tree.is_exceeded())
     }
 
-    /// If the nodes of `account` add to an excess: on how many levels below the exceeded one it borrows nothing, at most two.
+    /// The order in which `account` sheds nodes while a limit is exceeded, from 0 (first) to 2; `None` if it does not
+    /// contribute to the excess.
     pub(crate) fn excess_rank(&self, account: &Account) -> Option<u8> {
         let scope = account.scope();
         account.trees().filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
@@ -339,7 +340,7 @@ impl Quota {
         self.compute_standing(account, vcpu, Some(now))
     }
 
-    /// The same, without past use.
+    /// Like [`Quota::standing`], but ignores past use.
     pub fn share(&self, account: &Account, vcpu: u64) -> Standing {
         self.compute_standing(account, vcpu, None)
     }
@@ -397,7 +398,7 @@ impl Quota {
         }
     }
 
-    /// Every derived sum that differs from one that is computed anew.
+    /// Recomputes the derived sums, and describes each one that differs from the stored value.
     pub(super) fn check(&self, now: Now) -> Vec<String> {
         let mut broken = Vec::new();
         for (key, tree) in self.trees.iter() {

@@ -29,11 +29,11 @@ pub struct Rentals {
 pub struct ProviderAccount {
     pub terms: AccountTerms,
     pub meter: SpendingMeter,
-    /// Since when the leader cannot list or delete VMs, and why.
+    /// If the leader cannot list or delete VMs: when that began, and why.
     pub problem: Option<(WallMicros, String)>,
     /// The cloud's limits at the last import; empty if quota does not follow them.
     pub imported: Arc<Vec<CloudLimit>>,
-    /// Quotas that an operator has set, and that a lower limit of the cloud has replaced until it rises again.
+    /// Operators' quotas that are overridden by a lower cloud limit. They are restored when that limit rises.
     pub(super) replaced: BTreeMap<QuotaKey, Allowance>,
 }
 
@@ -63,7 +63,7 @@ pub struct RentedVm {
     pub image: String,
     /// In millionths of a US dollar an hour; 0 if unknown.
     pub price: u64,
-    /// Part of the join token: a cluster that is restored gives the same node number again, but not at the same time.
+    /// When the VM was requested. This goes into its join token, because a restored cluster may reuse a node id.
     pub requested: WallMicros,
     /// The ledger has the VM's cost up to this moment; absent until the VM is made.
     pub(super) billed_until: Option<WallMicros>,
@@ -121,7 +121,7 @@ impl Rentals {
         self.accounts.get(name)
     }
 
-    /// All accounts that a leader's file has ever named.
+    /// All accounts that were ever configured on a leader.
     pub fn accounts(&self) -> impl Iterator<Item = (&str, &ProviderAccount)> {
         self.accounts.iter().map(|(name, account)| (name.as_str(), account))
     }
@@ -153,7 +153,7 @@ impl State {
         self.machines.node(node).is_some() && self.rentals.vm(node).is_none()
     }
 
-    /// Whether a rented VM was revoked, or fails a health check. Unless a client has drained it, it is not worth its price.
+    /// Whether a rented VM should be released because it was revoked, or fails a health check and no client has drained it.
     pub(crate) fn is_broken_vm(&self, node: NodeId) -> bool {
         let machine = self.machines.node(node).filter(|_| self.rentals.vm(node).is_some());
         machine.is_some_and(|machine| {
@@ -168,7 +168,7 @@ impl State {
         Some([(&pool.terms.limits, &pool.meter, false), (&account.terms.limits, &account.meter, true)])
     }
 
-    /// The limit that allows a pool the fewest more VMs; `None` for a pool that rents none.
+    /// The tightest limit on further VMs for a pool; `None` if the pool rents none.
     pub fn spending_room(&self, id: PoolId, wall: WallMicros) -> Option<SpendingRoom> {
         let meters = self.meters(id)?;
         let settings = &self.pool(id)?.settings;

@@ -1,8 +1,8 @@
 //! Changes a state that was read from a backup or from a copied folder, before a controller starts on it.
 //!
-//! The original went on after the copy, so workers have seen terms, fences and node numbers that the copy does not know. Nothing
-//! tells how far it went, and one backup may be restored twice. So all three go on from the wall clock, at rates that no
-//! cluster reaches for long.
+//! The original cluster kept running after the copy was made, so workers have seen terms, fences and node ids that the copy
+//! lacks. There is no way to know how far it got, and a backup may be restored twice. All three counters therefore restart
+//! from values derived from the wall clock, at rates that no cluster sustains.
 
 use super::State;
 use crate::command::Outcome;
@@ -32,7 +32,7 @@ impl State {
         self.skipped
     }
 
-    /// Makes this the state of a cluster with one new controller, and returns that one.
+    /// Replaces all controllers with a single new one, and returns its id.
     pub fn found_again(&mut self, takes_over: bool) -> ControllerId {
         self.next_controller += 1;
         let id = ControllerId(self.next_controller);

@@ -45,7 +45,7 @@ pub struct Run {
     pub terms: Option<Box<RunExtras>>,
     /// How often an element is retried after its program failed.
     pub retries: u16,
-    /// What an agent does when it hears no controller.
+    /// What an agent does with the run when it loses contact with the controllers.
     pub on_disconnect: OnDisconnect,
     /// Time between SIGTERM and SIGKILL.
     pub grace: Millis,
@@ -69,7 +69,7 @@ pub struct RunExtras {
     pub max_concurrent: Option<u32>,
     /// All elements start at once, or none does.
     pub gang: Option<Gang>,
-    /// Set while a gang is being stopped to start again: the ended attempts of its elements.
+    /// Set while a gang is stopping for a restart. It holds the attempt counters with which all members are requeued.
     pub restart: Option<Tries>,
     /// How long an element should run.
     pub expected_time: Option<Millis>,
@@ -79,7 +79,7 @@ pub struct RunExtras {
     pub dedicated_after: Option<u16>,
     /// The time that the run may take, counted from `queued`.
     pub deadline: Option<Millis>,
-    /// How long the first element worked on what its checkpoints hold.
+    /// How much work the first element has saved in checkpoints.
     pub worked: Millis,
     /// The low-priority pool that the run left for a dedicated one. It returns when it is ahead of its deadline.
     pub cheaper: Option<PoolId>,
@@ -115,7 +115,7 @@ pub struct Checkpoint {
     /// The attempt that saved it. Attempts with lower numbers cannot replace it.
     pub fence: Fence,
     pub content: ContentId,
-    /// The content also has the checkpoint before it, and a client can choose that.
+    /// Which checkpoint to resume from. `content` also includes the previous one, which a client can choose.
     #[serde(default, skip_serializing_if = "ResumeFrom::is_latest")]
     pub resume: ResumeFrom,
 }
@@ -181,8 +181,7 @@ impl Run {
         most.is_some_and(|most| self.elements.most_evicted() >= most)
     }
 
-    /// Delays the next requests for a gang that did not get all its nodes, because they would fail again. Nodes that
-    /// were kept together count once.
+    /// Backs off after a gang failed to get all its nodes. Nodes that are released together count as one failure.
     pub fn delay_gang(&mut self, now: Millis) {
         if let Some(terms) = self.terms.as_mut().filter(|terms| terms.gang_at <= now) {
             let pause = agreed::gang_pause(terms.incomplete);
@@ -191,7 +190,7 @@ impl Run {
         }
     }
 
-    /// Notes that the gang got all its nodes.
+    /// Records that the gang got all its nodes.
     pub fn reset_gang_delay(&mut self) {
         if let Some(terms) = &mut self.terms {
             (terms.incomplete, terms.gang_at) = (0, Millis::default());
@@ -300,7 +299,7 @@ impl Runs {
         self.by_id.get(&run)
     }
 
-    /// The run with this number, for changes.
+    /// Mutable access to the run with this number.
     pub fn get_mut(&mut self, run: RunId) -> Option<&mut Run> {
         self.by_id.get_mut(&run)
     }
@@ -344,7 +343,8 @@ impl Runs {
         }
     }
 
-    /// The runs that were cancelled because this one did not complete, or one that waited for it; in the order of submission.
+    /// The runs that were cancelled because they depend, directly or indirectly, on the completion of `first`, in order of
+    /// submission.
     pub fn canceled_behind(&self, first: RunId) -> impl Iterator<Item = &Run> {
         let mut chain = BTreeSet::from([first]);
         self.by_id.range(first..).filter_map(move |(id, run)| {

@@ -49,7 +49,7 @@ fn sources(pool: &Pool) -> [Source; 2] {
 }
 
 impl ProviderShortages {
-    /// Notes a refusal. The pause grows with each one in a row.
+    /// Records a refusal. The pause grows with each one in a row.
     pub fn refused(&mut self, source: Source, now: Millis, reason: String) {
         let scarce = self.0.entry(source).or_default();
         // Requests that were made together are refused together, and count once.

@@ -50,7 +50,7 @@ impl Secrets {
         all.map(|(name, secret)| (name.as_str(), secret))
     }
 
-    /// Stores the first key, or refuses another one.
+    /// Stores the key if there is none yet, and refuses a key that differs from the stored one.
     pub(crate) fn set_key(&mut self, key: &[u8]) -> Result<(), Refusal> {
         match self.key() {
             None => self.key = key.to_vec(),
@@ -60,7 +60,7 @@ impl Secrets {
         Ok(())
     }
 
-    /// Stores the same key in another encryption.
+    /// Replaces the key after it was re-encrypted for a new CA.
     pub(crate) fn replace_key(&mut self, key: &[u8]) {
         self.key = key.to_vec();
     }

@@ -7,8 +7,8 @@ use crate::page_map::PageMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Consecutive runs mostly have the same settings. So an entry holds for its run and all later ones, up to the next
-/// entry. Before the first entry all settings have their defaults.
+/// Run-length encoded, because consecutive runs mostly have the same settings: an entry applies from its run up to the next
+/// entry. Runs before the first entry have the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SettingsOfRuns(PageMap<RunId, Arc<JobSettings>>);
 

@@ -1,4 +1,4 @@
-//! Which runs are children of which. The parent of a run that has not ended has not ended either.
+//! The parents and children of runs. A parent never ends before its children.
 
 use super::State;
 use super::runs::Run;
@@ -17,14 +17,14 @@ pub struct Trees {
     links: PageMap<RunId, ParentLink>,
     /// By parent and position. A child that is no step has its own number as its position.
     children: PageMap<(RunId, u64), RunId>,
-    /// How many children have not ended, for the parents that have such.
+    /// The number of open children of each parent that has any.
     open: PageMap<RunId, u32>,
-    /// The parents of steps that have not ended, each with the last entry that changed what it should do.
+    /// The revision of each open parent of steps: the last log entry that may have changed its next action.
     pub(super) revisions: PageMap<RunId, u64>,
     marked: PageMap<(ContentId, RunId), ()>,
 }
 
-/// What a child knows of its place.
+/// A child's link to its parent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ParentLink {
     parent: RunId,
@@ -72,7 +72,7 @@ impl Trees {
         self.step(run)?.trial.as_ref()
     }
 
-    /// Does nothing for a run that is no trial.
+    /// Sets the verdict on a trial. Other runs are ignored.
     pub(super) fn judge(&mut self, run: RunId, verdict: Option<TrialVerdict>) {
         if let Some(trial) = self.links.get_mut(&run).and_then(|link| link.step.as_mut()?.trial.as_mut()) {
             trial.verdict = verdict;
@@ -89,7 +89,7 @@ impl Trees {
         !self.revisions.is_empty()
     }
 
-    /// The parents of steps that have not ended, and the parents with open children. Some come twice.
+    /// The open parents of steps, followed by the parents with open children. A run that is both appears twice.
     pub fn open_parents(&self) -> impl Iterator<Item = RunId> + '_ {
         self.revisions.iter().map(|(run, _)| run).chain(self.open.iter().map(|(run, _)| run))
     }
@@ -122,7 +122,7 @@ impl Trees {
         }
     }
 
-    /// Notes that a run has ended, or is open again. Returns its parent if that has no open child left.
+    /// Records that a run has ended, or is open again. Returns its parent if that has no open child left.
     pub(super) fn set_open(&mut self, run: RunId, is_open: bool) -> Option<RunId> {
         let parent = self.parent(run)?;
         let open = self.open_children(parent).saturating_add_signed(if is_open { 1 } else { -1 });
@@ -134,7 +134,7 @@ impl Trees {
         (open == 0).then_some(parent)
     }
 
-    /// Outdates what was decided for this parent, and asks for a new decision.
+    /// Advances the parent's revision, which invalidates pending decisions and prompts a new one.
     pub(super) fn revise(&mut self, parent: Option<RunId>, entry: u64) {
         if let Some(revision) = parent.and_then(|parent| self.revisions.get_mut(&parent)) {
             *revision = entry;
@@ -168,7 +168,7 @@ impl State {
         self.trees.revisions.iter().filter_map(|(run, _)| Some((run, self.steered_revision(run)?)))
     }
 
-    /// The revision of one such parent.
+    /// The revision of a parent; `None` unless its steps may proceed now.
     pub fn steered_revision(&self, parent: RunId) -> Option<u64> {
         let may_go_on = |run: &&Run| run.pending == 0 && !run.elements.is_held() && run.takes_children();
         self.runs.get(parent).filter(may_go_on)?;

@@ -7,7 +7,7 @@ use crate::resources::Resources;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most different needs that are counted. A new one replaces the rarest.
+/// The maximum number of different needs that are counted. A new one replaces the rarest.
 const NEEDS: usize = 64;
 /// Beyond this sum all counts are halved, so that old requests lose weight.
 const FULL: u64 = 1 << 20;

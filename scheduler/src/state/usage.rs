@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Use is counted separately for each of these.
+/// The dimensions by which use is broken down.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageKey {
     /// When the month begins, in UTC.
     pub month: WallMicros,
     pub workspace: WorkspaceId,
-    /// That of the run, or else that of the pool; may be empty.
+    /// The run's team, or else the pool's team; empty if neither has one.
     pub team: Box<str>,
     pub user: Box<str>,
 }

@@ -20,7 +20,7 @@ pub struct Users {
     /// would go on as the agent's user, which may be root.
     #[serde(default)]
     unix_users: Arc<BTreeMap<String, String>>,
-    /// For users who lost their Unix user while their runs executed: the last of these attempts.
+    /// For each user whose Unix user was removed, the newest attempt that may still execute under it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unmapped: Arc<BTreeMap<String, Fence>>,
 }
@@ -53,7 +53,7 @@ impl Users {
         self.revoked.contains(server_token)
     }
 
-    /// Whether both are the same, by where they lie in memory. A change gives another answer.
+    /// Compares by pointer, which is a cheap way to detect that nothing has changed.
     pub fn is_same(&self, other: &Users) -> bool {
         Arc::ptr_eq(&self.by_name, &other.by_name)
             && Arc::ptr_eq(&self.revoked, &other.revoked)
@@ -94,15 +94,16 @@ impl Users {
         Err(Refusal::NotAllowed { user: user.to_owned(), role, workspace: workspace.map(str::to_owned) })
     }
 
-    /// The workspaces in which the user `name` loses the role if `manager` replaces the token. The manager gets to see the
-    /// token, so it must open no workspace that the manager does not own.
+    /// The workspaces in which `name` loses its role if `manager` replaces its token. The manager sees the new token, so
+    /// that token must not give access to a workspace that the manager does not own.
     pub fn roles_lost_with_token(&self, manager: &str, name: &str) -> Vec<String> {
         let user = self.get(name).filter(|_| manager != name);
         let workspaces = user.into_iter().flat_map(|user| user.roles.workspaces.keys());
         workspaces.filter(|workspace| self.check_owns(manager, Some(workspace)).is_err()).cloned().collect()
     }
 
-    /// Sets the home after a change of roles. A user who has roles only elsewhere has moved there.
+    /// Updates the home after a change of roles. If all remaining roles are outside the home, their workspaces become the
+    /// new home.
     pub(crate) fn set_home(&mut self, name: &str, mut home: BTreeSet<String>) -> Result<(), Refusal> {
         let user = self.user_mut(name)?;
         if !user.roles.workspaces.is_empty() {
@@ -252,7 +253,8 @@ fn unknown(name: &str) -> Refusal {
     Refusal::UnknownUser(name.chars().take(300).collect())
 }
 
-/// Names of a directory service can have a domain: `LAB\\ann`, `ann@lab`. None begins like an option of a command.
+/// Checks the name of a Unix user. It may include a domain, as in `LAB\ann` or `ann@lab`, but must not look like a
+/// command-line option.
 fn check_unix_user(name: &str) -> Result<(), Refusal> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@\\+$".contains(c);
     if !name.is_empty() && name.len() <= 255 && name.chars().all(fits) && !name.starts_with(['-', '.', '+']) {

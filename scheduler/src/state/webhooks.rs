@@ -18,7 +18,7 @@ pub struct Webhooks {
     /// The number of the last message.
     last: u64,
     queues: PageMap<AssetKey, WebhookQueue>,
-    /// The troubles that last, and when each was told.
+    /// The ongoing problems, each with the time when it was reported.
     told: Arc<BTreeMap<TroubleKey, Millis>>,
 }
 
@@ -113,7 +113,8 @@ impl State {
         &self.webhooks
     }
 
-    /// Gives a changed webhook its queue. The change may have mended it, so the next try is at once.
+    /// Creates, renames or drops the queue of a changed webhook. The back-off is reset, since the change may have fixed the
+    /// webhook.
     pub(super) fn follow_webhook(&mut self, AssetCommand { key, change, .. }: &AssetCommand) {
         let queue = self.webhooks.queues.remove(key).unwrap_or_default();
         let name = if let AssetChange::Rename { to } = change { to } else { &key.name };
@@ -125,9 +126,10 @@ impl State {
         }
     }
 
-    /// `events` are those of the entry so far. The last ones say why the run has failed.
+    /// Queues the webhook messages for the end of a run. `events` are those of the current entry, in which the reason for a
+    /// failure is looked up.
     pub(super) fn tell_end(&mut self, id: RunId, ending: Ending, events: &[Event]) {
-        // The end of its parent speaks for a step.
+        // Steps are not reported, because the end of their parent is.
         let is_told = !self.webhooks.is_empty() && self.trees.step(id).is_none();
         let Some(run) = self.runs.get(id).filter(|_| is_told) else { return };
         let workspace = self.workspace_name(run.workspace).to_owned();

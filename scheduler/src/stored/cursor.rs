@@ -10,7 +10,7 @@ const DEPTH: u16 = 200;
 /// Why stored bytes cannot be read, and at which byte.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error("{}, at byte {}", .0.what, .0.at)]
-// The reader of each field passes this error on, which takes the least code for one pointer.
+// The error is boxed because every field's reader propagates it, and a single pointer takes the least code.
 pub struct Unreadable(Box<UnreadableDetail>);
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The layouts that releases of machine version 1 can read.
 //!
-//! Those releases refuse a value with more fields than they know, and a later field is empty as long as one of them is in
-//! the cluster. So a value is written only up to its last field that says something. A type with a single later field
-//! needs no line here: `skip_serializing_if` does the same.
+//! Those releases refuse a value with more fields than they know, and a newer field stays empty as long as one of them is
+//! in the cluster. A value is therefore written only up to its last non-empty field. A type with a single newer field can
+//! use `skip_serializing_if` instead.
 
 use crate::access::User;
 use crate::job::JobSettings;

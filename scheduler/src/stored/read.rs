@@ -62,7 +62,7 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
         false
     }
 
-    // Few types come here, such as numbers and texts, but from thousands of fields.
+    // This handles only a few types, such as numbers and strings, but inlining would copy it into thousands of fields.
     #[inline(never)]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
         let begin = self.cursor.position();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// Which values are the better ones.
+/// Whether lower or higher values of the objective are better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
@@ -17,7 +17,7 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// The value with a sign that makes less better. Applied twice, it gives the value again.
+    /// Converts a value to a loss, for which lower is always better. The conversion is its own inverse.
     pub fn loss(self, value: f64) -> f64 {
         if self == Goal::Minimize { value } else { -value }
     }
@@ -27,7 +27,7 @@ impl Goal {
         self.loss(one) < self.loss(other)
     }
 
-    /// The better value first, and no value last.
+    /// Orders better values first, and missing values last.
     pub fn order(self, one: Option<f64>, other: Option<f64>) -> Ordering {
         let loss = |value: Option<f64>| value.map_or(f64::INFINITY, |value| self.loss(value));
         loss(one).total_cmp(&loss(other))
@@ -38,7 +38,7 @@ impl Goal {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Curve(Vec<TrialStanding>);
 
-/// A trial after some reports.
+/// The statistics of a trial's reports up to one point of its curve.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct TrialStanding {
     last: Option<f64>,
@@ -71,9 +71,9 @@ impl Curve {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StoppingPolicy {
     pub rule: StoppingRule,
-    /// Trials are compared at each multiple of so many reports.
+    /// Trials are compared whenever their number of reports is a multiple of this.
     pub interval: u32,
-    /// And not before so many.
+    /// Trials are not compared before they have this many reports.
     pub delay: u32,
 }
 
@@ -81,32 +81,33 @@ pub struct StoppingPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoppingRule {
-    /// Its best value is further from the best of all than this part of the smaller one.
+    /// Its best value differs from the overall best by more than this fraction of the smaller of the two.
     SlackFactor(f64),
-    /// Its best value is further from the best of all than this.
+    /// Its best value differs from the overall best by more than this amount.
     SlackAmount(f64),
     /// Its best value is worse than the median of all trials' means.
     Median,
-    /// Its last value is among the worst so many percent.
+    /// Its last value is among this percentage of the worst.
     Truncation(u32),
 }
 
-/// The numbers that stopped a trial.
+/// The comparison because of which a trial is stopped.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Poor {
     pub reports: usize,
-    /// The trial's own value after so many reports.
+    /// The trial's own value after `reports` reports.
     pub value: Option<f64>,
     /// The worst value that would have passed.
     pub bar: f64,
-    /// How many trials had so many reports.
+    /// How many trials were compared.
     pub among: usize,
 }
 
 impl StoppingPolicy {
-    /// Those of the running trials that are to stop.
+    /// Returns the running trials that should be stopped, each with the reason.
     pub(super) fn poor(self, goal: Goal, curves: &[Curve], running: &[u32]) -> Vec<(u32, Poor)> {
-        // The trial that is ahead of all is judged where the second one is, or the first trial would never be stopped.
+        // The trial with the most reports has no peer at its last report, so it is judged at the length of the second
+        // longest curve. Otherwise it could never be stopped.
         let lengths = curves.iter().map(|curve| curve.0.len());
         let (_, second) = lengths.fold((0, 0), |(a, b), length| (a.max(length), b.max(a.min(length))));
         let best = curves.iter().map(Curve::best).min_by(|a, b| goal.order(*a, *b)).flatten();
@@ -131,7 +132,7 @@ impl StoppingPolicy {
 }
 
 impl StoppingRule {
-    /// The worst value that passes after so many reports, and the number of trials that have so many.
+    /// Returns the worst value that passes after `reports` reports, and the number of trials that have come that far.
     fn bar(self, goal: Goal, curves: &[Curve], reports: usize) -> Option<(f64, usize)> {
         let at = |curve: &Curve| {
             let last = curve.0.last().filter(|_| mutants::is(Mutant::CompareUnequalReports));

@@ -31,14 +31,14 @@ impl TrialPhase {
 /// The limits of a sweep, and how it judges trials. Plans store this as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SweepRules {
-    /// The most trials; no more than the search space has points.
+    /// The maximum number of trials; no more than the search space has points.
     pub trials: u32,
     pub concurrent: u32,
     pub timeout: Option<Millis>,
     /// In millionths of a dollar.
     pub max_cost: Option<u64>,
     pub goal: Goal,
-    /// A completed trial with such a value ends the sweep.
+    /// The sweep ends once a completed trial has reached this value.
     pub target: Option<f64>,
     pub policy: Option<StoppingPolicy>,
 }
@@ -46,7 +46,7 @@ pub struct SweepRules {
 /// What is known of a sweep now.
 #[derive(Clone, Copy, Debug)]
 pub struct SweepFacts<'a> {
-    /// By position. Later positions are absent.
+    /// The phase of each trial, by position. Trials beyond the end have not been submitted.
     pub phases: &'a [TrialPhase],
     /// What the trials have reported, by position, as far as it was read.
     pub curves: &'a [Curve],
@@ -75,7 +75,7 @@ pub enum SweepAction {
     End(Option<SweepLimit>),
 }
 
-/// So many trials complete without the objective before its name counts as wrong.
+/// Once this many trials have completed without reporting the objective, its name is assumed to be wrong.
 pub const SILENT_TRIALS: usize = 3;
 
 impl SweepRules {
@@ -129,8 +129,8 @@ impl SweepRules {
         }
     }
 
-    /// The position of the best trial, given each one's best value. One that completed has all its outputs, so it comes before
-    /// one that was stopped, and that before any other. Of equal ones the first wins.
+    /// The position of the best trial, given the best value of each. Completed trials are preferred because they have all
+    /// their outputs, and stopped trials come next. The first trial wins a tie.
     pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
         let class = |phase| [TrialPhase::Ended(Ending::Completed), TrialPhase::Stopped].map(|it| it != phase);
         let valued = (0..).zip(trials).filter_map(|(at, (phase, value))| Some((at, class(phase), value?)));

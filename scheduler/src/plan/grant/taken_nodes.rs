@@ -1,5 +1,5 @@
-//! The nodes that one pass takes for each pool. They are chosen batch by batch, and a large node that is taken for a later
-//! batch may be enough for the earlier ones too: the nodes of those then stay.
+//! Tracks the nodes that one pass takes for each pool. They are chosen batch by batch, so a large node taken for a later
+//! batch may cover the earlier batches too. The nodes taken for those are then spared.
 
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId};

@@ -19,7 +19,7 @@ use crate::time::Millis;
 /// How many demands that did not fit are remembered.
 const TOO_LARGE: usize = 16;
 
-/// The latest answers to whether a demand fits: most questions are answered by them.
+/// Caches the latest results of `may_fit`, which settle most further calls.
 #[derive(Default)]
 pub(super) struct KnownFits {
     /// A node that had room.

@@ -1,16 +1,16 @@
-//! Lets the numbers of an element's attempts go on after a client has retried it.
+//! Continues the numbering of an element's attempts after a client has retried it.
 
 use crate::event::Ending;
 use crate::mutants::{self, Mutant};
 use crate::state::elements::Tries;
 use crate::state::runs::{Run, RunExtras};
 
-/// How many attempts most elements had that ended so. Only other counts are stored, since arrays are large.
+/// The usual number of attempts of an element with this ending. Only other counts are stored, since arrays can be large.
 fn usual(retries: u16, ending: Ending) -> u32 {
     if ending == Ending::Failed { u32::from(retries) + 1 } else { 0 }
 }
 
-/// Notes how many attempts an element had that ends.
+/// Records the number of attempts of an element that is ending.
 pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u32) {
     let is_gang = run.gang().is_some();
     if is_gang || (ending != Ending::Completed && attempts != usual(run.retries, ending)) {
@@ -18,14 +18,14 @@ pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u3
     }
 }
 
-/// Notes the attempts of the waiting elements that are about to be cancelled.
+/// Records the attempts of the waiting elements that are about to be cancelled.
 pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
     let returned = run.elements.returned.range(only.map_or(0..=u32::MAX, |only| only..=only));
     let attempts: Vec<_> = returned.map(|(element, tries)| (*element, tries.next_attempt() - 1)).collect();
     attempts.into_iter().for_each(|(element, attempts)| note_end(run, element, Ending::Canceled, attempts));
 }
 
-/// The tries with which an ended element is queued again: all its retries, and the next number.
+/// The attempt counters of a retried element: its retries are reset, and its numbering continues.
 pub(super) fn after_retry(
     terms: &mut Option<Box<RunExtras>>,
     retries: u16,

@@ -68,7 +68,7 @@ impl State {
     /// The entries of the audit log for a command that is not applied yet.
     pub(super) fn describe(&self, command: &ClientCommand) -> Vec<Description> {
         let plain = summary(command);
-        // All controllers have the same history, whatever their release.
+        // Details are omitted until every controller writes them, so that all histories stay identical.
         if self.version() < version::AUDIT_DETAILS {
             return vec![plain];
         }
@@ -278,7 +278,8 @@ fn in_cluster(action: &str, target: String) -> Description {
 }
 
 impl State {
-    /// Changes the configuration. No user requests what an edit of a controller's file changes, so that is noted here.
+    /// Changes the configuration. An edit of a controller's file is not a user's request, so it is added to the audit log
+    /// here.
     pub(super) fn configure_and_note(
         &mut self,
         command: &ConfigCommand,
@@ -356,7 +357,7 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
     values.iter().fold(plain, |plain, values| plain.with(values))
 }
 
-/// Names the rights that the user has got, too.
+/// Describes a change of a user, including the roles or limits that it sets.
 fn describe_user_change(change: &UserChange) -> Description {
     let none = || "none".to_owned();
     let (workspace, given) = match change {
@@ -392,7 +393,7 @@ fn user_action(change: &UserChange) -> &'static str {
     }
 }
 
-/// As many digits of a token's digest as lists of tokens show.
+/// Abbreviates a token's digest in the same way as the list of tokens.
 fn short(id: &ContentId) -> String {
     id.to_string().chars().take(12).collect()
 }

@@ -139,7 +139,7 @@ impl State {
         })
     }
 
-    /// The right was checked before. Only a run that exists can be entered.
+    /// Checks that the target of an act exists. The user's role has already been checked.
     fn permit(&self, act: &Act) -> CommandReply {
         if let Act::EnterRun { workspace, run, .. } = act {
             self.known_run(workspace, run)?;

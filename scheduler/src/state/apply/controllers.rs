@@ -86,7 +86,7 @@ impl State {
         fits
     }
 
-    /// It is unknown when the last run of each pool ended until now, so the latest possible moment is noted.
+    /// Initialises `last_end` of every pool. Earlier versions did not record it, so the current time is the safe choice.
     fn begin_last_ends(&mut self) {
         let pools: Vec<PoolId> = self.pools.iter().map(|(id, _)| id).collect();
         for id in pools {

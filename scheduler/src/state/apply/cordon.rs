@@ -12,7 +12,7 @@ use crate::state::nodes::{Node, NodePhase};
 use crate::time::{Millis, WallMicros};
 use std::collections::BTreeSet;
 
-/// The reason as it is stored.
+/// Truncates a reason for storage.
 fn shortened(reason: &str) -> String {
     reason.chars().take(agreed::REASON).collect()
 }
@@ -86,7 +86,7 @@ impl State {
         let node =
             self.nodes.get(&id).filter(|node| node.drain_deadline.is_some_and(|at| at <= self.wall))?;
         let mut fences: Vec<Fence> = node.attempts.iter().copied().collect();
-        // Members of a gang on other nodes stop too. Otherwise they would fail without these, and that would count.
+        // Stop the gang's members on other nodes too. Otherwise they would fail, and use up one of the run's retries.
         let runs =
             fences.iter().filter_map(|fence| self.attempts.get(fence)).filter(|it| it.stopping.is_none());
         let runs: BTreeSet<RunId> = runs.map(|attempt| attempt.slot.run).collect();

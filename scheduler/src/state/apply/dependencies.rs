@@ -85,7 +85,7 @@ impl State {
     fn settle_dependent(&mut self, id: RunId, ended: RunId, context: &mut ApplyContext<'_>) {
         let Some(first) = self.runs.get(ended) else { return };
         let met = self.required_ends(id, ended).all(|on| first.meets(on) == Some(true));
-        // The run was to replace one that did not fail, or depends on a run that was not needed.
+        // The run is not needed if it handles a failure that did not occur, or depends on a run that was not needed.
         let not_needed = first.is_not_needed()
             || self
                 .required_ends(id, ended)

@@ -19,7 +19,7 @@ use crate::time::Millis;
 use crate::version;
 
 impl State {
-    /// The provider takes a node away; `notice` is how long the node stays.
+    /// Handles an eviction by the provider. The node is gone after `notice`.
     pub(super) fn node_evicted(&mut self, id: NodeId, notice: Millis, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id).filter(|node| node.is_up() || node.is_coming()) else { return };
         let had_notice = node.phase == (NodePhase::Draining { why: Draining::Evicted });
@@ -196,7 +196,8 @@ impl State {
         let (slot, node) = (attempt.slot, attempt.node);
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         let terms = run.terms.get_or_insert_with(|| Box::new(RunExtras::default()));
-        // An agent may repeat a known checkpoint. Those of earlier releases first report the one that they resume from.
+        // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
+        // from.
         let is_new = terms.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
         let counts = terms.deadline.is_some() && !mutants::is(Mutant::LoseWork);
         if is_new && slot.element == 0 && counts {
@@ -220,7 +221,7 @@ impl State {
         }
     }
 
-    /// The provider has no VM to give. Other requests for the same must wait too.
+    /// Handles a provider's refusal. All pools that the shortage affects back off.
     pub(super) fn node_refused(
         &mut self,
         id: NodeId,

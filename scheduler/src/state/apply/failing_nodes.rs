@@ -1,8 +1,8 @@
-//! Sets a node aside on which work fails that succeeds elsewhere.
+//! Quarantines a node if runs fail there but succeed elsewhere.
 //!
-//! A wrong program fails on every node, and a flaky one also where it has just succeeded: neither counts against a node.
-//! The evidence is weighed again whenever an attempt of such a run ends. Users' programs can cause it, so a node is set aside
-//! only for a time, and most of a pool never is.
+//! A broken program fails on every node, and a flaky one also fails where it has succeeded, so neither counts against a
+//! node. The evidence is reviewed whenever an attempt of an affected run ends. Since users' programs can trigger a
+//! quarantine, it is temporary, and covers at most a third of a pool.
 
 use super::{ApplyContext, State};
 use crate::ids::{NodeId, RunId, Slot};
@@ -17,17 +17,18 @@ use crate::version;
 const FAILURES: usize = 3;
 /// How many failures of a node, and how many nodes of a run, are remembered.
 const REMEMBERED: usize = 32;
-/// How long a node is set aside at first. The time doubles while the node has no success, up to about a day.
+/// The length of the first quarantine. It doubles with each further one, up to about a day, until an attempt succeeds on
+/// the node.
 const FIRST_PAUSE: Millis = Millis::seconds(300);
 const DOUBLINGS: u32 = 8;
 
 impl State {
-    /// Until when a node is set aside for its failures; `None` if it is not.
+    /// When the quarantine of a node ends; `None` if it is not quarantined.
     pub fn set_aside_until(&self, node: NodeId) -> Option<Millis> {
         self.failing.get(&node)?.until
     }
 
-    /// Notes the end of an attempt. A loss has no `reported` end.
+    /// Updates the evidence when an attempt ends. `reported` is `None` if the attempt was lost or never started.
     pub(super) fn weigh_end(
         &mut self,
         attempt: &Attempt,
@@ -73,14 +74,14 @@ impl State {
         let mut failing = self.failing.remove(&attempt.node).unwrap_or_default();
         failing.failures.retain(|(slot, _)| *slot != attempt.slot);
         if failing.failures.len() >= REMEMBERED {
-            // The oldest stay too: their runs are the first to succeed elsewhere.
+            // Drop one from the middle. The oldest failures matter, since their runs are the first to succeed elsewhere.
             failing.failures.remove(REMEMBERED / 2);
         }
         failing.failures.push((attempt.slot, self.now.since(attempt.placed)));
         self.failing.insert(attempt.node, failing);
     }
 
-    /// Sets a node aside or restores it, as the evidence is now.
+    /// Begins or ends the quarantine of a node according to the current evidence.
     fn review(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some((node, failing)) = self.nodes.get(&id).zip(self.failing.get(&id)) else { return };
         let in_pool = self.pools.get(&node.pool).map_or(0, |pool| pool.nodes as usize);
@@ -144,7 +145,7 @@ impl State {
         }
     }
 
-    /// Lets a node prove itself whose time is over. One more failure sets it aside again.
+    /// Ends an expired quarantine. One more failure quarantines the node again.
     pub(super) fn end_set_aside(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
         self.set_aside_until(id).filter(|until| *until <= self.now)?;
         let FailingNode { failures, .. } = self.failing.get_mut(&id)?;

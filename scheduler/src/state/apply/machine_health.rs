@@ -26,7 +26,7 @@ impl State {
                     self.node_failed(id, problem, context);
                 }
             }
-            // Only the check kept it from taking runs. This also replaces the reason of an earlier check.
+            // No client has drained the node, so cordon it afresh: that lifts the cordon or updates its reason.
             Some(NodePhase::Cordoned { with_pool: false, .. }) if !is_drained => {
                 self.end_cordon(id, context);
                 self.cordon_with_pool(id, context);

@@ -135,7 +135,7 @@ impl State {
             }
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
-        // What each node offers; `None` if the machine is one node with what it has.
+        // The size of each node; `None` if the whole machine becomes one node.
         let offered = match found.and_then(|id| self.pools.get(&id)) {
             Some(known) if known.deleting => return Err(Refusal::PoolDeleting(pool)),
             Some(known) => (!known.is_unequal()).then(|| *known.capacity()),
@@ -156,8 +156,8 @@ impl State {
             Some(id) => id,
             None => self.pool_for_machines(&workspace, &pool, offered, context)?,
         };
-        // A machine that was installed anew under its old name is a new one. It may also be another one with the same host
-        // name, so the runs of the first start again only when they must have ended.
+        // A reinstalled machine replaces the old one of the same name. It could also be a different host, so the old
+        // machine's runs are requeued only when their leases have expired.
         for before in self.machines.nodes_with_name(&joining.name) {
             self.end_membership(before, "another machine has joined with its name", context);
         }
@@ -267,8 +267,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Removes a node of a machine, or drains it until its runs are lost: they may go on for a while, and start elsewhere only
-    /// when they must have ended.
+    /// Removes a machine's node. If it has attempts, it is only cordoned until their leases expire, since they may still be
+    /// running.
     fn end_membership(&mut self, id: NodeId, why: &str, context: &mut ApplyContext<'_>) {
         context.send(id, ToWorker::Leave);
         if let Some(machine) = self.machines.node_mut(id) {

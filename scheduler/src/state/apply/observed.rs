@@ -212,7 +212,7 @@ impl State {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
-        // Whatever else happens to a node that is set aside, such as a client's drain, is not ended with that time.
+        // Any change of phase supersedes a quarantine. Otherwise its expiry would also end a client's drain, for example.
         if let Some(failing) = self.failing.get_mut(&id) {
             failing.until = None;
         }

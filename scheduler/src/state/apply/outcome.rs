@@ -229,7 +229,7 @@ impl State {
         }
     }
 
-    /// Returns whether this is the first request to stop the attempt, or the first cancel.
+    /// Asks the agent to stop an attempt. Returns whether this is the first such request, or the first cancel.
     pub(super) fn ask_to_stop(
         &mut self,
         fence: Fence,
@@ -254,6 +254,7 @@ impl State {
         is_new
     }
 
+    /// Ends a run if all its elements and children have ended.
     pub(super) fn close_if_over(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let is_over = self.runs.get(id).is_some_and(|run| run.ended.is_none() && run.elements.is_over());
         if !is_over || self.waits_for_children(id, context) {

@@ -13,7 +13,7 @@ use crate::state::runs::{Band, Run};
 use std::collections::BTreeSet;
 
 impl State {
-    /// Returns how many elements were cancelled, at any depth.
+    /// Cancels all descendants, and returns the number of cancelled elements.
     pub(super) fn cancel_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> u64 {
         let goes_on = |run: &Run| run.ended.is_none() && !run.cancel_requested;
         let children = self.trees.children(id).filter(|child| self.runs.get(*child).is_some_and(goes_on));
@@ -21,7 +21,7 @@ impl State {
         children.into_iter().map(|child| self.cancel_elements(child, None, context)).sum()
     }
 
-    /// Runs that have ended get the hold too, since they may be retried.
+    /// Holds or releases all descendants. That includes those that have ended, since they may be retried.
     pub(super) fn hold_descendants(&mut self, id: RunId, held: bool, context: &mut ApplyContext<'_>) {
         self.trees.revise(Some(id), self.applied);
         for child in self.descendants(id).into_iter().filter(|_| !mutants::is(Mutant::ShallowHold)) {
@@ -37,8 +37,8 @@ impl State {
         }
     }
 
-    /// Gives the run's priority and team to the descendants that had its former ones. Running elements count for their team, so
-    /// their runs keep it.
+    /// Passes a new priority or team on to the descendants that had the former value. A descendant with running elements
+    /// keeps its team, because their use is charged to it.
     pub(super) fn set_descendants(&mut self, id: RunId, former: (u8, &str), context: &mut ApplyContext<'_>) {
         let Some(run) = self.runs.get(id) else { return };
         let (priority, team) = (run.priority, Some(run.team().to_owned()).filter(|team| !team.is_empty()));
@@ -95,10 +95,10 @@ impl State {
             Ok(elements) => elements,
             Err(refusal) => return Err(refusal),
         };
-        // Its own command has completed.
+        // If the run has still ended, only its descendants are retried, and it must be reopened for them.
         let (has_steps, now) = (self.has_steps(id), self.now);
         if let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) {
-            // A sweep completes although trials have failed. It gets a new result.
+            // A sweep can complete despite failed trials, so discard its result.
             if has_steps {
                 run.elements.reopen(Tries::default());
                 run.waits_since = now;
@@ -124,7 +124,8 @@ impl State {
         Ok(Outcome::Touched { elements })
     }
 
-    /// A trial that cannot be retried, for example because its pool is gone, stays as it has ended.
+    /// Retries a trial that is waiting to be resumed. If that is refused, for example because its pool is gone, the trial
+    /// keeps its ending.
     pub(super) fn resume_trial(&mut self, sweep: RunId, position: u32, context: &mut ApplyContext<'_>) {
         let is_due =
             |id: &RunId| self.trees.trial(*id).is_some_and(|it| it.verdict == Some(TrialVerdict::Again));
@@ -143,7 +144,7 @@ impl State {
         self.trees.ancestors(id).filter_map(|run| self.runs.get(run)).filter(|run| !run.takes_children())
     }
 
-    /// Parents come before their children. What is still stopping is left out.
+    /// The descendants that a retry applies to, parents first. Runs that are still stopping are left out.
     fn not_completed_below(&self, id: RunId) -> Vec<RunId> {
         let is_due = |run: &Run| run.ending().map_or(run.takes_children(), |end| end != Ending::Completed);
         let is_poor = |child: &RunId| {
@@ -168,13 +169,14 @@ impl State {
         if self.has_steps(id) || !self.runs.get(id).is_some_and(is_refused) {
             return self.retry_elements(id, element, context);
         }
-        // The step could not be submitted, or stands for a trial that was stopped. Without its run it is submitted anew.
+        // This is a placeholder for a step that could not be submitted, or for a stopped trial. Dropping it makes the
+        // driver submit the step again.
         self.trees.revise(self.trees.parent(id), self.applied);
         self.forget_runs(vec![id], context);
         Ok(1)
     }
 
-    /// Makes a run that has ended an open one.
+    /// Reopens a run that has ended.
     pub(super) fn reopen(&mut self, id: RunId) {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.cancel_requested = false;

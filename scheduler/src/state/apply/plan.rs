@@ -56,8 +56,8 @@ impl State {
         Some(())
     }
 
-    /// What is left of a node with one more element of the run on it; `None` if it does not fit. `before` is the free
-    /// capacity, if less than the node has.
+    /// The free capacity of a node after one more element of the run is placed on it; `None` if it does not fit. `before`
+    /// overrides the node's free capacity, to account for other members of a gang.
     pub(super) fn capacity_after(
         &self,
         run: RunId,
@@ -95,7 +95,7 @@ impl State {
         let workspace = self.workspaces.get_mut(&run.workspace)?;
         workspace.running += 1;
         if workspace.room() == 0 {
-            // The workspace reached its limit: nodes that are reserved for its waiting runs are reserved in vain.
+            // The workspace has reached its limit, so its waiting runs no longer need their reservations.
             context.touch(IndexUpdate::Workspace(run.workspace));
         }
         self.pools.get_mut(&pool)?.add_team_use(run.team(), resources.dominant_part(&capacity), self.now);
@@ -221,7 +221,7 @@ impl State {
         true
     }
 
-    /// Returns whether the node has an attempt that was not asked before.
+    /// Asks all attempts on a node to stop. Returns whether any of them was not stopping already.
     fn ask_all_to_stop(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> bool {
         let mut fences: Vec<Fence> =
             self.nodes.get(&id).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();

@@ -17,7 +17,7 @@ use crate::state::rentals::{RentedPool, RentedVm};
 use crate::time::{Millis, WallMicros};
 use std::sync::Arc;
 
-/// After so many rounds of VMs that were billed and did not join, the pool pauses for longer than usual.
+/// The pool backs off for longer after this many consecutive rounds in which VMs were billed but did not join.
 const FAILED_BOOTS: u32 = 3;
 /// The longest such pause.
 const LONGEST_PAUSE: Millis = Millis::seconds(3600);
@@ -159,7 +159,7 @@ impl State {
                 meter: self.former_meter(settings),
                 ..RentedPool::default()
             });
-            // A pool is applied again after something was mended.
+            // Users apply a pool again after fixing a problem, so forget its failures.
             let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
             self.rentals.pools.insert(id, pool);
         }
@@ -193,7 +193,7 @@ impl State {
         Some(())
     }
 
-    /// Notes the image and the price of a node that was just requested, if its pool rents VMs.
+    /// Records the image and the price of a node that was just requested, if its pool rents VMs.
     pub(super) fn rent(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         let image = self.rentals.pool(pool)?.image().to_owned();
         let price = self.pools.get(&pool)?.settings.size.hourly_price_micros;

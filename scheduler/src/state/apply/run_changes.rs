@@ -38,7 +38,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.known_run(workspace, name)?;
-        // A run that has run out of time gets more before it is retried, and one with a bad checkpoint another.
+        // An ended run may get a longer time limit or another checkpoint, in preparation for a retry.
         let prepares_retry = settings
             .iter()
             .any(|setting| matches!(setting, RunSetting::TimeLimit(_) | RunSetting::Resume { .. }));
@@ -72,7 +72,7 @@ impl State {
             (run.priority, run.band) = (priority, Band::of(priority));
         }
         run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
-        // The run's place in the queue follows from these settings, and is not found by the new ones.
+        // The index finds a run by these settings, so it could not remove the old entry. Rebuild the queue instead.
         if run.ended.is_none() {
             context.touch(IndexUpdate::Order(run.pool));
         }

@@ -14,7 +14,7 @@ use crate::time::Millis;
 
 /// How many VM sizes are fallbacks for each other.
 const GROUP: usize = 3;
-/// The most nodes of a pool that is created for runs.
+/// The maximum number of nodes of a pool that is created for runs.
 const MOST: u32 = 1000;
 /// How long such a pool keeps an idle node.
 const IDLE: Millis = Millis::seconds(120);
@@ -75,7 +75,8 @@ impl State {
         Ok(first)
     }
 
-    /// Whether a pool was created here, and has its settings of then. Clients may also give such names to their own pools.
+    /// Whether a pool still has the settings of an automatically created one. The name alone proves nothing, since clients
+    /// can use it too.
     pub(crate) fn is_as_created_for_runs(&self, id: PoolId, pool: &Pool) -> bool {
         let found = &pool.settings;
         let (region, provider) = (found.region.clone(), found.provider.clone());

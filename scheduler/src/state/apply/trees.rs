@@ -23,7 +23,7 @@ impl State {
         let Some(name) = &settings.tree.parent else { return self.submit(submit, settings, context) };
         let parent = self.known_run(&submit.workspace, name)?;
         match self.find_run(&submit.workspace, &submit.name) {
-            // A command that is repeated submits its children again.
+            // A parent whose command is retried submits the same children again.
             Some((run, _)) if self.trees.parent(run) == Some(parent) => {
                 return self.submit(submit, settings, context);
             }
@@ -32,7 +32,8 @@ impl State {
         }
         let bad = |reason: String| Err(Refusal::BadRun { run: submit.name.clone(), reason });
         let (owner, user) = (self.owner(parent), settings.owner.as_deref().unwrap_or(SERVER_USER));
-        // The child executes with the rights of that owner, whose token only an owner of the cluster can get.
+        // The child executes with the rights of the parent's owner. Only an owner of the cluster could obtain those rights
+        // anyway.
         if user != owner && self.users.role(user, None) != Some(AccessRole::Owner) {
             return bad(format!("its parent {name} belongs to {owner}; submit it as {owner}"));
         }
@@ -229,7 +230,7 @@ impl State {
     }
 }
 
-/// History knows every result by a fencing number.
+/// Allocates a fence for a result without an attempt, because history identifies every result by one.
 fn result_fence(context: &mut ApplyContext<'_>) -> Result<Fence, Refusal> {
     context.fence().ok_or_else(|| Refusal::Unavailable("the log entry is full".to_owned()))
 }

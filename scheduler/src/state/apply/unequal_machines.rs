@@ -1,4 +1,4 @@
-//! Keeps the sizes of a pool in which each machine is one node with what it has.
+//! Tracks the node sizes of a pool in which each machine is one node with its full capacity.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::resources::Resources;
 use crate::state::nodes::Node;
 
-/// The capacity of such a pool while it has no machine. Quota divides by the vCPU of a pool.
+/// The capacity of such a pool while it is empty. It has one vCPU because quota calculations divide by that number.
 pub(super) const NO_MACHINE: Resources = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 };
 
 /// Refuses a machine that cannot be a node.
@@ -29,7 +29,7 @@ pub(super) fn stated_size(pool: &str) -> Refusal {
 }
 
 impl State {
-    /// Counts a node of size `gone` less and one of size `come` more.
+    /// Updates the pool's sizes and capacity when a node is removed, added or resized.
     pub(super) fn count_size(
         &mut self,
         id: PoolId,
@@ -66,7 +66,7 @@ impl State {
         self.record_pool(&settings, context);
     }
 
-    /// A member has joined again. If it is one node with what it has, that is what it has now.
+    /// Handles a repeated join. In a pool of unequal machines, the node is resized if the machine's capacity has changed.
     pub(super) fn join_again(
         &mut self,
         nodes: Vec<NodeId>,

@@ -35,8 +35,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Frees a name for a new user: all that a former user of this name has left passes to a name of its own. So two owners are
-    /// the same user exactly if their names are equal. Whatever stores an owner must be renamed here.
+    /// Frees a name for a new user by moving everything that a deleted user of that name owned to a unique name. Owners can
+    /// therefore be compared by name. Every table that stores an owner must be updated here.
     fn rename_former_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
         let former = format!("{name}{FORMER}{}", self.applied);
         self.settings.rename_owner(name, &former);

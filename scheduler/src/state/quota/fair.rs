@@ -9,9 +9,9 @@ use std::cmp::Ordering;
 /// A fraction that is compared without a division.
 #[derive(Clone, Copy, Debug)]
 pub struct Ratio {
-    /// What the account has.
+    /// The numerator: what the account uses.
     pub over: u128,
-    /// Its weight; with weight 0 an account that has anything comes last.
+    /// The denominator: the account's weight. With weight 0, an account that uses anything comes last.
     pub under: u128,
 }
 
@@ -46,7 +46,7 @@ impl PartialEq for Ratio {
 
 impl Eq for Ratio {}
 
-/// Whether an account borrows, and how much of the quota that can be borrowed it has for its weight.
+/// An account's standing among its siblings: whether it borrows, and its weighted share of the quota that can be borrowed.
 pub type Level = (bool, Ratio);
 
 /// An account's position in the fair-share order, after a grant. The lowest comes first.

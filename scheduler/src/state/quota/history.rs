@@ -1,4 +1,4 @@
-//! Use over time that decays: the longer ago it was, the less it counts.
+//! Tracks past use with exponential decay.
 //!
 //! Only integers and a table are used, so that every replica computes the same number.
 
@@ -103,7 +103,7 @@ impl DecayingUse {
         self.at
     }
 
-    /// Sets what is in use from now on; `granted` of it is new.
+    /// Sets the amount in use from now on. `granted` is the newly granted part, which is charged the [`ENTRY_PENALTY`].
     pub fn set_rate(&mut self, now: Millis, rate: u64, granted: u64) {
         self.value = self.value(now).saturating_add(granted.saturating_mul(ENTRY_PENALTY.0));
         self.at = self.at.max(now);

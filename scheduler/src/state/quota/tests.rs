@@ -229,7 +229,7 @@ fn step() -> impl Strategy<Value = LedgerChange> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Sums that are kept step by step equal those that are computed anew, and a grant fits exactly if
+    /// Sums that are kept step by step equal those that are recomputed, and a grant fits exactly if
     /// nothing blocks it.
     #[test]
     fn sums_are_consistent_after_any_changes(steps in prop::collection::vec(step(), 1..60)) {

@@ -49,9 +49,9 @@ pub(super) struct Branch {
     pub(super) allowance: Option<Allowance>,
     /// Use by the nodes of this account and of those below.
     pub(super) usage: Usage,
-    /// The part of the use that is charged here: its own, and what children use beyond what they never lend.
+    /// The use that counts against `subtree`: the account's own, plus what each child uses beyond its `local` quota.
     pub(super) charged: i64,
-    /// Quota of this account and those below, without what those below never lend.
+    /// The quota of this account and its descendants, minus what the descendants never lend.
     pub(super) subtree: i64,
     /// The part of `subtree` that is never lent.
     pub(super) local: i64,
@@ -225,7 +225,8 @@ impl QuotaTree {
             || self.branches.iter().any(|(scope, branch)| branch.is_exceeded(scope))
     }
 
-    /// If the account adds to an excess: on how many levels below the exceeded one it borrows nothing.
+    /// Counts the levels, from `scope` up to an exceeded account, that stay within their own quota. Borrowers thus rank
+    /// lowest, and shed nodes first. `None` if `scope` contributes to no excess.
     pub(super) fn excess_rank(&self, scope: &Scope) -> Option<u8> {
         let (mut rank, mut is_passed_on) = (0, true);
         for scope in scope.path().iter().rev() {
