@@ -225,7 +225,8 @@ fn quota_words(NewQuota { region, family, tier, workspace, team, allowance }: &N
         .concat()
     };
     let family = quoted(family.as_deref().unwrap_or("all"));
-    let (workspace, team) = (option("for-workspace", workspace.as_ref()), option("for-team", team.as_ref()));
+    let workspace = option("for-workspace", workspace.as_ref());
+    let team = option("for-team", team.as_ref());
     format!("quota set {family}{amounts} --tier {tier} --region {region}{workspace}{team}")
 }
 

@@ -122,7 +122,8 @@ fn month_of(day: u64) -> (u64, u64) {
 /// The first day of a month, counted from 1970-01-01.
 fn first_day(year: u64, month: u64) -> u64 {
     let (year, month_from_march) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let (era, of_era) = (year / 400, year % 400);
+    let era = year / 400;
+    let of_era = year % 400;
     let of_year = (153 * month_from_march + 2) / 5;
     era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
 }

@@ -98,11 +98,14 @@ impl fmt::Display for Missing {
             (0, true) => write!(f, "history")?,
             (0, false) => write!(f, "an unknown number of files")?,
             (files, history) => {
-                let (plural, more) =
-                    (if files == 1 { "" } else { "s" }, if history { " and history" } else { "" });
+                let plural = if files == 1 { "" } else { "s" };
+                let more = if history { " and history" } else { "" };
                 write!(f, "{files} file{plural}{more}")?;
             }
         }
-        self.error.iter().try_for_each(|error| write!(f, " ({error})"))
+        if let Some(error) = &self.error {
+            write!(f, " ({error})")?;
+        }
+        Ok(())
     }
 }

@@ -58,8 +58,10 @@ pub struct Member {
 /// The scheduler core of one controller.
 pub struct Core {
     pub(crate) limits: Limits,
-    /// The revision of the configuration that `limits` has, and since when on the driver's clock.
-    configured: (u64, Millis),
+    /// The revision of the shared configuration that `limits` reflects.
+    config_revision: u64,
+    /// When that revision took effect, on the driver's clock.
+    configured_at: Millis,
     pub(crate) id: u64,
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
@@ -113,7 +115,8 @@ impl Core {
         let newest = restored.point.index;
         let mut core = Core {
             limits,
-            configured: (0, moment.elapsed),
+            config_revision: 0,
+            configured_at: moment.elapsed,
             id: member.id,
             consensus: Consensus::new(member.id, &member.founders, restored, moment.elapsed)?,
             state,

@@ -99,8 +99,8 @@ impl Gpus {
 
     /// The first `count` unused devices; `None` if there are fewer.
     pub fn unused(&self, count: usize) -> Option<Devices> {
-        let unused = (0..self.free().len()).filter(|n| self.free[*n] == Gpus::WHOLE).take(count);
-        let (found, devices) = unused.fold((0, 0), |(found, bits), n| (found + 1, bits | 1 << n));
+        let unused = (0..self.free().len()).filter(|device| self.free[*device] == Gpus::WHOLE).take(count);
+        let (found, devices) = unused.fold((0, 0), |(found, bits), device| (found + 1, bits | 1 << device));
         (found == count).then_some(Devices(devices))
     }
 

@@ -44,7 +44,9 @@ impl Index {
         let runs = runs.map(IndexUpdate::Run);
         let nodes = state.nodes().map(|(id, _)| IndexUpdate::Node(id));
         let pools = state.pools().map(|(id, _)| IndexUpdate::Pool(id));
-        runs.chain(nodes).chain(pools).for_each(|touched| index.refresh(touched, state));
+        for touched in runs.chain(nodes).chain(pools) {
+            index.refresh(touched, state);
+        }
         index
     }
 
@@ -101,7 +103,9 @@ impl Index {
                 self.queues.remove(&pool);
                 let waiting = state.runs().iter().filter(|(_, run)| run.pool == pool && run.ended.is_none());
                 let waiting: Vec<RunId> = waiting.map(|(id, _)| id).collect();
-                waiting.into_iter().for_each(|run| self.refresh(IndexUpdate::Run(run), state));
+                for run in waiting {
+                    self.refresh(IndexUpdate::Run(run), state);
+                }
             }
             IndexUpdate::Workspace(workspace) => {
                 let of = |pool: &PoolId| state.pool(*pool).is_some_and(|pool| pool.workspace == workspace);

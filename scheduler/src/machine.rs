@@ -1,6 +1,6 @@
 //! Machines that join a pool by themselves, and the tokens with which they and new controllers join.
 
-use crate::ids::ContentId;
+use crate::ids::{ContentId, FNV_OFFSET, fnv1a};
 use crate::resources::Resources;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
@@ -66,10 +66,7 @@ pub fn requirement_hash(required: &Labels) -> u64 {
         return 0;
     }
     let parts = required.iter().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"]);
-    let hash = parts.flatten().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
-    hash.max(1)
+    parts.fold(FNV_OFFSET, fnv1a).max(1)
 }
 
 #[cfg(test)]
@@ -81,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_the_gpu_model_is_enough_and_other_labels_are_equal() {
+    fn the_gpu_model_matches_by_substring_and_other_labels_exactly() {
         let machine = labels(&[("gpu", "NVIDIA A100-SXM4-40GB"), ("room", "b12")]);
         assert!(fulfils(&machine, &labels(&[])));
         assert!(fulfils(&machine, &labels(&[("gpu", "a100")])));

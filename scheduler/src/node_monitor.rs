@@ -51,7 +51,9 @@ impl NodeMonitor {
 
     /// Trusts all nodes for another lease, because this process was paused and could not receive their messages.
     pub fn trust_all(&mut self, now: Millis) {
-        self.heard.values_mut().for_each(|heard| *heard = now);
+        for heard in self.heard.values_mut() {
+            *heard = now;
+        }
     }
 
     /// Records that a node reported its attempts.

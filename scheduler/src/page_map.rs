@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-const PAGE: usize = 64;
+const PAGE_SIZE: usize = 64;
 
 /// A key of a [`PageMap`].
 pub trait Key: Ord + Clone {
@@ -27,14 +27,14 @@ impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
 #[derive(Clone, Debug)]
 pub struct PageMap<K, V> {
     /// The first key of each page, stored contiguously so that a lookup touches only one page.
-    firsts: Vec<K>,
+    first_keys: Vec<K>,
     pages: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
 }
 
 impl<K, V> Default for PageMap<K, V> {
     fn default() -> Self {
-        PageMap { firsts: Vec::new(), pages: Vec::new(), len: 0 }
+        PageMap { first_keys: Vec::new(), pages: Vec::new(), len: 0 }
     }
 }
 
@@ -51,13 +51,14 @@ impl<K: Key, V: Clone> PageMap<K, V> {
 
     /// The page on which `key` is, or would be inserted.
     fn page_of(&self, key: &K) -> usize {
-        self.firsts.partition_point(|first| *first <= *key).saturating_sub(1)
+        self.first_keys.partition_point(|first| *first <= *key).saturating_sub(1)
     }
 
     fn locate(&self, key: &K) -> Option<(usize, usize)> {
         let page = self.page_of(key);
         let entries = self.pages.get(page)?;
-        let distance = key.distance(&self.firsts[page]).and_then(|distance| usize::try_from(distance).ok());
+        let distance =
+            key.distance(&self.first_keys[page]).and_then(|distance| usize::try_from(distance).ok());
         let likely = distance.filter(|at| entries.get(*at).is_some_and(|entry| entry.0 == *key));
         // The binary search is only the fallback, because each of its steps may miss the cache.
         let at = likely.or_else(|| entries.binary_search_by(|entry| entry.0.cmp(key)).ok())?;
@@ -83,7 +84,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
     /// Sets the value of `key` and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.pages.is_empty() {
-            self.firsts.push(key.clone());
+            self.first_keys.push(key.clone());
             self.pages.push(Arc::new(vec![(key, value)]));
             self.len = 1;
             return None;
@@ -93,25 +94,25 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         let page = Arc::make_mut(&mut self.pages[index]);
         match page.binary_search_by(|entry| entry.0.cmp(&key)) {
             Ok(at) => return Some(std::mem::replace(&mut page[at].1, value)),
-            Err(at) if page.len() < PAGE => {
+            Err(at) if page.len() < PAGE_SIZE => {
                 page.insert(at, (key, value));
-                self.firsts[index] = page[0].0.clone();
+                self.first_keys[index] = page[0].0.clone();
             }
-            Err(at) if at == PAGE && last_page => {
-                self.firsts.push(key.clone());
+            Err(at) if at == PAGE_SIZE && last_page => {
+                self.first_keys.push(key.clone());
                 // More keys will follow, so the page gets its full size at once.
-                let mut page = Vec::with_capacity(PAGE);
+                let mut page = Vec::with_capacity(PAGE_SIZE);
                 page.push((key, value));
                 self.pages.push(Arc::new(page));
             }
             Err(at) => {
-                let mut upper = page.split_off(PAGE / 2);
-                match at.checked_sub(PAGE / 2) {
+                let mut upper = page.split_off(PAGE_SIZE / 2);
+                match at.checked_sub(PAGE_SIZE / 2) {
                     Some(above) => upper.insert(above, (key, value)),
                     None => page.insert(at, (key, value)),
                 }
-                self.firsts[index] = page[0].0.clone();
-                self.firsts.insert(index + 1, upper[0].0.clone());
+                self.first_keys[index] = page[0].0.clone();
+                self.first_keys.insert(index + 1, upper[0].0.clone());
                 self.pages.insert(index + 1, Arc::new(upper));
             }
         }
@@ -125,9 +126,9 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         let page = Arc::make_mut(&mut self.pages[index]);
         let (_, value) = page.remove(at);
         match page.first() {
-            Some((first, _)) => self.firsts[index] = first.clone(),
+            Some((first, _)) => self.first_keys[index] = first.clone(),
             None => {
-                self.firsts.remove(index);
+                self.first_keys.remove(index);
                 self.pages.remove(index);
             }
         }
@@ -159,11 +160,7 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
             Bound::Included(key) | Bound::Excluded(key) => self.page_of(key),
             Bound::Unbounded => 0,
         };
-        let end = match range.end_bound() {
-            Bound::Included(key) => Bound::Included(*key),
-            Bound::Excluded(key) => Bound::Excluded(*key),
-            Bound::Unbounded => Bound::Unbounded,
-        };
+        let end = range.end_bound().cloned();
         self.pages[start.min(self.pages.len())..]
             .iter()
             .flat_map(|page| page.iter().map(|(key, value)| (*key, value)))
@@ -191,12 +188,9 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
 impl<K: PartialEq, V: PartialEq> PartialEq for PageMap<K, V> {
     /// Compares the entries. Page boundaries do not matter.
     fn eq(&self, other: &Self) -> bool {
-        let entries = |map: &Self| map.pages.clone();
-        self.len == other.len
-            && entries(self)
-                .iter()
-                .flat_map(|page| page.iter())
-                .eq(entries(other).iter().flat_map(|page| page.iter()))
+        let own_entries = self.pages.iter().flat_map(|page| page.iter());
+        let other_entries = other.pages.iter().flat_map(|page| page.iter());
+        self.len == other.len && own_entries.eq(other_entries)
     }
 }
 

@@ -48,11 +48,12 @@ pub use crate::packing as pack;
 pub(crate) use deadlines::behind_at;
 pub(crate) use node_count::{elements_on, elements_per_node};
 pub use pass::{DrainMode, Plan, REPLAN_INTERVAL, ReservedNodes, Situation};
-use place::PoolPlacement;
+use place::{PoolPlacement, QueuedPool};
 use pool_growth::{Growth, PoolsView};
 pub(crate) use run_moves::dedicated;
 use running_limit::RunningLimits;
 pub(crate) use running_limit::reserved_for_gang;
+use scale::ScaledPool;
 use std::collections::BTreeSet;
 pub(crate) use team_share::share_with;
 use unplaced::Unplaced;
@@ -75,7 +76,8 @@ pub(crate) fn plan_ahead(
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
     let mut plan = Plan::default();
-    let (mut taken, mut requests) = (Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut requests = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(situation);
     over_quota::shed(situation, &mut plan);
@@ -90,26 +92,20 @@ pub(crate) fn plan_ahead(
             scale::drain(situation, index.pool_nodes(*id), &mut plan);
             continue;
         }
-        let limit = limits.of(situation, (index, &mut growth), pool.workspace, &plan.over_quota);
+        let limit = limits.of(situation, index, &mut growth, pool.workspace, &plan.over_quota);
         let (queues, nodes) = index.parts_mut();
         let mut unplaced = Unplaced::default();
         if let Some(queue) = queues.get(id).filter(|_| !pool.deleting) {
             band_promotion::promote(situation, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
-            let placing = PoolPlacement::new(
-                situation,
-                (*id, pool),
-                (queue, &mut *nodes),
-                &mut taken,
-                (&mut *limit, open),
-            );
-            unplaced = placing.place(&mut plan);
+            let queued = QueuedPool { id: *id, pool, queue, growth: open };
+            unplaced = PoolPlacement::new(situation, queued, nodes, &mut taken, limit).place(&mut plan);
             unplaced = unplaced.within(situation.state, limit, !plan.unfinished.contains(id));
             let pools = PoolsView { queues, nodes };
-            fallback::fall_back(situation, (*id, pool), (queue, pools), &unplaced, &mut growth, &mut plan);
+            fallback::fall_back(situation, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }
-        let open = growth.nodes(*id, pool);
-        requests.extend(scale::scale(situation, nodes.pool(*id), (*id, pool), &unplaced, open, &mut plan));
+        let scaled = ScaledPool { id: *id, pool, nodes: nodes.pool(*id), growth: growth.nodes(*id, pool) };
+        requests.extend(scale::scale(situation, scaled, &unplaced, &mut plan));
         // Preempt only if the pool can get no node.
         if let Some(nodes) = nodes.pool(*id)
             && growth.nodes(*id, pool) == 0

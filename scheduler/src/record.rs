@@ -4,6 +4,7 @@
 use crate::consensus::Restored;
 use crate::core::{Core, Member};
 use crate::effect::Effect;
+use crate::ids::{FNV_OFFSET, fnv1a};
 use crate::input::Input;
 use crate::limits::Limits;
 use crate::loaded::Loaded;
@@ -75,7 +76,7 @@ pub struct Did {
 
 impl Default for Did {
     fn default() -> Self {
-        Did { effects: 0, hash: 0xcbf2_9ce4_8422_2325 }
+        Did { effects: 0, hash: FNV_OFFSET }
     }
 }
 
@@ -84,9 +85,7 @@ impl Did {
     pub fn add(&mut self, effect: &Effect) {
         let bytes = stored::write(effect);
         self.effects += 1;
-        self.hash = bytes
-            .iter()
-            .fold(self.hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3));
+        self.hash = fnv1a(self.hash, &bytes);
     }
 }
 
@@ -172,7 +171,8 @@ impl Replay {
             },
             Recorded::State { applied: recorded, hash: was } => {
                 let core = self.core.as_ref().ok_or(Diverged::NoStart { line: at })?;
-                let (applied, is) = (core.state().applied(), core.state().hash());
+                let applied = core.state().applied();
+                let is = core.state().hash();
                 self.states += 1;
                 if applied == recorded && is == was {
                     Ok(())

@@ -104,23 +104,36 @@ impl DeploymentFacts {
     /// Decides the next step. It is safe to carry it out late, twice or not at all, because the next decision starts from
     /// the facts again.
     pub fn decide(&self, now: Millis, recent: &mut RecentNeed) -> ScaleDecision {
-        let (build, wanted) = (self.build(), self.wanted(now, recent));
-        let mut live: Vec<(usize, &InstanceFacts)> =
-            self.instances.iter().enumerate().filter(|(_, it)| it.phase != InstancePhase::Stopping).collect();
+        let build = self.build();
+        let wanted = self.wanted(now, recent);
+        let mut live: Vec<(usize, &InstanceFacts)> = self
+            .instances
+            .iter()
+            .enumerate()
+            .filter(|(_, instance)| instance.phase != InstancePhase::Stopping)
+            .collect();
         // The load has no part in this order: a repeated decision must name the same instances.
-        live.compact_sort_by_key(|(at, it)| (std::cmp::Reverse(it.phase), *at));
+        live.compact_sort_by_key(|(at, instance)| (std::cmp::Reverse(instance.phase), *at));
         let (mut current, mut outdated): (Vec<_>, Vec<_>) =
-            live.into_iter().partition(|(_, it)| it.build == build && !it.must_move);
+            live.into_iter().partition(|(_, instance)| instance.build == build && !instance.must_move);
         let mut stop = current.split_off(current.len().min(wanted as usize));
-        let count =
-            |all: &[(usize, &InstanceFacts)], least| all.iter().filter(|it| it.1.phase >= least).count();
+        let count = |all: &[(usize, &InstanceFacts)], least| {
+            all.iter().filter(|(_, instance)| instance.phase >= least).count()
+        };
         let missing = wanted as usize - count(&current, InstancePhase::Ready);
         // An update keeps no instance beyond its idle time: it may hold the capacity for which its successor waits.
         let is_idle = self.rules.min == 0 && now > recent.used_at.after(self.rules.idle);
-        let kept = if is_idle { 0 } else { missing.saturating_sub(usize::from(self.rules.surge == 0)) };
+        let kept = if is_idle {
+            0
+        } else if self.rules.surge == 0 {
+            // One old instance must stop to make room for its successor.
+            missing.saturating_sub(1)
+        } else {
+            missing
+        };
         stop.extend(outdated.split_off(kept.min(count(&outdated, InstancePhase::Starting))));
         let room = (wanted + self.rules.surge).saturating_sub(outdated.len() as u32).min(wanted);
-        let start = if self.is_pausing() { 0 } else { room.saturating_sub(current.len() as u32) };
+        let start = if self.is_backing_off() { 0 } else { room.saturating_sub(current.len() as u32) };
         ScaleDecision { wanted, start, build, stop: stop.into_iter().map(|(at, _)| at).collect() }
     }
 
@@ -129,13 +142,14 @@ impl DeploymentFacts {
             return 0;
         }
         let ScaleRules { min, max, target_load, idle, .. } = self.rules;
-        let live = || self.instances.iter().filter(|it| it.phase != InstancePhase::Stopping);
+        let live = || self.instances.iter().filter(|instance| instance.phase != InstancePhase::Stopping);
         if recent.peaks.is_empty() {
             recent.used_at = now;
             recent.highest(now, live().count() as u32, idle);
         }
-        let load = self.instances.iter().fold(0, |sum: u64, it| sum.saturating_add(it.load));
-        let is_starting = live().next().is_some() && live().all(|it| it.phase != InstancePhase::Ready);
+        let load = self.instances.iter().fold(0, |sum: u64, instance| sum.saturating_add(instance.load));
+        let is_starting =
+            live().next().is_some() && live().all(|instance| instance.phase != InstancePhase::Ready);
         if load > 0 || self.is_woken || is_starting {
             recent.used_at = now;
         }
@@ -148,7 +162,7 @@ impl DeploymentFacts {
 
     /// Whether starts are backing off. The first failure causes no delay; after that the delay starts at one second and
     /// doubles.
-    fn is_pausing(&self) -> bool {
+    fn is_backing_off(&self) -> bool {
         let (count, ago) = self.failures;
         count.checked_sub(2).is_some_and(|more| ago < Millis(1000 << more.min(20)).min(LONGEST_PAUSE))
     }

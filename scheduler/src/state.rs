@@ -233,10 +233,7 @@ impl State {
 
     /// The pool for a run that names none: the one called `default`, otherwise the workspace's oldest.
     pub fn default_pool(&self, workspace: WorkspaceId) -> Option<(PoolId, &Pool)> {
-        let open = |pool: &Pool| {
-            let made = pool.is_serverless();
-            pool.workspace == workspace && !pool.deleting && !made
-        };
+        let open = |pool: &Pool| pool.workspace == workspace && !pool.deleting && !pool.is_serverless();
         let named = self.find_pool(workspace, "default").filter(|(_, pool)| open(pool));
         named.or_else(|| self.pools.iter().find(|(_, pool)| open(pool)))
     }
@@ -334,9 +331,11 @@ impl State {
             all.iter().max_by_key(|(size, _)| (size.memory_mib, *size)),
             all.iter().max_by_key(|(size, _)| (size.gpu_milli, *size)),
         ] {
-            largest.extend(
-                most.map(|(size, name)| format!("{name} ({size})")).filter(|it| !largest.contains(it)),
-            );
+            let Some((size, name)) = most else { continue };
+            let description = format!("{name} ({size})");
+            if !largest.contains(&description) {
+                largest.push(description);
+            }
         }
         largest
     }
@@ -377,6 +376,11 @@ impl State {
     /// The attempt with this fencing number, if it has not ended.
     pub fn attempt(&self, fence: Fence) -> Option<&Attempt> {
         self.attempts.get(&fence)
+    }
+
+    /// A copy of the list of attempts on a node, for a caller that changes them.
+    fn fences_on(&self, node: NodeId) -> Vec<Fence> {
+        self.nodes.get(&node).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default()
     }
 
     /// All attempts that have not ended.

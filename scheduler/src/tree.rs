@@ -42,7 +42,8 @@ impl StepGraph {
     pub fn next(&self, children: &[ChildState]) -> Option<TreeAction> {
         use ChildState::{Absent, Ended, Open, Stopping};
         let has = |state| children.contains(&state);
-        let those = |state| (0..).zip(children).filter(move |(_, is)| **is == state).map(|(step, _)| step);
+        let steps_in =
+            |wanted| (0..).zip(children).filter(move |(_, state)| **state == wanted).map(|(step, _)| step);
         let is_completed = |step: &u32| match children.get(*step as usize) {
             Some(Ended(Ending::Failed)) => mutants::is(Mutant::StepAfterFailure),
             state => state == Some(&Ended(Ending::Completed)),
@@ -57,12 +58,12 @@ impl StepGraph {
             Ending::Completed
         };
         if ending == Ending::Completed || self.continues {
-            let ready: Vec<u32> = those(Absent).filter(is_ready).collect();
+            let ready: Vec<u32> = steps_in(Absent).filter(is_ready).collect();
             if !ready.is_empty() {
                 return Some(TreeAction::Submit(ready));
             }
         } else if has(Open) {
-            return Some(TreeAction::Cancel(those(Open).collect()));
+            return Some(TreeAction::Cancel(steps_in(Open).collect()));
         }
         (!has(Open) && !has(Stopping)).then_some(TreeAction::End(ending))
     }

@@ -21,9 +21,14 @@ pub(super) struct MemoryLog {
     /// A follower needs a snapshot that does not exist: a newer one, or one that lists it as a member.
     wanted: Cell<bool>,
     /// Index and term of the last entry that was dropped from memory.
-    dropped: (u64, u64),
+    dropped: DroppedEntry,
     entries: VecDeque<LogEntry>,
     bytes: u64,
+}
+
+struct DroppedEntry {
+    index: u64,
+    term: u64,
 }
 
 impl MemoryLog {
@@ -32,7 +37,7 @@ impl MemoryLog {
         MemoryLog {
             hard_state,
             members: point.members.clone(),
-            dropped: (point.index, point.term),
+            dropped: DroppedEntry { index: point.index, term: point.term },
             saved: (point.index > 0).then_some(point),
             saving: 0,
             wanted: Cell::new(false),
@@ -68,7 +73,7 @@ impl MemoryLog {
         while self.bytes > keep && self.entries.front().is_some_and(|first| first.index <= applied) {
             if let Some(entry) = self.entries.pop_front() {
                 self.bytes -= cost(&entry);
-                self.dropped = (entry.index, entry.term);
+                self.dropped = DroppedEntry { index: entry.index, term: entry.term };
             }
         }
     }
@@ -90,7 +95,7 @@ impl MemoryLog {
     pub(super) fn restart(&mut self, point: SnapshotPoint) {
         self.entries.clear();
         self.bytes = 0;
-        self.dropped = (point.index, point.term);
+        self.dropped = DroppedEntry { index: point.index, term: point.term };
         self.members = point.members.clone();
         self.saved = Some(point);
     }
@@ -108,13 +113,13 @@ impl MemoryLog {
 
     /// Index of the last entry that was dropped from memory.
     pub(super) fn dropped(&self) -> u64 {
-        self.dropped.0
+        self.dropped.index
     }
 
     /// The index from which a follower that needs a snapshot continues. Later entries must stay until then.
     pub(super) fn snapshot_reaches(&self) -> u64 {
         let saved = self.saved.as_ref().map_or(0, |point| point.index);
-        if saved >= self.dropped.0 { saved } else { self.saving }
+        if saved >= self.dropped.index { saved } else { self.saving }
     }
 
     pub(super) fn is_wanted(&self) -> bool {
@@ -122,7 +127,7 @@ impl MemoryLog {
     }
 
     fn last(&self) -> u64 {
-        self.entries.back().map_or(self.dropped.0, |last| last.index)
+        self.entries.back().map_or(self.dropped.index, |last| last.index)
     }
 }
 
@@ -135,7 +140,7 @@ impl Storage for MemoryLog {
         let mut hard_state = raft::eraftpb::HardState::default();
         hard_state.term = self.hard_state.term;
         hard_state.vote = self.hard_state.vote;
-        hard_state.commit = self.hard_state.commit.max(self.dropped.0);
+        hard_state.commit = self.hard_state.commit.max(self.dropped.index);
         Ok(RaftState::new(hard_state, peer_message::to_conf_state(&self.members)))
     }
 
@@ -146,10 +151,10 @@ impl Storage for MemoryLog {
         max_size: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.dropped.0 {
+        if low <= self.dropped.index {
             return Err(StorageError::Compacted.into());
         }
-        let from = (low - self.dropped.0 - 1) as usize;
+        let from = (low - self.dropped.index - 1) as usize;
         let count = (high - low) as usize;
         let most = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0;
@@ -161,8 +166,8 @@ impl Storage for MemoryLog {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        match index.checked_sub(self.dropped.0) {
-            Some(0) => Ok(self.dropped.1),
+        match index.checked_sub(self.dropped.index) {
+            Some(0) => Ok(self.dropped.term),
             Some(after) => match self.entries.get(after as usize - 1) {
                 Some(entry) => Ok(entry.term),
                 None => Err(StorageError::Unavailable.into()),
@@ -172,7 +177,7 @@ impl Storage for MemoryLog {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.dropped.0 + 1)
+        Ok(self.dropped.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -183,7 +188,7 @@ impl Storage for MemoryLog {
         // A follower refuses a snapshot that does not list it, and one from before the entries in memory leaves a
         // gap.
         let fits = |point: &&SnapshotPoint| {
-            point.index >= request_index.max(self.dropped.0) && point.members.contains(to)
+            point.index >= request_index.max(self.dropped.index) && point.members.contains(to)
         };
         match self.saved.as_ref().filter(fits) {
             Some(point) => Ok(peer_message::to_snapshot(point)),

@@ -16,10 +16,6 @@ pub(super) struct PendingBatch {
 }
 
 impl PendingBatch {
-    pub(super) fn waits_for_disk(&self) -> bool {
-        self.waits_for_disk
-    }
-
     pub(super) fn installs(&self) -> bool {
         self.snapshot.is_some()
     }

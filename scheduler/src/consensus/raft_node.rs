@@ -153,7 +153,7 @@ impl Consensus {
     /// Whether a write is in progress. A sole voter must not elect itself meanwhile: the Raft library does
     /// not expect that.
     fn is_writing(&self) -> bool {
-        self.pending.iter().any(|batch| batch.waits_for_disk())
+        self.pending.iter().any(|batch| batch.waits_for_disk)
     }
 
     /// Whether a snapshot from another controller is not durable yet. The Raft library has not applied it, and would

@@ -56,7 +56,8 @@ impl Consensus {
     fn drain_one(&mut self, output: &mut ConsensusOutput) {
         let mut ready = self.node.ready();
         let entries: Vec<LogEntry> = ready.take_entries().into_iter().map(raft_entries::to_ours).collect();
-        let hard_state = ready.hs().map(|hs| HardState { term: hs.term, vote: hs.vote, commit: hs.commit });
+        let hard_state =
+            ready.hs().map(|state| HardState { term: state.term, vote: state.vote, commit: state.commit });
         let snapshot = Some(peer_message::to_point(ready.snapshot())).filter(|point| point.index > 0);
         let committed: Vec<LogEntry> =
             ready.take_committed_entries().into_iter().map(raft_entries::to_ours).collect();
@@ -83,7 +84,9 @@ impl Consensus {
         }
         if let Some(point) = &snapshot {
             // The snapshot contains the entries that wait for the disk.
-            self.pending.iter_mut().for_each(|earlier| earlier.committed.clear());
+            for earlier in &mut self.pending {
+                earlier.committed.clear();
+            }
             output.committed.retain(|entry| entry.index > point.index);
         }
         output.installed = snapshot.clone().or(output.installed.take());
@@ -140,13 +143,13 @@ impl Consensus {
             let Some(batch) = self.pending.pop_front() else { break };
             output.messages.extend(batch.messages);
             output.committed.extend(batch.committed);
-            last = Some((batch.number, batch.snapshot.map(|point| point.index)));
-            if let Some((number, Some(index))) = last {
-                self.node.on_persist_ready(number);
-                self.node.raft.commit_apply(index);
+            last = Some(batch.number);
+            if let Some(point) = batch.snapshot {
+                self.node.on_persist_ready(batch.number);
+                self.node.raft.commit_apply(point.index);
             }
         }
-        if let Some((number, _)) = last {
+        if let Some(number) = last {
             self.node.on_persist_ready(number);
             self.pin_timeout();
         }

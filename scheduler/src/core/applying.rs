@@ -30,7 +30,9 @@ impl Core {
         if changes.touched.contains(&IndexUpdate::Controllers) {
             self.effects.push_back(Effect::Members);
         }
-        changes.touched.iter().for_each(|touched| self.index.refresh(*touched, &self.state));
+        for touched in &changes.touched {
+            self.index.refresh(*touched, &self.state);
+        }
         self.refresh_planned();
         self.follow_up(log_entry.index, log_entry.term, changes);
         // Taking over is like becoming the leader: all work follows from the state, and every node gets a full lease.

@@ -16,9 +16,7 @@ impl Core {
         let Some(renewal) = self.state.authority().renewal().filter(|_| over) else { return };
         let command =
             Command::Client { key: None, command: ClientCommand::EndAuthorityRenewal { id: renewal.new.id } };
-        if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
-            self.waiting.push_back((command, None));
-        }
+        self.enqueue_once(command);
     }
 
     /// Refuses to end a renewal while a controller that is connected has not stored the new authority: the cluster would lose

@@ -10,8 +10,9 @@ use crate::limits::Limits;
 impl Core {
     pub(super) fn follow_configuration(&mut self) {
         let configuration = self.state.configuration();
-        if configuration.revision() != self.configured.0 {
-            self.configured = (configuration.revision(), self.moment.elapsed);
+        if configuration.revision() != self.config_revision {
+            self.config_revision = configuration.revision();
+            self.configured_at = self.moment.elapsed;
             self.limits = configuration.limits(&self.limits);
             self.mark_all_pools();
         }
@@ -24,17 +25,14 @@ impl Core {
     }
 
     pub(super) fn propose_end_of_long_leases(&mut self) {
-        let ((revision, changed), longest) = (self.configured, self.state.configuration().longest_lease());
+        let longest = self.state.configuration().longest_lease();
         let Some(leading) = self.leading.as_ref().filter(|_| longest > self.limits.lost_after) else {
             return;
         };
-        if changed.max(leading.elapsed).after(longest) > self.moment.elapsed {
+        if self.configured_at.max(leading.elapsed).after(longest) > self.moment.elapsed {
             return;
         }
-        let command = ClientCommand::Configure(Box::new(ConfigCommand::EndLongLeases { revision }));
-        let command = Command::Client { key: None, command };
-        if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
-            self.waiting.push_back((command, None));
-        }
+        let end = ConfigCommand::EndLongLeases { revision: self.config_revision };
+        self.enqueue_once(Command::Client { key: None, command: ClientCommand::Configure(Box::new(end)) });
     }
 }

@@ -132,9 +132,9 @@ impl Core {
             self.effects.push_back(Effect::SendWorker { node: id, message: ToWorker::Leave });
             return;
         };
-        let same = node.incarnation == incarnation;
+        let is_same_incarnation = node.incarnation == incarnation;
         let expected: Vec<Fence> = node.attempts.iter().copied().collect();
-        if !same || !node.is_ready() {
+        if !is_same_incarnation || !node.is_ready() {
             self.observe(Observation::NodeReady { node: id, incarnation });
         }
         let known: BTreeSet<Fence> = attempts.iter().map(|(fence, _, _)| *fence).collect();
@@ -142,7 +142,7 @@ impl Core {
             self.on_phase(id, *fence, *phase, *at);
         }
         // A recreated node has lost its attempts: `NodeReady` queues them again.
-        for fence in expected.into_iter().filter(|fence| same && !known.contains(fence)) {
+        for fence in expected.into_iter().filter(|fence| is_same_incarnation && !known.contains(fence)) {
             if let Some(assignment) = self.state.assignment(fence) {
                 let message = ToWorker::Start(Box::new(assignment));
                 self.effects.push_back(Effect::SendWorker { node: id, message });

@@ -86,7 +86,9 @@ impl Core {
 
     pub(super) fn mark_all_pools(&mut self) {
         let pools: Vec<PoolId> = self.state.pools().map(|(id, _)| id).collect();
-        pools.into_iter().for_each(|pool| self.index.mark(pool));
+        for pool in pools {
+            self.index.mark(pool);
+        }
     }
 
     /// The term in which this controller leads; `None` if it does not.

@@ -19,7 +19,8 @@ impl Core {
     /// Sends a request for the waiting reads, or repeats one without an answer. Returns whether Raft has something
     /// new to do.
     pub(super) fn request_reads(&mut self) -> bool {
-        let (now, term) = (self.moment.elapsed, self.consensus.term());
+        let now = self.moment.elapsed;
+        let term = self.consensus.term();
         if let Some(request) =
             self.reads.request.take_if(|request| request.resend_at <= now || request.term != term)
         {

@@ -26,7 +26,8 @@ impl Core {
             return None;
         }
         let way = if clock > leaders { "ahead of" } else { "behind" };
-        let (most, controller) = (CLOCK_MICROS / 1_000_000, self.id);
+        let most = CLOCK_MICROS / 1_000_000;
+        let controller = self.id;
         Some(format!(
             "its clock is more than {most} s {way} that of controller c{controller}; `timedatectl` shows whether it is synchronised"
         ))

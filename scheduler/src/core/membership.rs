@@ -34,7 +34,7 @@ impl Core {
         if !members.is_joint() && membership::is_settled(&self.state, members) {
             return false;
         }
-        match self.with_standing(|standing| membership::next(&self.state, standing)) {
+        match self.with_group_view(|view| membership::next(&self.state, view)) {
             Some(MembershipStep::Change(change)) => self.consensus.propose_membership(&change),
             Some(MembershipStep::Transfer(to)) => self.consensus.transfer(to.0),
             Some(MembershipStep::Forget(id)) => {
@@ -71,13 +71,13 @@ impl Core {
     /// Why controllers do not vote yet, or are not removed yet. Only the leader knows.
     pub(super) fn membership_delays(&self) -> BTreeMap<ControllerId, String> {
         if self.is_leading() {
-            self.with_standing(|standing| membership::delays(&self.state, standing))
+            self.with_group_view(|view| membership::delays(&self.state, view))
         } else {
             BTreeMap::new()
         }
     }
 
-    fn with_standing<T>(&self, decide: impl FnOnce(&LeaderView<'_>) -> T) -> T {
+    fn with_group_view<T>(&self, decide: impl FnOnce(&LeaderView<'_>) -> T) -> T {
         let survey = self.limits.needs_surveys.then(|| self.present_survey());
         decide(&LeaderView {
             own: self.id(),

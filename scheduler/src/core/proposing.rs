@@ -57,6 +57,13 @@ impl Core {
         }
     }
 
+    /// Queues a command of the leader itself, unless it is queued already.
+    pub(super) fn enqueue_once(&mut self, command: Command) {
+        if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
+            self.waiting.push_back((command, None));
+        }
+    }
+
     /// Plans, and proposes one entry if there are commands and none of our entries is in flight.
     pub(super) fn propose(&mut self) -> bool {
         // Raft refuses proposals during a leadership transfer. Its next tick leads here again.
@@ -97,7 +104,9 @@ impl Core {
         self.effects.extend(clients.into_iter().map(refuse));
         let observed = commands.into_iter().filter(|command| matches!(command, Command::Observed(_)));
         let observed: Vec<Command> = observed.collect();
-        observed.into_iter().rev().for_each(|command| self.waiting.push_front((command, None)));
+        for command in observed.into_iter().rev() {
+            self.waiting.push_front((command, None));
+        }
         self.refresh_planned();
         self.mark_all_pools();
     }
@@ -130,12 +139,17 @@ impl Core {
         let mut dirty: BTreeSet<PoolId> = self.index.take_dirty();
         dirty.append(&mut self.holds);
         let silent = self.watch.silent();
-        let (state, wall, drain, limits) = (&self.state, self.moment.wall, self.drain, &self.limits);
+        let state = &self.state;
+        let wall = self.moment.wall;
+        let drain = self.drain;
+        let limits = &self.limits;
         let situation = Situation { state, now, wall, silent, drain, limits };
         let (plan, taken) = plan::plan_ahead(&situation, &mut self.index, &dirty);
         self.planned = taken;
         self.holds = plan.holds;
-        plan.unfinished.into_iter().for_each(|pool| self.index.mark(pool));
+        for pool in plan.unfinished {
+            self.index.mark(pool);
+        }
         let before_long = plan.waits.then(|| now.after(plan::REPLAN_INTERVAL));
         self.replan_at = [self.replan_at, plan.look_again, before_long].into_iter().flatten().min();
         let requests = plan.requests.into_iter().map(|command| Command::Client { key: None, command });

@@ -23,7 +23,9 @@ impl Core {
         let early = u64::from(mutants::is(Mutant::SnapshotOffByOne));
         let applied = self.state.applied().saturating_sub(early);
         if let Some(point) = self.consensus.point(applied).filter(|point| point.index > 0) {
-            (schedule.running, schedule.entries, schedule.bytes) = (true, 0, 0);
+            schedule.running = true;
+            schedule.entries = 0;
+            schedule.bytes = 0;
             self.consensus.snapshot_started(point.index);
             self.effects.push_back(Effect::Snapshot { point, state: Box::new(self.state.fork()) });
         }
@@ -70,7 +72,8 @@ impl Core {
         if !mutants::is(Mutant::KeepOldIndex) {
             self.index = index;
         }
-        (self.snapshots.entries, self.snapshots.bytes) = (0, 0);
+        self.snapshots.entries = 0;
+        self.snapshots.bytes = 0;
         self.snapshots.newest = self.snapshots.newest.max(point.index);
         self.effects.push_back(Effect::Installed { index: point.index });
         self.effects.push_back(Effect::Members);
@@ -79,7 +82,8 @@ impl Core {
     /// Sends a Raft message. A snapshot has an effect of its own.
     pub(super) fn send_peer(&mut self, mut message: PeerMessage) {
         self.report_disk_space(&mut message);
-        let (to, message) = (message.to, Box::new(message));
+        let to = message.to;
+        let message = Box::new(message);
         self.effects.push_back(match message.kind {
             PeerMessageKind::Snapshot => Effect::SendSnapshot { to, message },
             _ => Effect::SendPeer { to, message },

@@ -16,10 +16,7 @@ impl Core {
             return;
         }
         let Some(to) = plan::version::next(&self.state, self.limits.machine_version) else { return };
-        let command = Command::Plan(PlanCommand::RaiseVersion { to });
-        if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
-            self.waiting.push_back((command, None));
-        }
+        self.enqueue_once(Command::Plan(PlanCommand::RaiseVersion { to }));
     }
 
     /// Converts a client's command to a form that every controller can read, or refuses it.

@@ -65,11 +65,11 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     let mut suggestions =
         SuggestionSearch::new(&present, run, submitted).map(|mut search| search.all()).unwrap_or_default();
     let is_open = range.as_ref().is_some_and(StartRange::is_open);
-    if let Some(half) = estimate.p50_ms.filter(|_| !is_open) {
+    if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
         // A change after which the run starts no sooner does not help.
-        suggestions.retain(|suggestion| suggestion.starts_in_ms < half);
+        suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
         let is_latest = range.as_ref().is_some_and(|range| !range.depends_on.is_empty());
-        suggestions.extend((!suggestions.is_empty()).then(|| wait(half, is_latest)));
+        suggestions.extend((!suggestions.is_empty()).then(|| wait(median_ms, is_latest)));
     }
     Advice { reasons, position: position(&present, run), estimate: Some(estimate), range, suggestions }
 }

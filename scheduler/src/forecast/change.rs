@@ -108,16 +108,16 @@ impl Change {
                 pool.map(|pool| ClientCommand::ApplyPool(Box::new(settings(pool)))).into_iter().collect()
             }
             Change::MaxRunning { workspace, max_running } => {
-                let now = state.workspace_of(found.workspace).map(|workspace| workspace.limits);
-                let limits = RunLimits { max_running: Some(*max_running), ..now.unwrap_or_default() };
+                let current = state.workspace_of(found.workspace).map(|workspace| workspace.limits);
+                let limits = RunLimits { max_running: Some(*max_running), ..current.unwrap_or_default() };
                 vec![ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }]
             }
             Change::Resume { nodes } => {
                 nodes.iter().map(|node| ClientCommand::ResumeNode { node: *node }).collect()
             }
             Change::Instead(instead) if let Some(priority) = instead.priority_alone() => {
-                let (workspace, run) =
-                    (state.workspace_name(found.workspace).to_owned(), found.name.to_string());
+                let workspace = state.workspace_name(found.workspace).to_owned();
+                let run = found.name.to_string();
                 vec![ClientCommand::SetRun { workspace, run, settings: vec![RunSetting::Priority(priority)] }]
             }
             Change::Instead(instead) => {
@@ -155,8 +155,9 @@ impl Change {
                 vec![UserAction::SetPriority { run: run.name.to_string(), priority }]
             }
             Change::Instead(instead) if submitted => {
-                let (like, name, set) =
-                    (run.name.to_string(), free_name(state, run), instead.settings(state, run));
+                let like = run.name.to_string();
+                let name = free_name(state, run);
+                let set = instead.settings(state, run);
                 vec![UserAction::CancelRun { run: like.clone() }, UserAction::SubmitLike { like, name, set }]
             }
             Change::Instead(instead) => vec![UserAction::Submit { set: instead.settings(state, run) }],
@@ -225,9 +226,8 @@ impl Resubmission {
             set("compute", pool);
             if state.pool(run.pool).is_some_and(Pool::is_serverless) {
                 // The job may ask for a VM size and a tier: the named pool decides both now.
-                ["resources.instance_type", "queue_settings.job_tier"]
-                    .iter()
-                    .for_each(|key| set(key, &"null"));
+                set("resources.instance_type", &"null");
+                set("queue_settings.job_tier", &"null");
             }
         }
         if let Some(instances) = self.instances {
@@ -309,7 +309,9 @@ impl fmt::Display for Resubmission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(pool) = &self.pool {
             write!(f, "run it on pool {pool}")?;
-            self.family.iter().try_for_each(|family| write!(f, " ({family})"))?;
+            if let Some(family) = &self.family {
+                write!(f, " ({family})")?;
+            }
             if self.low_priority {
                 f.write_str(", whose VMs the provider may evict")?;
             }

@@ -88,26 +88,27 @@ fn follow(
     compared: &BTreeSet<RunId>,
 ) -> (BTreeSet<RunId>, BTreeMap<RunId, Millis>) {
     let durations = LikelyDurations::of(present, id).seeded(1).assuming(UnknownEnds::AfterAnHour);
-    let mut course = Simulation::from(present.clone(), durations);
+    let mut simulation = Simulation::from(present.clone(), durations);
     let mut run = id;
     for request in changes.iter().flat_map(|change| change.requests(present.state(), id)) {
-        if let Ok(Outcome::Submitted { run: other, .. }) = course.ask(request) {
+        if let Ok(Outcome::Submitted { run: other, .. }) = simulation.ask(request) {
             run = other;
         }
     }
-    let (mut stopped, mut starts) = (BTreeSet::new(), BTreeMap::new());
+    let mut stopped = BTreeSet::new();
+    let mut starts = BTreeMap::new();
     let mut has_started = false;
     for _ in 0..STEPS {
         if has_started && starts.len() == compared.len() {
             break;
         }
-        let Some(events) = course.step() else { break };
+        let Some(events) = simulation.step() else { break };
         for event in &events {
             match &event.what {
                 What::Preempted { slot, by, .. } if *by == run => drop(stopped.insert(slot.run)),
                 What::Started { slot, .. } if slot.run == run => has_started = true,
                 What::Started { slot, .. } if compared.contains(&slot.run) => {
-                    starts.entry(slot.run).or_insert(course.elapsed());
+                    starts.entry(slot.run).or_insert(simulation.elapsed());
                 }
                 _ => {}
             }

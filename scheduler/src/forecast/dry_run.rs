@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// How long a run may wait for the provider's answer before it counts as queued in its first pool.
-const REFUSAL: Millis = Millis::seconds(5);
+const REFUSAL_WAIT: Millis = Millis::seconds(5);
 const REFUSAL_STEPS: usize = 64;
 
 /// What would happen to the run.
@@ -67,16 +67,16 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
         return Err(Refusal::Uncertain);
     };
     let present = IndexedFork::around(fork, run);
-    let outside = NothingEnds::of(&present, run);
-    let mut course = Simulation::from(present, outside);
+    let durations = NothingEnds::of(&present, run);
+    let mut simulation = Simulation::from(present, durations);
     // All that is decided at this very moment, before time goes on.
     let mut starts_now = false;
     let mut stopped = BTreeSet::new();
-    while let Some(events) = course.step_now() {
+    while let Some(events) = simulation.step_now() {
         starts_now |= events.iter().any(|event| starts(event, run));
         stopped.extend(events.iter().filter_map(|event| stops(event, run)));
     }
-    let present = if starts_now { course.into_present() } else { after_refusal(course, run) };
+    let present = if starts_now { simulation.into_present() } else { after_refusal(simulation, run) };
     let state = present.state();
     let pool = state.run(run).and_then(|run| state.pool(run.pool));
     let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
@@ -99,15 +99,16 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
 
 /// If the run's pool could get no node lately, the provider is asked again first, and the run moves to a fallback once
 /// that fails: returns the cluster after that move, or as it was if there is none.
-fn after_refusal(course: Simulation<NothingEnds>, run: RunId) -> IndexedFork {
+fn after_refusal(simulation: Simulation<NothingEnds>, run: RunId) -> IndexedFork {
     let pool_of = |state: &State| state.run(run).map(|run| run.pool);
-    let pool = pool_of(course.state());
-    let has_failed =
-        pool.and_then(|pool| course.state().pool(pool)).is_some_and(|pool| course.state().has_failed(pool));
+    let pool = pool_of(simulation.state());
+    let has_failed = pool
+        .and_then(|pool| simulation.state().pool(pool))
+        .is_some_and(|pool| simulation.state().has_failed(pool));
     if has_failed {
-        let mut later = course.clone();
+        let mut later = simulation.clone();
         for _ in 0..REFUSAL_STEPS {
-            if later.elapsed() > REFUSAL || later.step().is_none() {
+            if later.elapsed() > REFUSAL_WAIT || later.step().is_none() {
                 break;
             }
             if pool_of(later.state()) != pool {
@@ -116,7 +117,7 @@ fn after_refusal(course: Simulation<NothingEnds>, run: RunId) -> IndexedFork {
             }
         }
     }
-    course.into_present()
+    simulation.into_present()
 }
 
 /// The run that is preempted for this one, if the event says so.
@@ -147,10 +148,10 @@ fn price(state: &State, run: RunId) -> Option<Price> {
         .flatten()
         .map(|(size, nodes)| (elements_on(size, &run.need), *nodes))
         .filter(|(each, _)| *each > 0);
-    let (least, large) =
-        (each.clone().map(|(each, _)| each).min(), each.map(|(_, nodes)| nodes).sum::<u32>());
-    let (settings, elements_per_node) =
-        (&pool.settings, least.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need)));
+    let least = each.clone().map(|(each, _)| each).min();
+    let large = each.map(|(_, nodes)| nodes).sum::<u32>();
+    let settings = &pool.settings;
+    let elements_per_node = least.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
     let most = run.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
     let elements = run.elements.count();
     let nodes = elements.min(most).div_ceil(elements_per_node);

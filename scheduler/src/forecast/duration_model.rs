@@ -9,9 +9,9 @@ use crate::state::runs::Attempt;
 use crate::time::Millis;
 
 /// How long an attempt usually takes to end after a request to stop.
-pub(super) const STOPS: Millis = Millis::seconds(1);
+pub(super) const STOP_TIME: Millis = Millis::seconds(1);
 /// How long a node usually takes to be gone after its release.
-pub(super) const GOES: Millis = Millis::seconds(5);
+pub(super) const RELEASE_TIME: Millis = Millis::seconds(5);
 
 /// How long events take that the core does not decide; `None` if they never come, as far as is known.
 pub trait DurationModel {
@@ -35,7 +35,7 @@ pub trait DurationModel {
 
     /// How long a node takes to be gone after its release.
     fn gone_in(&self, _node: NodeId) -> Millis {
-        GOES
+        RELEASE_TIME
     }
 
     /// How much longer this attempt runs, counted from `now`: the time in `state` stands still while nothing happens.
@@ -43,7 +43,7 @@ pub trait DurationModel {
 
     /// How long this attempt takes to end after a request to stop, which comes now.
     fn stops_in(&mut self, _state: &State, _attempt: &Attempt, _now: Millis) -> Millis {
-        STOPS
+        STOP_TIME
     }
 
     /// Called for each event, for models that learn from events or count them.

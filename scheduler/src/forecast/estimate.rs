@@ -74,44 +74,44 @@ pub enum UnknownStart {
 /// How one future ended for the run.
 enum FutureResult {
     Started(Millis),
-    Not(UnknownStart),
+    NotStarted(UnknownStart),
 }
 
 /// Estimates when the next element of this run should start.
-pub fn estimate(present: &IndexedFork, run: RunId, thought: EstimateEffort) -> Estimate {
-    estimate_with(present, run, thought, &mut LikelyDurations::of(present, run))
+pub fn estimate(present: &IndexedFork, run: RunId, effort: EstimateEffort) -> Estimate {
+    estimate_with(present, run, effort, &mut LikelyDurations::of(present, run))
 }
 
 /// Like [`estimate`], but records in `durations` which unknown durations and domains the simulations had to guess.
 pub(super) fn estimate_with(
     present: &IndexedFork,
     run: RunId,
-    thought: EstimateEffort,
+    effort: EstimateEffort,
     durations: &mut LikelyDurations,
 ) -> Estimate {
     let mut started = Vec::new();
     let mut unsure = None;
     let mut futures = 0;
     let far = present.position(run).far;
-    let each = thought.steps / u64::from(thought.futures.max(1));
+    let each = effort.steps / u64::from(effort.futures.max(1));
     let known = durations.clone();
-    for seed in 1..=u64::from(thought.futures) {
+    for seed in 1..=u64::from(effort.futures) {
         futures += 1;
         // The first future may take more steps: it is the only one if nothing depends on chance.
-        let steps = if seed == 1 { thought.steps / 4 } else { each };
-        let mut course = Simulation::from(present.clone(), known.seeded(seed));
-        match follow(&mut course, run, steps) {
+        let steps = if seed == 1 { effort.steps / 4 } else { each };
+        let mut simulation = Simulation::from(present.clone(), known.seeded(seed));
+        match follow(&mut simulation, run, steps) {
             FutureResult::Started(after) => started.push(after),
             // Not all runs that come first were simulated.
-            FutureResult::Not(UnknownStart::Never) if far => {
-                unsure = Some(UnknownStart::Far { not_before_ms: course.elapsed().0 })
+            FutureResult::NotStarted(UnknownStart::Never) if far => {
+                unsure = Some(UnknownStart::Far { not_before_ms: simulation.elapsed().0 })
             }
-            FutureResult::Not(why) => unsure = Some(why),
+            FutureResult::NotStarted(why) => unsure = Some(why),
         }
         let is_enough = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
-        durations.guessed_domain |= course.outside().guessed_domain;
-        durations.unknown.extend(course.outside().unknown.first().copied());
-        if !course.outside().drew || is_enough {
+        durations.guessed_domain |= simulation.outside().guessed_domain;
+        durations.unknown.extend(simulation.outside().unknown.first().copied());
+        if !simulation.outside().is_random || is_enough {
             break;
         }
     }
@@ -121,44 +121,49 @@ pub(super) fn estimate_with(
         Some(UnknownStart::Far { .. }) => !far,
         _ => false,
     };
-    if started.is_empty() && doubtful && !could_start(present, run, thought.steps / 4) {
+    if started.is_empty() && doubtful && !could_start(present, run, effort.steps / 4) {
         unsure = Some(UnknownStart::Never);
     }
     started.sort_unstable();
     // A percentile of the start times. Reality counts as one more sample, so a few futures yield no 90th percentile.
-    let by = |percent: usize| {
+    let percentile = |percent: usize| {
         let rank = if futures == 1 { 1 } else { ((futures as usize + 1) * percent).div_ceil(100) };
         started.get(rank - 1).map(|after| after.0)
     };
-    let (p50_ms, p90_ms) = (by(50), by(90));
+    let p50_ms = percentile(50);
+    let p90_ms = percentile(90);
     let earliest_ms = started.first().map(|after| after.0);
     Estimate { p50_ms, p90_ms, earliest_ms, futures, unsure: unsure.filter(|_| p90_ms.is_none()) }
 }
 
-fn follow(course: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) -> FutureResult {
-    let started = reaches(course, run, steps);
+fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) -> FutureResult {
+    let started = reaches(simulation, run, steps);
     // An event without a known time may happen at any moment: there is no earliest start either.
-    let outside = course.outside();
-    FutureResult::Not(match (started, outside.refused, outside.endless) {
-        (Some(true), _, _) => return FutureResult::Started(course.elapsed()),
-        (_, 1.., _) => UnknownStart::Provider,
-        (_, 0, 1..) => UnknownStart::Ends,
-        (None, 0, 0) => UnknownStart::Far { not_before_ms: course.elapsed().0 },
-        (Some(false), 0, 0) => UnknownStart::Never,
+    let durations = simulation.outside();
+    FutureResult::NotStarted(match started {
+        Some(true) => return FutureResult::Started(simulation.elapsed()),
+        _ if durations.refused > 0 => UnknownStart::Provider,
+        _ if durations.endless > 0 => UnknownStart::Ends,
+        None => UnknownStart::Far { not_before_ms: simulation.elapsed().0 },
+        Some(false) => UnknownStart::Never,
     })
 }
 
 /// Whether the run would start in time if all running attempts ended, or the simulation did not reach that far.
 fn could_start(present: &IndexedFork, run: RunId, steps: u64) -> bool {
-    let mut course = Simulation::from(present.clone(), AllEnds);
-    reaches(&mut course, run, steps).unwrap_or_else(|| course.elapsed() <= HORIZON)
+    let mut simulation = Simulation::from(present.clone(), AllEnds);
+    reaches(&mut simulation, run, steps).unwrap_or_else(|| simulation.elapsed() <= HORIZON)
 }
 
 /// Follows a future until the run starts or nothing more happens; `None` if that is too far away.
-pub(super) fn reaches<O: DurationModel>(course: &mut Simulation<O>, run: RunId, steps: u64) -> Option<bool> {
+pub(super) fn reaches<O: DurationModel>(
+    simulation: &mut Simulation<O>,
+    run: RunId,
+    steps: u64,
+) -> Option<bool> {
     let mut left = steps;
-    while left > 0 && course.elapsed() <= HORIZON {
-        let Some(events) = course.step() else { return Some(false) };
+    while left > 0 && simulation.elapsed() <= HORIZON {
+        let Some(events) = simulation.step() else { return Some(false) };
         if events.iter().any(|event| starts(event, run)) {
             return Some(true);
         }
@@ -174,25 +179,25 @@ pub(super) fn starts(event: &Event, run: RunId) -> bool {
 
 impl fmt::Display for Estimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(half) = self.p50_ms else {
+        let Some(median) = self.p50_ms else {
             return match self.unsure {
                 Some(unsure) => write!(f, "{unsure}"),
                 None => write!(f, "its start cannot be estimated"),
             };
         };
         match self.p90_ms {
-            _ if half < 1000 => write!(f, "it should start now"),
-            Some(most) if most <= half + half / 8 => {
-                write!(f, "it should start in about {}", span_in_words(half))
+            _ if median < 1000 => write!(f, "it should start now"),
+            Some(most) if most <= median + median / 8 => {
+                write!(f, "it should start in about {}", span_in_words(median))
             }
             Some(most) => write!(
                 f,
                 "it should start in about {}, and in nine of ten cases within {}",
-                span_in_words(half),
+                span_in_words(median),
                 span_in_words(most)
             ),
             None => {
-                write!(f, "it should start in about {}, but it may take much longer", span_in_words(half))
+                write!(f, "it should start in about {}, but it may take much longer", span_in_words(median))
             }
         }
     }

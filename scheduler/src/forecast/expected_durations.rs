@@ -1,7 +1,7 @@
 //! How long attempts and the boot of nodes take, as far as that is known.
 
 use super::boot_times::BootTimes;
-use super::duration_model::{DurationModel, GOES};
+use super::duration_model::{DurationModel, RELEASE_TIME};
 use super::fork::IndexedFork;
 use super::run_time_distribution::{RunTimeDistribution, UnknownDuration};
 use crate::ids::{NodeId, PoolId, RunId};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 const REMEMBERED: usize = 64;
 
 /// The pool in which a run needs nodes of one domain; `None` if it does not.
-fn near_pool(state: &State, run: RunId) -> Option<PoolId> {
+fn single_domain_pool(state: &State, run: RunId) -> Option<PoolId> {
     let run = state.run(run)?;
     run.gang().is_some_and(|gang| gang.topology == Topology::Required).then_some(run.pool)
 }
@@ -39,7 +39,7 @@ pub struct NothingEnds {
 impl NothingEnds {
     /// For a run of this cluster.
     pub fn of(present: &IndexedFork, run: RunId) -> NothingEnds {
-        NothingEnds { boots: present.fork.boots, near: near_pool(present.state(), run) }
+        NothingEnds { boots: present.fork.boots, near: single_domain_pool(present.state(), run) }
     }
 }
 
@@ -91,13 +91,13 @@ pub(super) enum UnknownEnds {
 #[derive(Clone, Debug)]
 pub struct LikelyDurations {
     /// How long runs take, by pool.
-    take: Arc<BTreeMap<PoolId, RunTimeDistribution>>,
+    run_times: Arc<BTreeMap<PoolId, RunTimeDistribution>>,
     boots: BootTimes,
     near: Option<PoolId>,
     seed: u64,
     pub(super) unknown_ends: UnknownEnds,
     /// Whether a number was drawn: if not, every seed gives the same future.
-    pub(super) drew: bool,
+    pub(super) is_random: bool,
     /// How many attempts have no known end.
     pub(super) endless: u64,
     /// How many nodes the provider has refused lately, so that it is unknown when they come.
@@ -112,12 +112,12 @@ impl LikelyDurations {
     /// Uses what is known of a cluster at one moment, for a forecast about `run`.
     pub fn of(present: &IndexedFork, run: RunId) -> LikelyDurations {
         LikelyDurations {
-            take: Arc::new(RunTimeDistribution::of(present.state(), present.now())),
+            run_times: Arc::new(RunTimeDistribution::of(present.state(), present.now())),
             boots: present.fork.boots,
-            near: near_pool(present.state(), run),
+            near: single_domain_pool(present.state(), run),
             seed: 0,
             unknown_ends: UnknownEnds::default(),
-            drew: false,
+            is_random: false,
             endless: 0,
             refused: 0,
             unknown: Vec::new(),
@@ -140,7 +140,7 @@ impl LikelyDurations {
     /// A number below `below`, by SplitMix64. It depends on the seed and on `of` alone, so that a run takes equally long
     /// in two futures of one seed.
     fn draw(&mut self, of: (u64, u64), below: u64) -> u64 {
-        self.drew = true;
+        self.is_random = true;
         let mix = |state: u64| {
             let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mixed = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -151,7 +151,12 @@ impl LikelyDurations {
     }
 
     /// The assumed remaining time of an attempt of unknown duration. `likely` is a guess based on other runs.
-    fn unknown_rest(&mut self, run: RunId, why: UnknownDuration, likely: Option<Millis>) -> Option<Millis> {
+    fn assume_remaining_time(
+        &mut self,
+        run: RunId,
+        why: UnknownDuration,
+        likely: Option<Millis>,
+    ) -> Option<Millis> {
         if self.unknown.len() < REMEMBERED && self.unknown.iter().all(|(known, _)| *known != run) {
             self.unknown.push((run, why));
         }
@@ -182,22 +187,22 @@ impl DurationModel for LikelyDurations {
             return match late.0 {
                 0 => Some(attempt.until.since(now).max(Millis(1))),
                 // An attempt that is late is expected to need the same time again.
-                _ => self.unknown_rest(run, UnknownDuration::Late, Some(late.max(soon))),
+                _ => self.assume_remaining_time(run, UnknownDuration::Late, Some(late.max(soon))),
             };
         }
         let ran = now.since(attempt.placed);
-        let take = Arc::clone(&self.take);
-        let Some(distribution) = state.node(attempt.node).and_then(|node| take.get(&node.pool)) else {
-            return self.unknown_rest(run, UnknownDuration::NotStated, None);
+        let run_times = Arc::clone(&self.run_times);
+        let Some(distribution) = state.node(attempt.node).and_then(|node| run_times.get(&node.pool)) else {
+            return self.assume_remaining_time(run, UnknownDuration::NotStated, None);
         };
         let why = distribution.unknown_after(ran);
         if let Some(why) = why.filter(|_| self.unknown_ends != UnknownEnds::AsOthers) {
-            return self.unknown_rest(run, why, None);
+            return self.assume_remaining_time(run, why, None);
         }
         let takes =
             distribution.draw_duration(ran, |below| self.draw((run.0, attempt.slot.element.into()), below));
         let rest = Some(takes.since(ran).max(soon));
-        why.map_or(rest, |why| self.unknown_rest(run, why, rest))
+        why.map_or(rest, |why| self.assume_remaining_time(run, why, rest))
     }
 
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
@@ -223,7 +228,7 @@ impl DurationModel for LikelyDurations {
     fn gone_in(&self, _: NodeId) -> Millis {
         match self.unknown_ends {
             UnknownEnds::AtOnce => Millis(1),
-            _ => GOES,
+            _ => RELEASE_TIME,
         }
     }
 }

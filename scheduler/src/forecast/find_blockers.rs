@@ -64,17 +64,16 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.push(Blocker::Queue { pool: pool.settings.name.clone(), ahead });
     }
     if position.by_share {
-        reasons.push(team_shares(present, &state, found, pool));
+        reasons.push(team_shares(present, found, pool));
     }
-    if let Some(missing) =
-        too_large(&state, found, pool).or_else(|| missing_labels(&state, run, (found, pool)))
+    if let Some(missing) = too_large(&state, found, pool).or_else(|| missing_labels(&state, run, found, pool))
     {
         reasons.push(missing);
         return reasons;
     }
     let may_not_start = limited || found.pending > 0;
     let mut of_nodes = Vec::new();
-    let lacks = missing_nodes(present, &state, run, (found, pool), &mut of_nodes);
+    let lacks = missing_nodes(present, &state, run, found, pool, &mut of_nodes);
     let coming = present.index.pool_nodes(found.pool).map_or(0, |nodes| nodes.coming().len() as u64);
     // Limits on growth matter only if the run needs more nodes than are already booting for it.
     let mut of_growth = Vec::new();
@@ -85,7 +84,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         )
     });
     if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
-        growth_limits(&state, present.moment(), (found.pool, pool), lacks, &mut of_growth);
+        growth_limits(&state, present.moment(), found.pool, pool, lacks, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
@@ -111,7 +110,7 @@ fn parent_reasons(state: &State, run: &Run) -> Vec<Blocker> {
 }
 
 /// The shares of the teams in a pool, which decide whose run is next.
-fn team_shares(present: &IndexedFork, state: &State, run: &Run, pool: &Pool) -> Blocker {
+fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
     let queue = present.index.queue(run.pool).into_iter().flat_map(|queue| queue.teams());
     let teams: BTreeSet<&str> = queue.chain(pool.teams.keys().map(|team| &**team)).collect();
     let situation = present.fork.situation();
@@ -126,8 +125,7 @@ fn team_shares(present: &IndexedFork, state: &State, run: &Run, pool: &Pool) -> 
         team: team.to_owned(),
         percent: ((share * 100 + all / 2) / all) as u32,
     });
-    let name = state.pool(run.pool).map(|pool| pool.settings.name.clone()).unwrap_or_default();
-    Blocker::Share { pool: name, team: run.team().to_owned(), shares: shares.collect() }
+    Blocker::Share { pool: pool.settings.name.clone(), team: run.team().to_owned(), shares: shares.collect() }
 }
 
 /// Reasons for which the run may not start, whatever capacity is free.
@@ -147,7 +145,7 @@ fn run_limits(state: &State, run: &Run, reasons: &mut Vec<Blocker>) {
         }
     }
     let workspace = state.workspace_of(run.workspace);
-    let members = if run.gang().is_some() { run.elements.count() } else { 1 };
+    let members = run.members();
     if let Some(workspace) = workspace.filter(|workspace| workspace.room() < members) {
         reasons.push(Blocker::WorkspaceLimit {
             workspace: workspace.name.to_string(),
@@ -162,7 +160,7 @@ fn run_limits(state: &State, run: &Run, reasons: &mut Vec<Blocker>) {
 fn reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Blocker> {
     let state = present.state();
     let workspace = state.workspace_of(run.workspace)?;
-    let wanted = if run.gang().is_some() { run.elements.count() } else { 1 };
+    let wanted = run.members();
     let (gang, members) = present.held_back_by(id, run)?;
     (workspace.room().saturating_sub(members) < wanted).then(|| Blocker::WorkspaceKept {
         workspace: workspace.name.to_string(),
@@ -180,14 +178,17 @@ fn earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &m
     {
         reasons.push(Blocker::Interrupted { preempted, evicted });
     }
-    let until = Some(pool).filter(|pool| pool.settings.tier == Tier::LowPriority && run.pending == 0);
-    if let Some(until) = until.and_then(|pool| behind_at(run, &dedicated(state, pool))) {
+    if pool.settings.tier == Tier::LowPriority
+        && run.pending == 0
+        && let Some(until) = behind_at(run, &dedicated(state, pool))
+    {
         let left_ms = until.since(now).0;
         return reasons.push(Blocker::InTime { pool: pool.settings.name.clone(), left_ms });
     }
     let before = run.terms.as_ref().and_then(|terms| terms.moved_from);
     if let Some(before) = before.and_then(|before| state.pool(before)) {
-        let (from, pool) = (before.settings.name.clone(), pool.settings.name.clone());
+        let from = before.settings.name.clone();
+        let pool = pool.settings.name.clone();
         reasons.push(Blocker::Moved { from, pool });
     }
 }
@@ -197,7 +198,9 @@ fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<Str
     let nodes = nodes.filter_map(|node| state.node(node));
     let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
     let mut elements: BTreeMap<RunId, u64> = BTreeMap::new();
-    attempts.for_each(|attempt| *elements.entry(attempt.slot.run).or_default() += 1);
+    for attempt in attempts {
+        *elements.entry(attempt.slot.run).or_default() += 1;
+    }
     let mut runs: Vec<(Reverse<u64>, RunId)> =
         elements.into_iter().map(|(run, count)| (Reverse(count), run)).collect();
     runs.sort_unstable();
@@ -210,7 +213,8 @@ fn missing_nodes(
     present: &mut IndexedFork,
     state: &State,
     id: RunId,
-    (run, pool): (&Run, &Pool),
+    run: &Run,
+    pool: &Pool,
     reasons: &mut Vec<Blocker>,
 ) -> u64 {
     let name = &pool.settings.name;
@@ -225,7 +229,8 @@ fn missing_nodes(
     let is_usable =
         |node: &NodeId| !present.fork.silent.contains(node) && state.fulfils(*node, id) && is_large(node);
     let usable = || nodes.free().filter(|(_, node)| is_usable(node));
-    let (members, ready) = (demand.members, usable().count() as u64);
+    let members = demand.members;
+    let ready = usable().count() as u64;
     if there < members.into() {
         let need = match &demand.need {
             Need::WholeNode => demand.need.to_string(),
@@ -247,29 +252,38 @@ fn missing_nodes(
     } else if demand.topology == Topology::Required && members > 1 {
         reasons.extend(domain(state, name, members, &hosts));
     }
-    let silent = nodes.free().filter(|(_, node)| present.fork.silent.contains(node)).count() as u64;
-    if silent > 0 {
-        reasons.push(Blocker::Silent { pool: name.clone(), nodes: silent });
-    }
-    let unfit = unfit_machines(state, nodes);
-    let is_drained = |id: &NodeId| !unfit.iter().any(|(unfit, _, _)| unfit == id);
-    let drained = nodes.cordoned().filter(|(_, id)| is_drained(id)).count() as u64;
-    if drained > 0 {
-        reasons.push(Blocker::NodesDrained { pool: name.clone(), nodes: drained });
-    }
-    if let Some((node, machine, why)) = unfit.first() {
-        let (node, machine, why) = (node.to_string(), (*machine).to_owned(), (*why).to_owned());
-        reasons.push(Blocker::Unfit { pool: name.clone(), nodes: unfit.len() as u64, node, machine, why });
-    }
-    if let Some((since, _)) = nodes.coming().next() {
-        let (count, for_ms) = (nodes.coming().len() as u64, present.now().since(since).0);
-        reasons.push(Blocker::Booting { pool: name.clone(), nodes: count, for_ms });
-    }
+    unavailable_nodes(present, name, nodes, reasons);
     reasons.extend(provider_problem(state, run.pool, pool));
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     reservations(present, state, id, run, &hosts, reasons);
     let missing = u64::from(members).saturating_sub(there);
     missing.div_ceil(elements_per_node(pool.capacity(), &demand.need).into()).max(1)
+}
+
+/// Adds the nodes of the pool `name` that take no runs now: silent, drained, unhealthy or booting ones.
+fn unavailable_nodes(present: &IndexedFork, name: &str, nodes: &PoolNodes, reasons: &mut Vec<Blocker>) {
+    let state = present.state();
+    let silent = nodes.free().filter(|(_, node)| present.fork.silent.contains(node)).count() as u64;
+    if silent > 0 {
+        reasons.push(Blocker::Silent { pool: name.to_owned(), nodes: silent });
+    }
+    let unfit = unfit_machines(state, nodes);
+    let is_drained = |id: &NodeId| !unfit.iter().any(|(unfit, _, _)| unfit == id);
+    let drained = nodes.cordoned().filter(|(_, id)| is_drained(id)).count() as u64;
+    if drained > 0 {
+        reasons.push(Blocker::NodesDrained { pool: name.to_owned(), nodes: drained });
+    }
+    if let Some((node, machine, why)) = unfit.first() {
+        let node = node.to_string();
+        let machine = (*machine).to_owned();
+        let why = (*why).to_owned();
+        reasons.push(Blocker::Unfit { pool: name.to_owned(), nodes: unfit.len() as u64, node, machine, why });
+    }
+    if let Some((since, _)) = nodes.coming().next() {
+        let count = nodes.coming().len() as u64;
+        let for_ms = present.now().since(since).0;
+        reasons.push(Blocker::Booting { pool: name.to_owned(), nodes: count, for_ms });
+    }
 }
 
 fn provider_problem(state: &State, id: PoolId, pool: &Pool) -> Option<Blocker> {
@@ -310,7 +324,7 @@ fn required_labels(state: &State, id: RunId) -> Vec<String> {
 }
 
 /// The labels that a run requires, if no node of its pool has them all.
-fn missing_labels(state: &State, id: RunId, (run, pool): (&Run, &Pool)) -> Option<Blocker> {
+fn missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let labels = Some(required_labels(state, id)).filter(|labels| !labels.is_empty())?;
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
     let missing = Blocker::Labels { pool: pool.settings.name.clone(), labels };
@@ -339,7 +353,8 @@ fn domain(state: &State, pool: &str, members: u32, hosts: &[(NodeId, u32)]) -> O
         *domains.entry(domain).or_default() += u64::from(*times);
     }
     let (domain, room) = domains.into_iter().max_by_key(|(_, room)| *room)?;
-    let (pool, domain) = (pool.to_owned(), domain.to_owned());
+    let pool = pool.to_owned();
+    let domain = domain.to_owned();
     (room < members.into()).then_some(Blocker::Domain { pool, members, domain, room })
 }
 
@@ -383,7 +398,8 @@ fn delay_retries(reasons: &mut [Blocker], back_off: Millis) {
 pub(super) fn growth_limits(
     state: &State,
     now: Now,
-    (id, pool): (PoolId, &Pool),
+    id: PoolId,
+    pool: &Pool,
     lacks: u64,
     reasons: &mut Vec<Blocker>,
 ) {
@@ -428,7 +444,8 @@ pub(super) fn growth_limits(
             Source::Family { region, family, .. } => (region.clone(), Some(family.clone())),
             Source::Provider { region } => (region.clone(), None),
         };
-        let (error, retry_in_ms) = (scarce.reason.clone(), scarce.retry_at.since(now.time).0);
+        let error = scarce.reason.clone();
+        let retry_in_ms = scarce.retry_at.since(now.time).0;
         reasons.push(Blocker::Scarce { region, family, error, retry_in_ms });
     }
 }
@@ -436,15 +453,16 @@ pub(super) fn growth_limits(
 /// Nodes of other pools that are being given up, so that this pool can use their quota.
 fn leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item = Blocker> {
     let family = state.quota().rivals(&pool.account());
-    let of = |why: Draining| {
-        let (mut nodes, mut pools) = (0, BTreeSet::new());
+    let draining = |why: Draining| {
+        let mut nodes = 0;
+        let mut pools = BTreeSet::new();
         for (_, node) in state.nodes().filter(|(_, node)| node.phase == NodePhase::Draining { why }) {
-            let of = state.pool(node.pool).map(|of| &of.settings);
-            let near = |of: &&PoolSettings| {
-                (&of.region, of.tier) == (&pool.settings.region, pool.settings.tier)
-                    && family.as_ref().is_none_or(|family| *family == of.size.family)
+            let other = state.pool(node.pool).map(|other| &other.settings);
+            let competes = |other: &&PoolSettings| {
+                (&other.region, other.tier) == (&pool.settings.region, pool.settings.tier)
+                    && family.as_ref().is_none_or(|family| *family == other.size.family)
             };
-            if of.filter(near).is_some() {
+            if other.filter(competes).is_some() {
                 nodes += 1;
                 pools.insert(node.pool);
             }
@@ -454,12 +472,11 @@ fn leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item =
         names.sort_unstable();
         (nodes, names)
     };
-    let (reclaimed, by) = of(Draining::Reclaimed);
-    let (gives_way, of) = of(Draining::GivesWay);
-    let reclaiming = (reclaimed > 0).then_some(Blocker::Reclaiming { nodes: reclaimed, pools: by });
-    reclaiming
-        .into_iter()
-        .chain((gives_way > 0).then_some(Blocker::GivingWay { nodes: gives_way, pools: of }))
+    let (nodes, pools) = draining(Draining::Reclaimed);
+    let reclaiming = (nodes > 0).then_some(Blocker::Reclaiming { nodes, pools });
+    let (nodes, pools) = draining(Draining::GivesWay);
+    let giving_way = (nodes > 0).then_some(Blocker::GivingWay { nodes, pools });
+    reclaiming.into_iter().chain(giving_way)
 }
 
 fn quota(state: &State, Exhausted { key, why }: Exhausted, lacks: u64, needed: u64) -> Blocker {
@@ -481,10 +498,10 @@ fn quota(state: &State, Exhausted { key, why }: Exhausted, lacks: u64, needed: u
 
 /// The command that lets `key` have this much in total.
 fn raise(state: &State, key: &QuotaKey, most: u64) -> String {
-    let now = state.quota().allowance(key).unwrap_or_default();
+    let current = state.quota().allowance(key).unwrap_or_default();
     let allowance = match key.workspace {
-        None => Allowance { nominal: most, ..now },
-        Some(_) => Allowance { borrowing_limit: Some(most.saturating_sub(now.nominal)), ..now },
+        None => Allowance { nominal: most, ..current },
+        Some(_) => Allowance { borrowing_limit: Some(most.saturating_sub(current.nominal)), ..current },
     };
     quota_command(key, &allowance)
 }

@@ -95,7 +95,8 @@ impl IndexedFork {
             Some(Rank::of(id, run, state.pool(run.pool)?.settings.order)).filter(|_| run.startable() > 0)
         };
         let own = rank(id, run);
-        let (mut queue, mut of_pool) = (Vec::new(), Vec::new());
+        let mut queue = Vec::new();
+        let mut of_pool = Vec::new();
         let capacity = state.pool(run.pool).map(|pool| *pool.capacity()).unwrap_or_default();
         for (other, waits) in state.runs().iter().filter(|(_, run)| run.ended.is_none()) {
             let Some(rank) = rank(other, waits) else { continue };
@@ -167,6 +168,8 @@ impl IndexedFork {
     }
 
     pub(super) fn mark_all(&mut self) {
-        self.fork.state.pools().for_each(|(pool, _)| self.index.mark(pool));
+        for (pool, _) in self.fork.state.pools() {
+            self.index.mark(pool);
+        }
     }
 }

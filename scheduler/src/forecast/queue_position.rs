@@ -47,7 +47,9 @@ pub(super) fn position(
     let by_rank = queue.iter().filter(|run| run.rank < own).map(|run| run.starts).sum();
     let mut position = QueuePosition { ahead: by_rank, waiting, far: false, by_share: false };
     let mut teams: BTreeMap<&str, Vec<WaitingRun<'_>>> = BTreeMap::new();
-    queue.iter().rev().for_each(|run| teams.entry(run.team).or_default().push(*run));
+    for run in queue.iter().rev() {
+        teams.entry(run.team).or_default().push(*run);
+    }
     if pool.settings.order == crate::command::QueueOrder::Strict || teams.len() < 2 {
         return position;
     }

@@ -18,7 +18,8 @@ pub(super) fn raised_allowances(
     time: Millis,
     now: Now,
 ) -> Option<Vec<Change>> {
-    let (mut quota, account) = (quota.clone(), pool.account());
+    let mut quota = quota.clone();
+    let account = pool.account();
     let vcpu = nodes * u64::from(pool.capacity().vcpu);
     let mut changes: Vec<(QuotaKey, Change)> = Vec::new();
     for _ in 0..ROUNDS {
@@ -42,19 +43,25 @@ fn raise_one(
     time: Millis,
     now: Now,
 ) -> Option<(QuotaKey, Allowance, Raise)> {
-    let is = quota.allowance(&key).unwrap_or_default();
+    let current = quota.allowance(&key).unwrap_or_default();
     match why {
         Why::Limit { limit, used } => {
             let lacks = (used + vcpu).saturating_sub(limit).max(1);
-            let (allowance, raise) = match (&key.workspace, is.borrowing_limit.unwrap_or(0) + lacks) {
+            let (allowance, raise) = match (&key.workspace, current.borrowing_limit.unwrap_or(0) + lacks) {
                 (None, _) => {
-                    let nominal = is.nominal + lacks;
-                    (Allowance { nominal, ..is }, Raise::Limit(nominal + is.borrowing_limit.unwrap_or(0)))
+                    let nominal = current.nominal + lacks;
+                    (
+                        Allowance { nominal, ..current },
+                        Raise::Limit(nominal + current.borrowing_limit.unwrap_or(0)),
+                    )
                 }
                 (Some(_), borrowed) => {
-                    let raise =
-                        if is.nominal == 0 { Raise::Limit(borrowed) } else { Raise::Borrowing(borrowed) };
-                    (Allowance { borrowing_limit: Some(borrowed), ..is }, raise)
+                    let raise = if current.nominal == 0 {
+                        Raise::Limit(borrowed)
+                    } else {
+                        Raise::Borrowing(borrowed)
+                    };
+                    (Allowance { borrowing_limit: Some(borrowed), ..current }, raise)
                 }
             };
             Some((key, allowance, raise))
@@ -73,7 +80,7 @@ fn raise_one(
             let time = if time == Millis::NEVER { HOUR } else { time.0 };
             let vcpu_hours = used.max(budget.vcpu_hours) + vcpu.saturating_mul(time).div_ceil(HOUR).max(1);
             let budget = Some(Budget { vcpu_hours, ..budget });
-            Some((key, Allowance { budget, ..is }, Raise::Budget(vcpu_hours)))
+            Some((key, Allowance { budget, ..current }, Raise::Budget(vcpu_hours)))
         }
     }
 }

@@ -68,7 +68,8 @@ impl RunTimeDistribution {
         let (longest, _) = *ended.last()?;
         running.sort_unstable();
         let mut left: u64 = ended.iter().map(|(_, count)| u64::from(*count)).sum();
-        let (mut chance, mut ends) = (ALL, Vec::with_capacity(ended.len()));
+        let mut chance = ALL;
+        let mut ends = Vec::with_capacity(ended.len());
         for (span, count) in ended {
             let still = running.len() - running.partition_point(|ran| *ran < span);
             let at_risk = u128::from(left) * u128::from(ever) + still as u128 * u128::from(seen);

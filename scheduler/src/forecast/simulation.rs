@@ -1,7 +1,7 @@
 //! Simulates a cluster in virtual time: the planner decides, `apply` executes, and events outside the core follow
 //! after as long as a [`DurationModel`] says. There is no consensus and no message, and no fault but the loss of nodes.
 
-use super::duration_model::{DurationModel, GOES, NodeLoss, STOPS};
+use super::duration_model::{DurationModel, NodeLoss, RELEASE_TIME, STOP_TIME};
 use super::fork::IndexedFork;
 use crate::command::{ClientCommand, Command, Entry, Observation, Outcome, PlanCommand};
 use crate::event::{Event, NodeChange, What};
@@ -17,10 +17,10 @@ use crate::time::{Millis, WallMicros};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a provider takes to refuse a node.
-const REFUSES: Millis = Millis(100);
+const REFUSAL_TIME: Millis = Millis(100);
 
 /// A step gives up after this many consecutive passes without a decision.
-const LOOKS: usize = 1000;
+const MAX_IDLE_PASSES: usize = 1000;
 
 /// Events that come by themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,8 +47,6 @@ pub struct Simulation<O> {
     /// The domains of nodes that are on their way.
     domains: BTreeMap<NodeId, String>,
     look_again: Option<Millis>,
-    /// Events within this span of each other happen at once.
-    grain: Millis,
 }
 
 impl<O: DurationModel> Simulation<O> {
@@ -56,17 +54,16 @@ impl<O: DurationModel> Simulation<O> {
     pub fn from(mut present: IndexedFork, outside: O) -> Simulation<O> {
         present.mark_all();
         let began = (present.fork.now, present.fork.wall);
-        let (upcoming, domains, grain) = (BTreeSet::new(), BTreeMap::new(), Millis(0));
-        let mut course = Simulation { present, began, outside, upcoming, domains, look_again: None, grain };
-        course.schedule_pending();
-        course
-    }
-
-    /// Combines events within `grain` of each other, which is faster and less exact.
-    #[must_use]
-    pub fn with_grain(mut self, grain: Millis) -> Simulation<O> {
-        self.grain = grain;
-        self
+        let mut simulation = Simulation {
+            present,
+            began,
+            outside,
+            upcoming: BTreeSet::new(),
+            domains: BTreeMap::new(),
+            look_again: None,
+        };
+        simulation.schedule_pending();
+        simulation
     }
 
     /// The replicated state at the simulated time.
@@ -159,7 +156,7 @@ impl<O: DurationModel> Simulation<O> {
     }
 
     fn step_before(&mut self, end: Millis) -> Option<Vec<Event>> {
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_IDLE_PASSES {
             if let Some(events) = self.decide() {
                 return Some(events);
             }
@@ -195,7 +192,9 @@ impl<O: DurationModel> Simulation<O> {
         }
         self.present.fork.wall = self.wall();
         let plan = self.present.plan();
-        plan.unfinished.into_iter().for_each(|pool| self.present.index.mark(pool));
+        for pool in plan.unfinished {
+            self.present.index.mark(pool);
+        }
         self.look_again = [self.look_again, plan.look_again].into_iter().flatten().min();
         if plan.commands.is_empty() {
             return None;
@@ -205,7 +204,7 @@ impl<O: DurationModel> Simulation<O> {
 
     /// The events that are due, as drivers would report them.
     fn due_reports(&mut self) -> Vec<Command> {
-        let until = self.now().after(self.grain);
+        let until = self.now();
         let mut commands = Vec::new();
         while let Some((at, upcoming)) = self.upcoming.first().copied().filter(|(at, _)| *at <= until) {
             self.upcoming.remove(&(at, upcoming));
@@ -271,15 +270,21 @@ impl<O: DurationModel> Simulation<O> {
         self.outside.applies(&entry);
         let IndexedFork { fork, index, .. } = &mut self.present;
         let changes = fork.state.apply(fork.state.applied() + 1, &entry);
-        changes.touched.iter().for_each(|touched| index.refresh(*touched, &fork.state));
+        for touched in &changes.touched {
+            index.refresh(*touched, &fork.state);
+        }
         self.schedule_effects(&changes);
         changes
     }
 
     /// Schedules the events outside the core that follow from these changes.
     fn schedule_effects(&mut self, changes: &Changes) {
-        changes.events.iter().for_each(|event| self.outside.sees(event, self.present.fork.now));
-        changes.provision.iter().for_each(|node| self.schedule_boot(*node));
+        for event in &changes.events {
+            self.outside.sees(event, self.present.fork.now);
+        }
+        for node in &changes.provision {
+            self.schedule_boot(*node);
+        }
         let now = self.now();
         let gone = |node: &NodeId| (now.after(self.outside.gone_in(*node)), UpcomingEvent::Gone(*node));
         self.upcoming.extend(changes.release.iter().map(gone));
@@ -317,13 +322,13 @@ impl<O: DurationModel> Simulation<O> {
         };
         let now = self.present.fork.now;
         if self.outside.is_out_of_stock(state, id, now) {
-            self.upcoming.insert((now.after(REFUSES), UpcomingEvent::OutOfStock(id)));
+            self.upcoming.insert((now.after(REFUSAL_TIME), UpcomingEvent::OutOfStock(id)));
             return;
         }
         let Some(takes) = self.outside.boots_in(state, id, pool) else {
             if state.has_failed(pool) {
                 // The planner must learn of it: the runs may have other pools.
-                self.upcoming.insert((now.after(REFUSES), UpcomingEvent::Refused(id)));
+                self.upcoming.insert((now.after(REFUSAL_TIME), UpcomingEvent::Refused(id)));
             }
             return;
         };
@@ -343,7 +348,7 @@ impl<O: DurationModel> Simulation<O> {
         let Some(attempt) = state.attempt(fence) else { return };
         let now = self.present.fork.now;
         let rest = match attempt.stopping {
-            Some(_) => Some(STOPS),
+            Some(_) => Some(STOP_TIME),
             None => self.outside.ends_in(state, attempt, now),
         };
         self.upcoming.extend(rest.map(|rest| (now.after(rest), UpcomingEvent::Ended(fence))));
@@ -352,14 +357,15 @@ impl<O: DurationModel> Simulation<O> {
     /// Schedules what was under way before the simulation began.
     fn schedule_pending(&mut self) {
         let state = self.state().fork();
-        let (now, limits) = (self.now(), &self.present.fork.limits);
+        let now = self.now();
+        let limits = &self.present.fork.limits;
         // A node counts as silent only after a lease without a word.
         let lost_after = limits.lost_after.since(limits.lease);
         for (id, node) in state.nodes() {
             if node.is_coming() {
                 self.schedule_boot(id);
             } else if node.phase == crate::state::nodes::NodePhase::Leaving {
-                self.upcoming.insert((now.after(GOES), UpcomingEvent::Gone(id)));
+                self.upcoming.insert((now.after(RELEASE_TIME), UpcomingEvent::Gone(id)));
             } else if self.present.fork.silent.contains(&id) {
                 self.upcoming.insert((now.after(lost_after), UpcomingEvent::Lost(id)));
             } else if node.is_ready() {
@@ -369,6 +375,8 @@ impl<O: DurationModel> Simulation<O> {
         let heard = |attempt: &Attempt| !self.present.fork.silent.contains(&attempt.node);
         let running = state.attempts().filter(|(_, attempt)| heard(attempt)).map(|(fence, _)| fence);
         let running: Vec<Fence> = running.collect();
-        running.into_iter().for_each(|fence| self.schedule_end(fence));
+        for fence in running {
+            self.schedule_end(fence);
+        }
     }
 }

@@ -56,17 +56,18 @@ impl StartRange {
             };
         };
         let runs: Vec<&str> = self.depends_on.iter().map(String::as_str).collect();
-        let (runs, one) = (list_runs(&runs), runs.len() == 1);
+        let is_single = runs.len() == 1;
+        let runs = list_runs(&runs);
         if let Some(latest) = self.latest_ms {
-            let end = if one { "ends" } else { "end" };
+            let end = if is_single { "ends" } else { "end" };
             return format!(
                 "it should start in {} at the latest, sooner if {runs} {end}",
                 span_in_words(latest)
             );
         }
         let start = match (unknown, estimate.p50_ms) {
-            (UnknownDuration::NotStated, Some(half)) if half > self.earliest_ms + 1000 => {
-                format!("it should start in about {}, but it may take much longer", span_in_words(half))
+            (UnknownDuration::NotStated, Some(median)) if median > self.earliest_ms + 1000 => {
+                format!("it should start in about {}, but it may take much longer", span_in_words(median))
             }
             _ if self.earliest_ms < 1000 => "it may start at any moment, or take much longer".to_owned(),
             _ => format!(
@@ -74,7 +75,7 @@ impl StartRange {
                 span_in_words(self.earliest_ms)
             ),
         };
-        let why = match (unknown, one) {
+        let why = match (unknown, is_single) {
             (UnknownDuration::NotStated, true) => {
                 "which does not say how long it takes (`tidegate.expected_time`)"
             }
@@ -101,16 +102,16 @@ impl StartRange {
 pub(super) fn estimate_range(
     present: &IndexedFork,
     run: RunId,
-    thought: EstimateEffort,
+    effort: EstimateEffort,
 ) -> (Estimate, Option<StartRange>) {
     let mut durations = LikelyDurations::of(present, run);
-    let mut estimate = estimate_with(present, run, thought, &mut durations);
+    let mut estimate = estimate_with(present, run, effort, &mut durations);
     let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
     let could_start = estimate.p50_ms.is_some()
         || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if is_unknown && could_start && !present.position(run).far {
         durations.unknown.clear();
-        let search = RangeSearch { present, run, thought, durations: &durations };
+        let search = RangeSearch { present, run, effort, durations: &durations };
         if let Some(range) = search.range() {
             if range.is_open() {
                 estimate.p90_ms = None;
@@ -125,27 +126,28 @@ pub(super) fn estimate_range(
 struct RangeSearch<'a> {
     present: &'a IndexedFork,
     run: RunId,
-    thought: EstimateEffort,
+    effort: EstimateEffort,
     durations: &'a LikelyDurations,
 }
 
 /// How one future went.
-struct Future {
+struct SimulatedFuture {
     /// When the run started.
     start: Option<Millis>,
     unknown: Vec<(RunId, UnknownDuration)>,
     /// Whether a known duration was drawn, so that another seed gives another future.
-    drew: bool,
+    is_random: bool,
 }
 
 impl RangeSearch<'_> {
     /// The range, if it is known that the run starts, and runs of unknown duration matter to it.
     fn range(&self) -> Option<StartRange> {
         let first = self.follow(UnknownEnds::Never, 1);
-        let seeds = if first.drew { FUTURES } else { 1 };
-        let (mut latest, mut causes) = (first.start, first.unknown);
+        let seeds = if first.is_random { FUTURES } else { 1 };
+        let mut latest = first.start;
+        let mut causes = first.unknown;
         for seed in 2..=seeds {
-            let Future { start, unknown, .. } = self.follow(UnknownEnds::Never, seed);
+            let SimulatedFuture { start, unknown, .. } = self.follow(UnknownEnds::Never, seed);
             latest = latest.and_then(|latest| Some(latest.max(start?)));
             causes.extend(unknown);
         }
@@ -155,7 +157,7 @@ impl RangeSearch<'_> {
             None => true,
         };
         // If durations are drawn, the estimate tells a range already.
-        if !sooner(earliest) || (first.drew && latest.is_some()) {
+        if !sooner(earliest) || (first.is_random && latest.is_some()) {
             return None;
         }
         let causes = self.decisive(causes, &sooner);
@@ -181,7 +183,7 @@ impl RangeSearch<'_> {
         causes.retain(|(run, _)| *run != self.run);
         causes.compact_sort_by_key(|(run, _)| (pool_of(*run) != own, *run));
         causes.dedup_by_key(|(run, _)| *run);
-        let tried = causes.iter().copied().take(CAUSES.min(self.thought.futures as usize));
+        let tried = causes.iter().copied().take(CAUSES.min(self.effort.futures as usize));
         let enough = |cause: &(RunId, UnknownDuration)| {
             self.follow(UnknownEnds::AtOnceOf(cause.0), 1).start.is_some_and(sooner)
         };
@@ -192,12 +194,12 @@ impl RangeSearch<'_> {
         causes.into_iter().filter(|(run, _)| pool_of(*run) == own).take(NAMED).collect()
     }
 
-    fn follow(&self, unknown: UnknownEnds, seed: u64) -> Future {
+    fn follow(&self, unknown: UnknownEnds, seed: u64) -> SimulatedFuture {
         let durations = self.durations.seeded(seed).assuming(unknown);
-        let mut course = Simulation::from(self.present.clone(), durations);
-        let started = reaches(&mut course, self.run, self.thought.steps / 8) == Some(true);
-        let start = started.then(|| course.elapsed());
-        let outside = course.outside_mut();
-        Future { start, unknown: std::mem::take(&mut outside.unknown), drew: outside.drew }
+        let mut simulation = Simulation::from(self.present.clone(), durations);
+        let started = reaches(&mut simulation, self.run, self.effort.steps / 8) == Some(true);
+        let start = started.then(|| simulation.elapsed());
+        let outside = simulation.outside_mut();
+        SimulatedFuture { start, unknown: std::mem::take(&mut outside.unknown), is_random: outside.is_random }
     }
 }

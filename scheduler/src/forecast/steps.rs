@@ -78,37 +78,41 @@ pub fn dry_run_steps(
     }
     let present = IndexedFork::around(fork, parent);
     let durations = LikelyDurations::of(&present, parent);
-    let (mut course, mut decided) = (Simulation::from(present, durations), None);
+    let mut simulation = Simulation::from(present, durations);
+    let mut decided = None;
     let mut used = UsedNodes::default();
     for _ in 0..EFFORT {
-        let revision = course.state().steered_revision(parent);
-        if revision.is_some() && std::mem::replace(&mut decided, revision) != revision {
-            match graph.next(&course.state().child_states(parent, steps.len())) {
+        let revision = simulation.state().steered_revision(parent);
+        if revision.is_some() && decided != revision {
+            decided = revision;
+            match graph.next(&simulation.state().child_states(parent, steps.len())) {
                 Some(TreeAction::Submit(positions)) => {
-                    positions
-                        .into_iter()
-                        .try_for_each(|step| forecast.submit(&mut course, parent, step, steps))?;
+                    for position in positions {
+                        forecast.submit(&mut simulation, parent, position, steps)?;
+                    }
                     // Steps that came with a result have already ended, perhaps without changing the revision, so decide
                     // again.
                     decided = None;
                 }
                 Some(TreeAction::End(_)) => {
-                    forecast.ends = Some(course.elapsed());
+                    forecast.ends = Some(simulation.elapsed());
                     break;
                 }
                 Some(TreeAction::Cancel(_)) | None => {}
             }
             continue;
         }
-        let Some(events) = course.step() else { break };
-        events.iter().for_each(|event| forecast.see(&course, parent, &event.what));
-        used.update(course.state(), parent, course.elapsed());
+        let Some(events) = simulation.step() else { break };
+        for event in &events {
+            forecast.see(&simulation, parent, &event.what);
+        }
+        used.update(simulation.state(), parent, simulation.elapsed());
     }
-    forecast.prices = used.prices(course.state(), forecast.ends.is_some());
+    forecast.prices = used.prices(simulation.state(), forecast.ends.is_some());
     if forecast.ends.is_none() {
-        let waiting = holding_run(course.state(), parent, &graph.needs);
-        forecast.waiting = waiting.and_then(|run| position(course.state(), parent, run));
-        let Advice { reasons, .. } = advise(course.into_present(), waiting.unwrap_or(parent), false);
+        let waiting = holding_run(simulation.state(), parent, &graph.needs);
+        forecast.waiting = waiting.and_then(|run| position(simulation.state(), parent, run));
+        let Advice { reasons, .. } = advise(simulation.into_present(), waiting.unwrap_or(parent), false);
         forecast.advice = as_if_submitted(Advice { reasons, ..Advice::default() });
     }
     Ok(forecast)
@@ -125,7 +129,7 @@ fn pool_of(state: &State, run: RunId) -> Option<String> {
 impl StepsForecast {
     fn submit(
         &mut self,
-        course: &mut Simulation<LikelyDurations>,
+        simulation: &mut Simulation<LikelyDurations>,
         parent: RunId,
         position: u32,
         steps: &[(Job, Option<RunResult>)],
@@ -133,19 +137,19 @@ impl StepsForecast {
         let (job, result) = steps[position as usize].clone();
         let record = StepRecord { position, ..StepRecord::default() };
         let step = TreeCommand::Step { parent, job: Box::new(job), record, result };
-        if let Outcome::Submitted { run, .. } = course.ask(ClientCommand::Tree(Box::new(step)))? {
-            self.starts.extend(pool_of(course.state(), run).map(|pool| (position, (pool, None))));
+        if let Outcome::Submitted { run, .. } = simulation.ask(ClientCommand::Tree(Box::new(step)))? {
+            self.starts.extend(pool_of(simulation.state(), run).map(|pool| (position, (pool, None))));
         }
         Ok(())
     }
 
-    fn see(&mut self, course: &Simulation<LikelyDurations>, parent: RunId, what: &What) {
-        let state = course.state();
+    fn see(&mut self, simulation: &Simulation<LikelyDurations>, parent: RunId, what: &What) {
+        let state = simulation.state();
         if let What::Started { slot, .. } = what
             && let Some(start) = position(state, parent, slot.run).and_then(|step| self.starts.get_mut(&step))
             && start.1.is_none()
         {
-            *start = (pool_of(state, slot.run).unwrap_or_default(), Some(course.elapsed()));
+            *start = (pool_of(state, slot.run).unwrap_or_default(), Some(simulation.elapsed()));
         }
         if let What::Preempted { slot, by, .. } = what
             && position(state, parent, *by).is_some()
@@ -173,8 +177,8 @@ impl UsedNodes {
     fn update(&mut self, state: &State, parent: RunId, now: Millis) {
         let passed = now.since(std::mem::replace(&mut self.since, now));
         for pool in self.pools.values_mut() {
-            pool.node_ms =
-                pool.node_ms.saturating_add(passed.0.saturating_mul(std::mem::take(&mut pool.now).into()));
+            pool.node_ms = pool.node_ms.saturating_add(passed.0.saturating_mul(pool.now.into()));
+            pool.now = 0;
         }
         let placed = state.trees().children(parent).filter_map(|run| state.run(run));
         let fences = placed.flat_map(|run| run.elements.placed().map(|(_, fence)| fence));

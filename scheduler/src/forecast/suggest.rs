@@ -73,7 +73,7 @@ impl<'a> SuggestionSearch<'a> {
 
     /// One suggestion of each kind, with the smallest changes that start the run; none if it starts without any.
     pub(super) fn all(&mut self) -> Vec<Suggestion> {
-        if self.starts_with(&[]).is_some() {
+        if self.start_after(&[]).is_some() {
             return Vec::new();
         }
         let mut found = Vec::new();
@@ -97,26 +97,26 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// How soon the run starts after these changes, if it does while all other runs go on.
-    fn starts_with(&mut self, changes: &[Change]) -> Option<Millis> {
+    fn start_after(&mut self, changes: &[Change]) -> Option<Millis> {
         self.tries = self.tries.checked_sub(1)?;
         let state = self.present.state();
         let boot = |(_, pool)| self.present.fork.boots.of(state, pool);
         let boot = state.pools().map(boot).max().unwrap_or_default();
         let within = boot.after(boot).after(Millis::seconds(30));
-        let mut course = Simulation::from(self.present.clone(), NothingEnds::of(self.present, self.id));
+        let mut simulation = Simulation::from(self.present.clone(), NothingEnds::of(self.present, self.id));
         let mut run = self.id;
         for request in changes.iter().flat_map(|change| change.requests(state, self.id)) {
-            if let Outcome::Submitted { run: other, .. } = course.ask(request).ok()? {
+            if let Outcome::Submitted { run: other, .. } = simulation.ask(request).ok()? {
                 run = other;
             }
         }
         for _ in 0..STEPS {
-            let events = course.step()?;
-            if course.elapsed() > within {
+            let events = simulation.step()?;
+            if simulation.elapsed() > within {
                 return None;
             }
             if events.iter().any(|event| starts(event, run)) {
-                return Some(course.elapsed());
+                return Some(simulation.elapsed());
             }
         }
         None
@@ -144,7 +144,7 @@ impl<'a> SuggestionSearch<'a> {
 
     fn try_one(&mut self, change: Change) -> Option<Suggestion> {
         let changes = vec![change];
-        let starts_in = self.starts_with(&changes)?;
+        let starts_in = self.start_after(&changes)?;
         Some(self.suggestion(changes, starts_in))
     }
 
@@ -160,28 +160,39 @@ impl<'a> SuggestionSearch<'a> {
 
     /// Raises the limits that keep the pool from growing, by as few nodes as possible.
     fn raised_limits(&mut self) -> Option<Suggestion> {
-        let (mut too_few, mut nodes) = (None, 0);
+        let mut too_few = None;
+        let mut nodes = 0;
         let mut found = loop {
             match self.with_nodes(nodes) {
                 Some(found) => break found,
                 None if nodes >= NODES => return None,
-                None => (too_few, nodes) = (Some(nodes), (nodes * 2).max(1)),
+                None => {
+                    too_few = Some(nodes);
+                    nodes = (nodes * 2).max(1);
+                }
             }
         };
         let mut least = too_few.map_or(0, |few| few + 1);
         while least < nodes {
             let middle = (least + nodes) / 2;
             match self.with_nodes(middle) {
-                Some(fewer) => (found, nodes) = (fewer, middle),
+                Some(fewer) => {
+                    found = fewer;
+                    nodes = middle;
+                }
                 None => least = middle + 1,
             }
         }
         let (mut changes, mut starts_in) = found;
-        for at in (0..changes.len()).rev().filter(|_| changes.len() > 1).collect::<Vec<_>>() {
+        // Drop each change without which the run starts too.
+        for at in (0..changes.len()).rev() {
             let mut fewer = changes.clone();
             fewer.remove(at);
-            if let Some(after) = (!fewer.is_empty()).then(|| self.starts_with(&fewer)).flatten() {
-                (changes, starts_in) = (fewer, after);
+            if !fewer.is_empty()
+                && let Some(after) = self.start_after(&fewer)
+            {
+                changes = fewer;
+                starts_in = after;
             }
         }
         Some(self.suggestion(changes, starts_in))
@@ -191,10 +202,12 @@ impl<'a> SuggestionSearch<'a> {
     fn with_nodes(&mut self, nodes: u64) -> Option<(Vec<Change>, Millis)> {
         let state = self.present.state();
         let mut changes = Vec::new();
-        let members = self.members();
+        let members = self.run.members();
         let kept = self.present.held_back_by(self.id, self.run).map_or(0, |(_, members)| members);
         let needed = members + kept;
-        if let Some(workspace) = state.workspace_of(self.run.workspace).filter(|of| of.room() < needed) {
+        if let Some(workspace) =
+            state.workspace_of(self.run.workspace).filter(|workspace| workspace.room() < needed)
+        {
             let max_running = workspace.running + needed;
             changes.push(Change::MaxRunning { workspace: workspace.name.to_string(), max_running });
         }
@@ -207,7 +220,8 @@ impl<'a> SuggestionSearch<'a> {
             changes.push(Change::MaxInstances { pool: settings.name.clone(), max_instances });
         }
         if nodes > 0 {
-            let (quota, now) = (state.quota(), self.present.moment());
+            let quota = state.quota();
+            let now = self.present.moment();
             changes.extend(quota_increase::raised_allowances(
                 quota,
                 self.pool,
@@ -216,13 +230,11 @@ impl<'a> SuggestionSearch<'a> {
                 now,
             )?);
         }
-        let starts_in = (!changes.is_empty()).then(|| self.starts_with(&changes)).flatten()?;
+        if changes.is_empty() {
+            return None;
+        }
+        let starts_in = self.start_after(&changes)?;
         Some((changes, starts_in))
-    }
-
-    /// How many elements start at once.
-    fn members(&self) -> u32 {
-        if self.run.gang().is_some() { self.run.elements.count() } else { 1 }
     }
 
     /// The cheapest other pools of the workspace on which the run would start.
@@ -256,12 +268,17 @@ impl<'a> SuggestionSearch<'a> {
 
     /// The largest number of instances for which there is free capacity now.
     fn fewer_instances(&mut self) -> Option<Suggestion> {
-        let (mut found, mut least, mut most) = (None, 1, self.members().checked_sub(1)?);
+        let mut found = None;
+        let mut least = 1;
+        let mut most = self.run.members().checked_sub(1)?;
         while least <= most {
             let middle = least + (most - least) / 2;
             let instead = Resubmission { instances: Some(middle), ..Resubmission::default() };
             match self.try_one(Change::Instead(instead)) {
-                Some(suggestion) => (found, least) = (Some(suggestion), middle + 1),
+                Some(suggestion) => {
+                    found = Some(suggestion);
+                    least = middle + 1;
+                }
                 None => most = middle - 1,
             }
         }
@@ -314,13 +331,14 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
 }
 
 /// The suggestion to wait, if it is known how long; `is_latest` if the run may start sooner.
-pub(super) fn wait(half: u64, is_latest: bool) -> Suggestion {
-    let change = Change::Wait { ms: half };
+pub(super) fn wait(median_ms: u64, is_latest: bool) -> Suggestion {
+    let change = Change::Wait { ms: median_ms };
     let text = if is_latest {
-        format!("wait: it should start by itself in {} at the latest", span_in_words(half))
+        format!("wait: it should start by itself in {} at the latest", span_in_words(median_ms))
     } else {
         change.to_string()
     };
-    let (stops, delays) = (Vec::new(), Vec::new());
-    Suggestion { text, commands: Vec::new(), changes: vec![change], starts_in_ms: half, stops, delays }
+    let stops = Vec::new();
+    let delays = Vec::new();
+    Suggestion { text, commands: Vec::new(), changes: vec![change], starts_in_ms: median_ms, stops, delays }
 }

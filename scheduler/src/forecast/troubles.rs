@@ -27,7 +27,7 @@ pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<Webhoo
     for (id, pool) in state.pools() {
         let workspace = &pool.settings.workspace;
         if state.webhooks().of_workspace(workspace).next().is_some() && !pool.deleting {
-            let of_pool = troubles(state, index, now, (id, pool)).into_iter();
+            let of_pool = troubles(state, index, now, id, pool).into_iter();
             present.extend(
                 of_pool.map(|(subject, event)| (TroubleKey { workspace: workspace.clone(), subject }, event)),
             );
@@ -40,16 +40,12 @@ pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<Webhoo
     (!begun.is_empty() || !ended.is_empty()).then_some(WebhookCommand::Troubles { begun, ended })
 }
 
-fn troubles(
-    state: &State,
-    index: &Index,
-    now: Now,
-    (id, pool): (PoolId, &Pool),
-) -> Vec<(String, WebhookEvent)> {
-    let (name, mut found) = (pool.settings.name.as_str(), Vec::new());
-    let lacks = missing_nodes(state, index, (id, pool));
+fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> Vec<(String, WebhookEvent)> {
+    let name = pool.settings.name.as_str();
+    let mut found = Vec::new();
+    let lacks = missing_nodes(state, index, id, pool);
     let mut blockers = Vec::new();
-    growth_limits(state, now, (id, pool), lacks.max(1), &mut blockers);
+    growth_limits(state, now, id, pool, lacks.max(1), &mut blockers);
     for (subject, reason) in blockers.iter().filter_map(reached_budget) {
         found
             .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
@@ -65,10 +61,13 @@ fn troubles(
         let machine = state.machines().node(node);
         let reason = match state.node(node).map(|node| &node.phase) {
             Some(NodePhase::Cordoned { reason, .. }) if state.set_aside_until(node).is_some() => Some(reason),
-            _ => machine.filter(|it| it.drained.is_none()).and_then(|it| it.problem.as_ref()),
+            _ => machine
+                .filter(|machine| machine.drained.is_none())
+                .and_then(|machine| machine.problem.as_ref()),
         };
         let Some(reason) = reason else { continue };
-        let (node, machine) = (node.to_string(), machine.map_or("", |machine| &machine.name));
+        let node = node.to_string();
+        let machine = machine.map_or("", |machine| &machine.name);
         let data = [("node", node.as_str()), ("machine", machine), ("pool", name), ("reason", reason)];
         found.push((format!("node {node}"), WebhookEvent::new("node.set_aside", &data)));
     }
@@ -76,7 +75,7 @@ fn troubles(
 }
 
 /// How many nodes the pool must get at once for its next run, or for its minimum; 0 if it needs none.
-fn missing_nodes(state: &State, index: &Index, (id, pool): (PoolId, &Pool)) -> u64 {
+fn missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) -> u64 {
     if state.pool_drain(id).is_some() {
         return 0;
     }

@@ -427,7 +427,8 @@ fn write_spending(
     limit: u64,
     used: u64,
 ) -> fmt::Result {
-    let (most, spent) = (money(limit), money(used));
+    let most = money(limit);
+    let spent = money(used);
     match kind {
         SpendingKind::Vms => write!(f, "{of} has {} and may have {limit} (`max_vms`)", count(used, "VM")),
         SpendingKind::Hourly => {

@@ -79,7 +79,12 @@ impl Demands {
 
     /// Visits this branch, and the parts of each branch for which `enters` is true. Returns how many it has visited.
     pub(super) fn search<'a>(&'a self, enters: &mut impl FnMut(&'a Demands) -> bool) -> u64 {
-        let sides = enters(self).then(|| self.in_order()).flatten();
-        1 + sides.into_iter().flatten().map(|side| side.search(enters)).sum::<u64>()
+        if enters(self)
+            && let Some([first, second]) = self.in_order()
+        {
+            1 + first.search(enters) + second.search(enters)
+        } else {
+            1
+        }
     }
 }

@@ -20,10 +20,8 @@ use std::ops::ControlFlow;
 enum IndexedNode {
     Coming(Millis),
     Ready(ReadyNode),
-    /// Whether any attempt is still on it.
-    Draining(bool),
-    /// Whether any attempt is still on it.
-    Cordoned(bool),
+    Draining { is_busy: bool },
+    Cordoned { is_busy: bool },
     Unusable,
     Leaving,
 }
@@ -55,10 +53,10 @@ impl IndexedNode {
                 idle: node.attempts.is_empty().then_some(node.since),
                 clears: node.clears,
             }),
-            NodePhase::Draining { .. } => IndexedNode::Draining(!node.attempts.is_empty()),
+            NodePhase::Draining { .. } => IndexedNode::Draining { is_busy: !node.attempts.is_empty() },
             NodePhase::Unusable { .. } => IndexedNode::Unusable,
             NodePhase::Leaving => IndexedNode::Leaving,
-            NodePhase::Cordoned { .. } => IndexedNode::Cordoned(!node.attempts.is_empty()),
+            NodePhase::Cordoned { .. } => IndexedNode::Cordoned { is_busy: !node.attempts.is_empty() },
         }
     }
 }
@@ -150,7 +148,7 @@ impl PoolNodes {
 
     /// The draining nodes on which nothing runs any more.
     pub fn drained(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.draining.iter().take_while(|(busy, _)| !busy).map(|(_, node)| *node)
+        self.draining.iter().take_while(|(is_busy, _)| !is_busy).map(|(_, node)| *node)
     }
 
     /// The nodes that take no new run, and will be released.
@@ -272,8 +270,8 @@ impl PoolNodes {
                 self.rooms.put(id, ready.room);
                 self.list_by_size(id, &ready, true);
             }
-            IndexedNode::Draining(busy) => drop(self.draining.insert((busy, id))),
-            IndexedNode::Cordoned(busy) => drop(self.cordoned.insert((busy, id))),
+            IndexedNode::Draining { is_busy } => drop(self.draining.insert((is_busy, id))),
+            IndexedNode::Cordoned { is_busy } => drop(self.cordoned.insert((is_busy, id))),
             IndexedNode::Unusable => drop(self.unusable.insert(id)),
             IndexedNode::Leaving => drop(self.leaving.insert(id)),
         }
@@ -290,29 +288,29 @@ impl PoolNodes {
                 self.rooms.remove(id);
                 self.list_by_size(id, &ready, false);
             }
-            IndexedNode::Draining(busy) => drop(self.draining.remove(&(busy, id))),
-            IndexedNode::Cordoned(busy) => drop(self.cordoned.remove(&(busy, id))),
+            IndexedNode::Draining { is_busy } => drop(self.draining.remove(&(is_busy, id))),
+            IndexedNode::Cordoned { is_busy } => drop(self.cordoned.remove(&(is_busy, id))),
             IndexedNode::Unusable => drop(self.unusable.remove(&id)),
             IndexedNode::Leaving => drop(self.leaving.remove(&id)),
         }
     }
 
     /// Does the same as `take` and `put`, but touches only what differs.
-    fn change(&mut self, id: NodeId, was: ReadyNode, is: ReadyNode) {
-        self.list_by_size(id, &was, false);
-        self.list_by_size(id, &is, true);
-        if was.idle != is.idle {
-            if let Some(since) = was.idle {
+    fn change(&mut self, id: NodeId, old: ReadyNode, new: ReadyNode) {
+        self.list_by_size(id, &old, false);
+        self.list_by_size(id, &new, true);
+        if old.idle != new.idle {
+            if let Some(since) = old.idle {
                 self.idle.remove(&(since, id));
             }
-            self.idle.extend(is.idle.map(|since| (since, id)));
+            self.idle.extend(new.idle.map(|since| (since, id)));
         }
-        if was.clearing() != is.clearing() {
-            self.clearing.remove(&(was.clearing(), id));
-            self.clearing.insert((is.clearing(), id));
+        if old.clearing() != new.clearing() {
+            self.clearing.remove(&(old.clearing(), id));
+            self.clearing.insert((new.clearing(), id));
         }
-        if was.room != is.room {
-            self.rooms.put(id, is.room);
+        if old.room != new.room {
+            self.rooms.put(id, new.room);
         }
     }
 
@@ -385,21 +383,21 @@ impl Nodes {
             return;
         }
         // The most frequent change: a run starts or ends on a node that stays ready.
-        if let (Some((pool, IndexedNode::Ready(was))), Some((now, IndexedNode::Ready(is)))) = (before, entry)
-            && pool == now
+        if let (Some((pool, IndexedNode::Ready(old))), Some((new_pool, IndexedNode::Ready(new)))) =
+            (before, entry)
+            && pool == new_pool
         {
             if let Some(nodes) = self.pools.get_mut(&pool) {
-                nodes.change(id, was, is);
+                nodes.change(id, old, new);
             }
             return;
         }
         match entry {
-            Some((_, IndexedNode::Draining(_) | IndexedNode::Unusable | IndexedNode::Leaving)) => {
+            Some((_, IndexedNode::Draining { .. } | IndexedNode::Unusable | IndexedNode::Leaving)) => {
                 self.leaving_nodes.insert(id)
             }
-            Some((_, IndexedNode::Coming(_) | IndexedNode::Ready(_) | IndexedNode::Cordoned(_))) | None => {
-                self.leaving_nodes.remove(&id)
-            }
+            Some((_, IndexedNode::Coming(_) | IndexedNode::Ready(_) | IndexedNode::Cordoned { .. }))
+            | None => self.leaving_nodes.remove(&id),
         };
         if let Some((pool, entry)) = before
             && let Some(nodes) = self.pools.get_mut(&pool)
@@ -431,7 +429,9 @@ impl Nodes {
 
     /// Returns capacity, in the opposite order of taking.
     pub(crate) fn undo(&mut self, taken: Vec<TakenCapacity>) {
-        taken.into_iter().rev().for_each(|undo| self.set(undo.id, Some(undo.before)));
+        for undo in taken.into_iter().rev() {
+            self.set(undo.id, Some(undo.before));
+        }
     }
 }
 

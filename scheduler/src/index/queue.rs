@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 /// One point of priority counts as much as this much waiting time.
-const POINT: Millis = Millis::seconds(360);
+const PRIORITY_POINT: Millis = Millis::seconds(360);
 
 /// The rank of a run among all runs of its team that wait for its pool: the smallest is first. It does not change with
 /// time, because all runs age alike.
@@ -30,7 +30,7 @@ impl Rank {
         match order {
             QueueOrder::Fair => {
                 let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
-                Rank { band: Reverse(run.band), key: queued - priority * POINT.0 as i64, run: id }
+                Rank { band: Reverse(run.band), key: queued - priority * PRIORITY_POINT.0 as i64, run: id }
             }
             QueueOrder::Strict => Rank { band: Reverse(Band::High), key: -priority, run: id },
         }
@@ -210,7 +210,9 @@ impl Queue {
             btree_map::Entry::Vacant(_) if waiting == 0 => return,
             entry => entry.or_default(),
         };
-        let (had_waiting, had_runs, had_bounds) = (shape.waiting, shape.len(), shape.bounds(demand));
+        let had_waiting = shape.waiting;
+        let had_runs = shape.len();
+        let had_bounds = shape.bounds(demand);
         let rank = Rank::of(id, run, order);
         // Remove the entries that the run had before it was promoted.
         let mut band = Band::of(run.priority);
@@ -286,11 +288,18 @@ impl Queue {
     /// How many elements come before this rank, and how many there are in total, whatever their team and demand. A
     /// gang counts as one.
     pub fn position(&self, rank: Rank) -> (u64, u64) {
-        let places = self.shapes().flat_map(|(_, demand, shape)| {
-            let one = move |waiting: u32| if demand.members > 1 { 1 } else { u64::from(waiting) };
-            shape.runs().map(move |(other, waiting)| (other < rank, one(waiting)))
-        });
-        places.fold((0, 0), |(ahead, all), (before, count)| (ahead + u64::from(before) * count, all + count))
+        let mut ahead = 0;
+        let mut total = 0;
+        for (_, demand, shape) in self.shapes() {
+            for (other, waiting) in shape.runs() {
+                let count = if demand.members > 1 { 1 } else { u64::from(waiting) };
+                total += count;
+                if other < rank {
+                    ahead += count;
+                }
+            }
+        }
+        (ahead, total)
     }
 
     pub(super) fn is_empty(&self) -> bool {

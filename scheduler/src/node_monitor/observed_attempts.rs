@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_gets_each_later_change_once() {
+    fn a_follower_gets_each_change_once() {
         let mut observed = ObservedAttempts::default();
         for fence in 1..=3 {
             observed.change(Fence(fence), |attempt| attempt.progress = progress(0, ""));
@@ -121,11 +121,14 @@ mod tests {
         for fence in 0..10_000 {
             observed.change(Fence(fence), |attempt| attempt.progress = progress(0, "epoch 7"));
         }
-        let (mut fences, mut after, mut answers) = (Vec::new(), 0, 0);
+        let mut fences = Vec::new();
+        let mut after = 0;
+        let mut answers = 0;
         loop {
             let changes = observed.since(after);
             fences.extend(changes.attempts.iter().map(|(fence, _)| fence.0));
-            (after, answers) = (changes.last, answers + 1);
+            after = changes.last;
+            answers += 1;
             assert!(crate::stored::write(&changes).len() < 2 * MAX_BYTES);
             if !changes.has_more {
                 break;

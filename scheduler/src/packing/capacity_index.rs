@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::ControlFlow;
 
 /// The minimum number of new groups between two prunings of a ranking. It is small in tests, so that they cover pruning.
-const GONE: u64 = if cfg!(test) { 2 } else { 512 };
+const MIN_PRUNE_INTERVAL: u64 = if cfg!(test) { 2 } else { 512 };
 
 /// A shape gets a ranking after this many lookups. Otherwise one-off shapes would keep evicting useful rankings.
 const FREQUENT: u8 = if cfg!(test) { 2 } else { 8 };
@@ -33,7 +33,7 @@ pub struct CapacityIndex<R> {
     /// How often shapes without a ranking were asked for lately.
     rare: BTreeMap<TaskShape, u8>,
     ratings: Ratings,
-    questions: u64,
+    lookups: u64,
 }
 
 /// The rating of a group, and its first node: of equal groups the one with the smallest node number is taken.
@@ -46,7 +46,7 @@ struct Ranking {
     /// Groups from this birth on are not yet rated.
     rated: u64,
     /// The birth count at which dead groups are pruned next. The interval grows with the ranking, which amortises the cost.
-    sift_at: u64,
+    prune_at: u64,
     asked: u64,
 }
 
@@ -79,7 +79,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
             rankings: Vec::new(),
             rare: BTreeMap::new(),
             ratings: Ratings::default(),
-            questions: 0,
+            lookups: 0,
         }
     }
 
@@ -90,7 +90,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
 
     /// Replaces the rule, for example because other tasks are typical now. Everything is rated anew.
     pub fn set_rule(&mut self, rule: R) {
-        self.groups.count_anew(&rule);
+        self.groups.recount(&rule);
         self.rule = rule;
         self.shapes.clear();
         self.rankings.clear();
@@ -151,7 +151,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
     /// The best node for a task of this shape, except for those in `without`; of equal ones the node with
     /// the smallest number.
     pub fn best(&mut self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<NodeChoice> {
-        let (rating, Reverse(node)) = match self.number(shape) {
+        let (rating, Reverse(node)) = match self.ranking_index(shape) {
             Some(number) => self.best_ranked(shape, number, without),
             None => self.best_rated(shape, without),
         }?;
@@ -218,12 +218,14 @@ impl<R: PlacementRule> CapacityIndex<R> {
                 Some(first) => best.0.1 = Reverse(first),
             }
         }
-        passed.into_iter().for_each(|rank| ranking.groups.push(rank));
+        for rank in passed {
+            ranking.groups.push(rank);
+        }
         found
     }
 
     /// The number of a shape's ranking; makes one if the shape has become frequent.
-    fn number(&mut self, shape: &TaskShape) -> Option<usize> {
+    fn ranking_index(&mut self, shape: &TaskShape) -> Option<usize> {
         if let Some(number) = self.shapes.get(shape) {
             return Some(*number);
         }
@@ -255,18 +257,18 @@ impl<R: PlacementRule> CapacityIndex<R> {
 
     /// Ranks the groups that are new since the shape was last asked for.
     fn refresh(&mut self, shape: &TaskShape, number: usize) {
-        self.questions += 1;
+        self.lookups += 1;
         let ranking = &mut self.rankings[number];
-        ranking.asked = self.questions;
+        ranking.asked = self.lookups;
         let births = self.groups.births();
-        if births >= ranking.sift_at {
+        if births >= ranking.prune_at {
             ranking.groups.retain(|(_, group)| self.groups.first(*group).is_some());
-            ranking.sift_at = births + GONE.max(ranking.groups.len() as u64);
+            ranking.prune_at = births + MIN_PRUNE_INTERVAL.max(ranking.groups.len() as u64);
         }
         // `extend` rates all groups before it reorders the heap, so that their cache misses overlap.
         ranking.groups.extend(self.groups.since(ranking.rated, shape).filter_map(
             |NewGroup { group, first }| {
-                let rating = self.ratings.of((group.slot, number), || {
+                let rating = self.ratings.of(group.slot, number, || {
                     let (room, counted) = self.groups.room(group);
                     Some(self.rule.rate(room, counted, shape)?.rating)
                 });

@@ -73,7 +73,8 @@ impl<B: KdBounds> KdTree<B> {
             self.0 = Some(KdBranch { bounds: item, fork: None });
             return;
         };
-        let (key, mut nearest) = (item.key(), &*root);
+        let key = item.key();
+        let mut nearest = &*root;
         while let Some(fork) = &nearest.fork {
             nearest = &fork.sides[side(&key, fork.bit)];
         }

@@ -143,7 +143,8 @@ impl Groups {
 
     /// Removes a node from its group.
     pub(super) fn remove(&mut self, node: NodeId, slot: u32) {
-        let (group, head) = (&mut self.slots[slot as usize], &mut self.heads[slot as usize]);
+        let group = &mut self.slots[slot as usize];
+        let head = &mut self.heads[slot as usize];
         group.nodes.remove(&node);
         if head.first == Some(node) {
             head.first = group.nodes.first().copied();
@@ -219,8 +220,10 @@ impl Groups {
     }
 
     /// Counts all capacities again by a new rule.
-    pub(super) fn count_anew(&mut self, rule: &impl PlacementRule) {
-        self.slots.iter_mut().for_each(|group| group.counted = rule.count(&group.room));
+    pub(super) fn recount(&mut self, rule: &impl PlacementRule) {
+        for group in &mut self.slots {
+            group.counted = rule.count(&group.room);
+        }
     }
 
     /// The free capacity of a group, and what the rule counts in it.
@@ -235,7 +238,9 @@ impl Groups {
         let most = usize::try_from(self.births - birth).unwrap_or(usize::MAX);
         let last = &self.born[self.born.len().saturating_sub(most)..];
         let first = last.partition_point(|born| born.group.birth < birth);
-        let (cpu, memory_mib, gpu_milli) = (shape.cpu, shape.memory_mib, shape.gpu.milli());
+        let cpu = shape.cpu;
+        let memory_mib = shape.memory_mib;
+        let gpu_milli = shape.gpu.milli();
         let large = move |born: &&GroupBirth| {
             born.cpu >= cpu && born.memory_mib >= memory_mib && born.gpu_milli >= gpu_milli
         };

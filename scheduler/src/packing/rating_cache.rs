@@ -21,7 +21,8 @@ impl Ratings {
     /// The rating of the capacity in a slot; calls `rate` only the first time.
     pub(super) fn of(
         &mut self,
-        (slot, shape): (u32, usize),
+        slot: u32,
+        shape: usize,
         rate: impl FnOnce() -> Option<Rating>,
     ) -> Option<Rating> {
         let slot = slot as usize;
@@ -53,10 +54,9 @@ impl Ratings {
 
     /// To be called when a number is given to another shape.
     pub(super) fn forget_shape(&mut self, shape: usize) {
-        self.0
-            .iter_mut()
-            .filter_map(|room| room.get_mut(shape))
-            .for_each(|cached| *cached = CachedRating::Unknown);
+        for cached in self.0.iter_mut().filter_map(|room| room.get_mut(shape)) {
+            *cached = CachedRating::Unknown;
+        }
     }
 
     /// To be called when the rule changes.

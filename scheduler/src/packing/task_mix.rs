@@ -64,7 +64,8 @@ impl TaskMix {
         let amounts = |of: fn(&TaskShape) -> u64| -> Vec<u64> {
             with_gpus().map(|(shape, _)| of(shape)).collect::<BTreeSet<u64>>().into_iter().collect()
         };
-        let (cpu, memory_mib) = (amounts(|shape| shape.cpu), amounts(|shape| shape.memory_mib));
+        let cpu = amounts(|shape| shape.cpu);
+        let memory_mib = amounts(|shape| shape.memory_mib);
         let mut levels: BTreeMap<u16, BTreeMap<(usize, GpuModels), Vec<u64>>> = BTreeMap::new();
         for (shape, tasks) in with_gpus() {
             let (count, each) = shape.gpu.parts();
@@ -73,7 +74,9 @@ impl TaskMix {
                 kinds.entry((count, shape.models)).or_insert_with(|| vec![0; cpu.len() * memory_mib.len()]);
             let first = |amounts: &[u64], need: u64| amounts.partition_point(|amount| *amount < need);
             for row in within.chunks_mut(memory_mib.len()).skip(first(&cpu, shape.cpu)) {
-                row[first(&memory_mib, shape.memory_mib)..].iter_mut().for_each(|count| *count += tasks);
+                for count in &mut row[first(&memory_mib, shape.memory_mib)..] {
+                    *count += tasks;
+                }
             }
         }
         let kind = |((count, models), within)| TaskKind { count, models, within };

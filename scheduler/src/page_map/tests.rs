@@ -65,8 +65,8 @@ proptest! {
 #[test]
 fn growing_keys_leave_full_pages() {
     let mut map = PageMap::default();
-    (0..6400u16).for_each(|key| {
+    for key in 0..6400u16 {
         map.insert(key, ());
-    });
+    }
     assert_eq!(map.pages.len(), 100);
 }

@@ -65,8 +65,12 @@ pub fn no_room(
 ) -> Option<LackOfRoom> {
     let pool =
         state.pool(id).filter(|pool| pool.settings.policy.fallbacks.is_empty() && pool.can_hold(&need))?;
-    let (size, most) = (pool.capacity(), pool.settings.max_instances);
-    let (need, mut lacking, mut nodes, mut kept_vcpu) = (need.on(size), u64::from(members), 0, 0);
+    let size = pool.capacity();
+    let most = pool.settings.max_instances;
+    let need = need.on(size);
+    let mut lacking = u64::from(members);
+    let mut nodes = 0;
+    let mut kept_vcpu = 0;
     for (node, used) in kept {
         let of = state.node(*node)?.pool;
         kept_vcpu += u64::from(state.pool(of)?.capacity().vcpu);
@@ -75,13 +79,19 @@ pub fn no_room(
             lacking = lacking.saturating_sub(size.minus(used)?.times(&need));
         }
     }
-    let more = Some(lacking.div_ceil(size.times(&need).max(1))).filter(|more| *more > 0)?;
-    let (nodes, name) = (nodes + more, &pool.settings.name);
+    let more = lacking.div_ceil(size.times(&need).max(1));
+    if more == 0 {
+        return None;
+    }
+    let nodes = nodes + more;
+    let name = &pool.settings.name;
     if nodes > most.into() {
         return Some(LackOfRoom::Limit { pool: name.clone(), nodes, most });
     }
-    let (quota, account) = (state.quota(), pool.account());
-    let (vcpu, more_vcpu) = (nodes * u64::from(size.vcpu), more * u64::from(size.vcpu));
+    let quota = state.quota();
+    let account = pool.account();
+    let vcpu = nodes * u64::from(size.vcpu);
+    let more_vcpu = more * u64::from(size.vcpu);
     let is_allowed = quota.could_ever(&account, vcpu)
         && quota.could_ever(&Account { team: None, ..account.clone() }, kept_vcpu + more_vcpu);
     // A parent's quota is at least the sum of its teams' quotas, so more may be available than its allowance says.

@@ -16,9 +16,12 @@ pub(super) fn promote(situation: &Situation<'_>, queue: &Queue, plan: &mut Plan)
             }
             return false;
         }
-        let shape = demands.is_item().then(|| queue.shape(team, &demands.bounds.least)).flatten();
-        for (run, at) in shape.into_iter().flat_map(|shape| shape.promotions()) {
-            if at <= situation.now { due.push(run) } else { plan.look_again_at(at) }
+        if demands.is_item()
+            && let Some(shape) = queue.shape(team, &demands.bounds.least)
+        {
+            for (run, at) in shape.promotions() {
+                if at <= situation.now { due.push(run) } else { plan.look_again_at(at) }
+            }
         }
         true
     });

@@ -3,7 +3,7 @@
 
 use super::node_count::elements_per_node;
 use super::pass::{Plan, Situation};
-use super::pool_growth::{self, Growth};
+use super::pool_growth::{Growth, PoolsView};
 use super::run_moves::{dedicated, move_run};
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
@@ -17,10 +17,18 @@ use crate::time::Millis;
 use std::collections::BTreeMap;
 
 /// How many runs with a deadline one pass checks; the next pass begins with another run.
-const RUNS: usize = 1024;
+const RUNS_PER_PASS: usize = 1024;
 
 /// The dedicated pools to which the runs of each pool may move.
 type DedicatedPools<'a> = BTreeMap<PoolId, Vec<(PoolId, &'a Pool)>>;
+
+/// A run with a deadline, its pool, and the dedicated pools to which it may move.
+struct DeadlineRun<'a> {
+    id: RunId,
+    run: &'a Run,
+    pool: &'a Pool,
+    others: &'a [(PoolId, &'a Pool)],
+}
 
 pub(super) fn keep_deadlines<'a>(
     situation: &Situation<'a>,
@@ -28,7 +36,7 @@ pub(super) fn keep_deadlines<'a>(
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
-    let mut runs_with_deadline = index.runs_with_deadline(situation.now).take(RUNS).peekable();
+    let mut runs_with_deadline = index.runs_with_deadline(situation.now).take(RUNS_PER_PASS).peekable();
     if runs_with_deadline.peek().is_none() {
         return;
     }
@@ -40,12 +48,12 @@ pub(super) fn keep_deadlines<'a>(
         let others = others.entry(run.pool).or_insert_with(|| dedicated(situation.state, pool));
         match pool.settings.tier {
             Tier::LowPriority if run.startable() > 0 => {
-                wait_or_move(situation, index, (id, run), (pool, others), growth, plan);
+                wait_or_move(situation, index, DeadlineRun { id, run, pool, others }, growth, plan);
             }
             Tier::Dedicated if run.startable() > 0 => {
-                move_anywhere(situation, index, (id, run), (pool, others), growth, plan);
+                move_anywhere(situation, index, DeadlineRun { id, run, pool, others }, growth, plan);
             }
-            Tier::Dedicated => return_to_low_priority(situation, (id, run), pool, plan),
+            Tier::Dedicated => return_to_low_priority(situation, id, run, pool, plan),
             Tier::LowPriority => {}
         }
     }
@@ -65,12 +73,12 @@ fn worked(run: &Run) -> Millis {
 
 /// Until when a run may wait for a low-priority VM if it can move to one of these dedicated pools after that.
 pub(crate) fn behind_at(run: &Run, dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
-    let deadline = deadline(run, change(dedicated)?)?;
+    let deadline = deadline(run, move_time(dedicated)?)?;
     Some(run.queued.after(deadline.behind_after(worked(run))).after(Millis(1)))
 }
 
 /// How long a run may need until it continues in one of these pools.
-fn change(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
+fn move_time(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
     dedicated.iter().map(|(_, other)| other.usual_boot_time()).max()
 }
 
@@ -78,20 +86,20 @@ fn change(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
 fn wait_or_move(
     situation: &Situation<'_>,
     index: &Index,
-    (id, run): (RunId, &Run),
-    (pool, others): (&Pool, &[(PoolId, &Pool)]),
+    DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
-    let Some(deadline) = change(others).and_then(|change| deadline(run, change)) else { return };
-    let (done, passed) = (worked(run), situation.now.since(run.queued));
+    let Some(deadline) = move_time(others).and_then(|change| deadline(run, change)) else { return };
+    let done = worked(run);
+    let passed = situation.now.since(run.queued);
     if !deadline.is_behind(done, passed) || mutants::is(Mutant::MissDeadline) {
         return plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
     }
     plan.waits = true;
     // The nodes that are coming may go to other runs: a run without time to lose does not count on them.
     if deadline.is_last(done, passed) || !is_coming(index, run, pool, growth) {
-        move_run(situation, id, (others, pool_growth::PoolsView::of(index)), growth, plan);
+        move_run(situation, id, others, PoolsView::of(index), growth, plan);
     }
 }
 
@@ -107,8 +115,7 @@ fn is_coming(index: &Index, run: &Run, pool: &Pool, growth: &mut Growth<'_>) -> 
 fn move_anywhere(
     situation: &Situation<'_>,
     index: &Index,
-    (id, run): (RunId, &Run),
-    (pool, others): (&Pool, &[(PoolId, &Pool)]),
+    DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
@@ -118,11 +125,11 @@ fn move_anywhere(
     let cheaper = situation.state.pool(cheaper).map(|pool| (cheaper, pool));
     let others = others.iter().copied().filter(|(other, _)| *other != run.pool);
     let anywhere: Vec<(PoolId, &Pool)> = others.chain(cheaper).collect();
-    move_run(situation, id, (&anywhere, pool_growth::PoolsView::of(index)), growth, plan);
+    move_run(situation, id, &anywhere, PoolsView::of(index), growth, plan);
 }
 
 /// Sends a run back to the low-priority pool from which it came, once it is far enough ahead of schedule.
-fn return_to_low_priority(situation: &Situation<'_>, (id, run): (RunId, &Run), pool: &Pool, plan: &mut Plan) {
+fn return_to_low_priority(situation: &Situation<'_>, id: RunId, run: &Run, pool: &Pool, plan: &mut Plan) {
     let Some(terms) = run.terms.as_deref() else { return };
     let first = run.elements.placed().next().and_then(|(_, fence)| situation.state.attempt(fence));
     let Some(first) = first.filter(|first| first.stopping.is_none()) else { return };

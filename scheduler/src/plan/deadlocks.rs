@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
     let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();
     for (fence, run) in
-        waits.filter(|(fence, _)| state.attempt(*fence).is_some_and(|it| it.stopping.is_none()))
+        waits.filter(|(fence, _)| state.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_none()))
     {
         stuck.entry(fence).or_default().push(run);
     }
@@ -23,18 +23,20 @@ pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>
             *used = used.plus(&attempt.resources);
         }
         let mut has_room = BTreeMap::new();
-        let mut goes_on = |id: &RunId| {
+        let mut can_end = |id: &RunId| {
             let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
-            let asked = (run.pool, run.need, run.demand().members);
-            let fits = || no_room(state, asked.0, asked.1, asked.2, &kept).is_none();
+            let demand = (run.pool, run.need, run.members());
+            let fits = || no_room(state, run.pool, run.need, run.members(), &kept).is_none();
             run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
-                || (run.elements.counts().waiting > 0 && *has_room.entry(asked).or_insert_with(fits))
+                || (run.elements.counts().waiting > 0 && *has_room.entry(demand).or_insert_with(fits))
         };
-        let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut goes_on));
+        let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end));
         let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();
         if free.is_empty() {
             return stuck.into_keys().next_back();
         }
-        free.iter().for_each(|fence| drop(stuck.remove(fence)));
+        for fence in &free {
+            stuck.remove(fence);
+        }
     }
 }

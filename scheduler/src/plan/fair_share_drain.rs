@@ -7,10 +7,10 @@
 
 use super::node_request::NodeRequest;
 use super::pass::{Plan, Situation};
-use super::preempt::rests_until;
+use super::preempt::cooldown_ends;
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::takes_from;
-use super::scale::least;
+use super::scale::min_nodes;
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId};
 use crate::index::Index;
@@ -23,11 +23,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// For how many pools one pass drains nodes of others; the next pass begins with other pools.
-const RECEIVERS: usize = 32;
+const RECEIVERS_PER_PASS: usize = 32;
 /// How many nodes one pass drains.
-const NODES: usize = 64;
+const NODES_PER_PASS: usize = 64;
 /// The search ends after this many refusals: the accounts with the largest shares are tried first.
-const REFUSALS: usize = 8;
+const MAX_REFUSALS: usize = 8;
 
 /// Accounts that may take quota from each other: a region, a tier, and the family if each family has its own quota.
 pub(super) type QuotaGroup = (String, Tier, Option<String>);
@@ -67,8 +67,15 @@ impl FairShareDrain {
         let now = situation.moment();
         let all: BTreeSet<PoolId> = requests.iter().map(|request| request.pool).collect();
         let first = situation.state.turn(situation.now);
-        let receivers = all.range(first..).chain(all.range(..first)).take(RECEIVERS).copied().collect();
-        FairShareDrain { now, receivers, failed: BTreeMap::new(), donors: BTreeMap::new(), nodes_left: NODES }
+        let receivers =
+            all.range(first..).chain(all.range(..first)).take(RECEIVERS_PER_PASS).copied().collect();
+        FairShareDrain {
+            now,
+            receivers,
+            failed: BTreeMap::new(),
+            donors: BTreeMap::new(),
+            nodes_left: NODES_PER_PASS,
+        }
     }
 
     /// A pool got a node back, so the next search lists the donors again.
@@ -106,7 +113,8 @@ impl FairShareDrain {
             changed: false,
         };
         let is_enough = search.find_nodes(&mut donors, reserved_for, self.nodes_left);
-        let (taken, changed) = (search.taken, search.changed);
+        let taken = search.taken;
+        let changed = search.changed;
         // A failed search that took nodes has changed the donors: they are listed again next time.
         if is_enough || !changed {
             self.donors.insert(quota_group, donors);
@@ -147,10 +155,10 @@ fn find_donors(
         let spare = serving.saturating_sub(pool.settings.min_instances).min(nodes.ready() as u32 + slow);
         // Idle nodes of a pool with queued runs are kept for those runs.
         let idle = if index.queue(id).is_none() { nodes.idle().len() as u32 } else { 0 };
-        let idle = idle.min(serving.saturating_sub(least(pool, Some(nodes))));
-        let rests_until = rests_until(pool);
-        if rests_until > situation.now {
-            plan.look_again_at(rests_until);
+        let idle = idle.min(serving.saturating_sub(min_nodes(pool, Some(nodes))));
+        let cooldown_ends = cooldown_ends(pool);
+        if cooldown_ends > situation.now {
+            plan.look_again_at(cooldown_ends);
         } else if spare > 0 {
             let has = u64::from(pool.capacity().vcpu) * u64::from(serving);
             let share = projected.held.share(&pool.account(), 0);
@@ -158,6 +166,17 @@ fn find_donors(
         }
     }
     donors
+}
+
+/// The pools that need not be asked again once one of them could not spare a node.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RefusalScope {
+    /// A workspace other than the requester's.
+    Workspace(String),
+    /// Another team in the requester's workspace.
+    Team(Option<String>),
+    /// Another pool of the requester.
+    Pool(PoolId),
 }
 
 /// A search for nodes to drain for one request.
@@ -180,8 +199,9 @@ impl<'a> DrainSearch<'a> {
         reserved_for: &BTreeSet<Account>,
         most: usize,
     ) -> bool {
-        let (mut aside, mut refused) = (Vec::new(), BTreeSet::new());
-        while !self.has_quota() && self.taken.len() < most && refused.len() < REFUSALS {
+        let mut skipped = Vec::new();
+        let mut refused = BTreeSet::new();
+        while !self.has_quota() && self.taken.len() < most && refused.len() < MAX_REFUSALS {
             let Some(mut donor) = donors.pop() else { break };
             let Some(pool) = self.situation.state.pool(donor.pool.0) else { continue };
             let account = pool.account();
@@ -192,9 +212,9 @@ impl<'a> DrainSearch<'a> {
                 continue;
             }
             // A quota account that cannot spare a node in one pool cannot spare one in its others.
-            let part = self.refusal_unit(donor.pool.0, &account);
+            let scope = self.refusal_scope(donor.pool.0, &account);
             let is_candidate = donor.pool.0 != self.request.pool
-                && (donor.idle > 0 || !refused.contains(&part))
+                && (donor.idle > 0 || !refused.contains(&scope))
                 && (donor.idle > 0 || !reserved_for.contains(&account))
                 && takes_from(&mut self.projected.later, pool, &self.request.account, self.now);
             let node = if is_candidate { self.spare_node(&donor, pool) } else { None };
@@ -205,17 +225,21 @@ impl<'a> DrainSearch<'a> {
                     donor.share = self.projected.held.share(&account, 0);
                     donor.spare -= 1;
                     donor.idle = donor.idle.saturating_sub(1);
-                    donors.extend((donor.spare > 0).then_some(donor));
+                    if donor.spare > 0 {
+                        donors.push(donor);
+                    }
                 }
                 // The idle nodes are used up: try the busy ones.
                 None if is_candidate && donor.idle > 0 => donors.push(DonorPool { idle: 0, ..donor }),
                 None => {
-                    refused.extend(is_candidate.then_some(part));
-                    aside.push(donor);
+                    if is_candidate {
+                        refused.insert(scope);
+                    }
+                    skipped.push(donor);
                 }
             }
         }
-        donors.extend(aside);
+        donors.extend(skipped);
         let is_enough = self.has_quota();
         // Several small nodes may have been taken before a large one that is enough alone.
         for at in (0..self.taken.len()).rev() {
@@ -229,15 +253,14 @@ impl<'a> DrainSearch<'a> {
         is_enough
     }
 
-    /// The scope of a refusal to give up a node: another workspace, another team of the same workspace, or a single pool of
-    /// the same owner.
-    fn refusal_unit(&self, pool: PoolId, account: &Account) -> (String, Option<String>, Option<PoolId>) {
+    fn refusal_scope(&self, pool: PoolId, account: &Account) -> RefusalScope {
         let requester = &self.request.account;
-        let (workspace, team) = account.owner();
-        match (account.workspace == requester.workspace, account.owner() == requester.owner()) {
-            (false, _) => (workspace, None, None),
-            (true, false) => (workspace, team, None),
-            (true, true) => (workspace, team, Some(pool)),
+        if account.workspace != requester.workspace {
+            RefusalScope::Workspace(account.workspace.clone())
+        } else if account.team != requester.team {
+            RefusalScope::Team(account.team.clone())
+        } else {
+            RefusalScope::Pool(pool)
         }
     }
 
@@ -278,8 +301,10 @@ impl<'a> DrainSearch<'a> {
 
     /// Whether the pool's owner keeps at least the share that the requesting account reaches.
     fn leaves_enough(&self, donor: &DonorPool, pool: &Pool) -> bool {
-        let (request, account) = (self.request, pool.account());
-        let (needed, vcpu) = (request.batch_vcpu(), u64::from(pool.capacity().vcpu));
+        let request = self.request;
+        let account = pool.account();
+        let needed = request.batch_vcpu();
+        let vcpu = u64::from(pool.capacity().vcpu);
         if account.owner() == request.account.owner() {
             // Nodes whose drain takes too long may stay, so they count for the receiver as they do for a donor.
             let slow = self.projected.slow.get(&request.pool).into_iter().flatten();

@@ -23,13 +23,15 @@ pub(super) struct FairShareOrder {
     best: BinaryHeap<Reverse<(Level, usize, usize)>>,
     /// Caches standings by pool and batch size until the next grant, since many gangs in a long queue need equally many
     /// nodes.
-    standings: BTreeMap<(PoolId, u64), (Standing, bool)>,
+    standings: BTreeMap<(PoolId, u64), Standing>,
     now: Now,
 }
 
 impl FairShareOrder {
     pub(super) fn of(requests: Vec<NodeRequest>, quota: &Quota, now: Now) -> FairShareOrder {
-        let (groups, best, standings) = (Vec::new(), BinaryHeap::new(), BTreeMap::new());
+        let groups = Vec::new();
+        let best = BinaryHeap::new();
+        let standings = BTreeMap::new();
         let mut order = FairShareOrder { requests, groups, best, standings, now };
         let ranks: Vec<RequestRank> = (0..order.requests.len()).map(|at| order.rank(at, quota)).collect();
         let mut groups: BTreeMap<&str, BinaryHeap<_>> = BTreeMap::new();
@@ -37,7 +39,9 @@ impl FairShareOrder {
             groups.entry(&request.account.workspace).or_default().push(Reverse((ranks[at], at)));
         }
         order.groups = groups.into_values().collect();
-        (0..order.groups.len()).for_each(|group| order.requeue(group, quota));
+        for group in 0..order.groups.len() {
+            order.requeue(group, quota);
+        }
         order
     }
 
@@ -54,25 +58,24 @@ impl FairShareOrder {
         }
     }
 
-    /// A request within its team's own quota comes before all that borrow, whatever the rest of its workspace uses.
     fn workspace_rank(&mut self, at: usize, quota: &Quota) -> Level {
-        let (Standing { workspace: (borrows, share), .. }, is_own) = self.standing(at, quota);
-        (borrows && !is_own, share)
+        self.standing(at, quota).workspace
     }
 
     fn rank(&mut self, at: usize, quota: &Quota) -> RequestRank {
-        (self.standing(at, quota).0.own, self.requests[at].has)
+        (self.standing(at, quota).own, self.requests[at].has)
     }
 
-    fn standing(&mut self, at: usize, quota: &Quota) -> (Standing, bool) {
+    fn standing(&mut self, at: usize, quota: &Quota) -> Standing {
         let request = &self.requests[at];
         *self.standings.entry((request.pool, request.batch)).or_insert_with(|| {
-            let standing = quota.standing(&request.account, request.batch_vcpu(), self.now);
-            // It matters only if the workspace borrows.
-            (
-                standing,
-                standing.workspace.0 && standing.claim().is_some() && quota.owned(&request.account) > 0,
-            )
+            let mut standing = quota.standing(&request.account, request.batch_vcpu(), self.now);
+            // A request within its team's own quota comes before all that borrow, whatever the rest of its workspace uses.
+            let (borrows, share) = standing.workspace;
+            if borrows && standing.claim().is_some() && quota.owned(&request.account) > 0 {
+                standing.workspace = (false, share);
+            }
+            standing
         })
     }
 

@@ -13,21 +13,24 @@ use crate::resources::Tier;
 use crate::state::pools::Pool;
 
 /// How many runs of a pool move in one pass.
-const RUNS: usize = 256;
+const MOVES_PER_PASS: usize = 256;
 
 pub(super) fn fall_back(
     situation: &Situation<'_>,
-    (id, pool): (PoolId, &Pool),
-    (queue, pools): (&Queue, PoolsView<'_>),
+    id: PoolId,
+    pool: &Pool,
+    pools: PoolsView<'_>,
     unplaced: &Unplaced<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
-    let evicted = queue.evicted_too_often().filter(|_| pool.settings.tier == Tier::LowPriority).take(RUNS);
+    let Some(queue) = unplaced.queue else { return };
+    let evicted =
+        queue.evicted_too_often().filter(|_| pool.settings.tier == Tier::LowPriority).take(MOVES_PER_PASS);
     for run in evicted {
         // Changes in the other pools do not mark this one, so it must be planned again before long.
         plan.waits = true;
-        move_run(situation, run, (&dedicated(situation.state, pool), pools), growth, plan);
+        move_run(situation, run, &dedicated(situation.state, pool), pools, growth, plan);
     }
     let fallbacks = &pool.settings.policy.fallbacks;
     let coming = pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some());
@@ -44,24 +47,27 @@ pub(super) fn fall_back(
     let decided = plan.decided();
     let cheap: Vec<(PoolId, &Pool)> =
         others.iter().copied().filter(|(_, other)| other.settings.tier == Tier::LowPriority).collect();
-    let (mut moves, mut searched_at) = (RUNS, None);
+    let mut moves_left = MOVES_PER_PASS;
+    let mut must_check_room = true;
     for (_, _, shape) in queue.shapes() {
         // The fallbacks are usually full, or fill up after a few moves, so check that before walking the rest of the queue.
-        if searched_at.replace(moves) != Some(moves)
-            && !any_can_move(situation, queue, (&others, pools), growth, plan)
-        {
+        if must_check_room && !any_can_move(situation, queue, &others, pools, growth, plan) {
             return;
         }
+        must_check_room = false;
         plan.steps += 1;
         let runs = shape.runs().map(|(rank, _)| rank.run()).filter(|run| !decided.contains(run));
-        for run in runs.take(RUNS) {
+        for run in runs.take(MOVES_PER_PASS) {
             // A run that is on schedule for its deadline waits for a low-priority VM.
             let waits = situation.state.run(run).and_then(|run| behind_at(run, &others));
             let in_time = waits.is_some_and(|until| until > situation.now);
-            let result =
-                move_run(situation, run, (if in_time { &cheap } else { &others }, pools), growth, plan);
-            moves -= usize::from(result == MoveResult::Moved);
-            if moves == 0 {
+            let candidates = if in_time { &cheap } else { &others };
+            let result = move_run(situation, run, candidates, pools, growth, plan);
+            if result == MoveResult::Moved {
+                moves_left -= 1;
+                must_check_room = true;
+            }
+            if moves_left == 0 {
                 return;
             }
             // The runs behind it have the same demand.
@@ -76,13 +82,15 @@ pub(super) fn fall_back(
 fn any_can_move(
     situation: &Situation<'_>,
     queue: &Queue,
-    to: (&[(PoolId, &Pool)], PoolsView<'_>),
+    to: &[(PoolId, &Pool)],
+    pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) -> bool {
     let mut is_found = false;
     plan.steps += queue.search(|_, demands| {
-        let may_move = !is_found && destination(situation, &demands.bounds.least, to, growth).is_some();
+        let may_move =
+            !is_found && destination(situation, &demands.bounds.least, to, pools, growth).is_some();
         is_found |= may_move && demands.is_item();
         may_move
     });

@@ -133,7 +133,8 @@ impl QuotaGrants<'_> {
         if let Some(span) = self.quota.resets_in(&request.account, self.now) {
             plan.look_again_at(self.now.time.after(span));
         }
-        let (situation, index) = (self.situation, self.index);
+        let situation = self.situation;
+        let index = self.index;
         let projected =
             self.projected.get_or_insert_with(|| ProjectedQuota::of(situation, index, &self.quota, plan));
         let has_quota = |quota: &Quota| quota.room(&request.account, request.vcpu, self.now) >= request.batch;
@@ -155,7 +156,8 @@ impl QuotaGrants<'_> {
 
     /// Cancels fair-share drains that are not needed any more.
     fn cancel_drains(self, plan: &mut Plan) {
-        let (situation, index) = (self.situation, self.index);
+        let situation = self.situation;
+        let index = self.index;
         let gives_way = |node| situation.state.node(node).is_some_and(|node| node.gives_way());
         // After an unfinished pass not all requests are known.
         let is_known = plan.unfinished.is_empty() && situation.drain == DrainMode::No;

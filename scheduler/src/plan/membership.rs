@@ -29,7 +29,7 @@ pub struct LeaderView<'a> {
 }
 
 impl LeaderView<'_> {
-    fn hears(&self, id: u64) -> bool {
+    fn is_connected(&self, id: u64) -> bool {
         id == self.own.0 || (self.progress)(ControllerId(id)).is_some_and(|progress| progress.active)
     }
 }
@@ -56,30 +56,31 @@ pub fn is_settled(state: &State, members: &Members) -> bool {
 }
 
 /// The next step; `None` when there is nothing to do, or only to wait.
-pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> {
-    let members = standing.members;
+pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
+    let members = view.members;
     if members.is_joint() && mutants::is(Mutant::StayJoint) {
         return None;
     }
     if members.is_joint() {
         // A leader that is not a voter of the new configuration must not lead it.
-        return if members.voters.contains(&standing.own.0) {
+        return if members.voters.contains(&view.own.0) {
             Some(MembershipStep::Change(MembershipChange::leave_joint()))
         } else {
-            successor(state, standing).map(MembershipStep::Transfer)
+            successor(state, view).map(MembershipStep::Transfer)
         };
     }
     let mut steps = Vec::new();
     for (id, controller) in state.controllers() {
-        let (votes, follows) = (members.voters.contains(&id.0), members.learners.contains(&id.0));
+        let votes = members.voters.contains(&id.0);
+        let follows = members.learners.contains(&id.0);
         match controller.wish {
             DesiredRole::Voter if !votes && !follows => steps.push((id.0, Role::Learner)),
             DesiredRole::Voter
                 if follows
                     && !mutants::is(Mutant::NeverPromote)
                     // Two new voters could be a majority without the files that arrived after the survey.
-                    && (standing.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
-                    && delays_vote(state, standing, id, controller).is_none() =>
+                    && (view.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
+                    && delays_vote(state, view, id, controller).is_none() =>
             {
                 steps.push((id.0, Role::Voter))
             }
@@ -90,18 +91,18 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
     let mut gone = None;
     let leaving = |(_, controller): &(ControllerId, &Controller)| controller.wish == DesiredRole::Leaving;
     for (id, _) in state.controllers().filter(leaving) {
-        match members.contains(id.0) {
-            true if delays_removal(state, standing, id, &steps).is_some() => {}
-            true => steps.push((id.0, Role::Gone)),
-            false => gone = Some(id),
+        if !members.contains(id.0) {
+            gone = Some(id);
+        } else if delays_removal(state, view, id, &steps).is_none() {
+            steps.push((id.0, Role::Gone));
         }
     }
-    if steps.iter().any(|(id, role)| *id == standing.own.0 && *role != Role::Voter) {
-        if let Some(successor) = successor(state, standing) {
+    if steps.iter().any(|(id, role)| *id == view.own.0 && *role != Role::Voter) {
+        if let Some(successor) = successor(state, view) {
             return Some(MembershipStep::Transfer(successor));
         }
         // Keep the steps of the others: one of them makes the voter that can take over.
-        steps.retain(|(id, _)| *id != standing.own.0);
+        steps.retain(|(id, _)| *id != view.own.0);
     }
     // After a removal the remaining voters must be able to decide, also on this very change: a removal waits until a
     // majority of them is heard. Learners can be removed at any time.
@@ -109,7 +110,7 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
     let (removed_voters, mut steps): (Vec<_>, Vec<_>) = steps.into_iter().partition(removes_voter);
     for step in removed_voters {
         steps.push(step);
-        if !leaves_a_majority(&steps, standing) {
+        if !leaves_a_majority(&steps, view) {
             steps.pop();
         }
     }
@@ -121,15 +122,15 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
 }
 
 /// Why controllers do not vote yet, or are not removed yet, as text for people.
-pub fn delays(state: &State, standing: &LeaderView<'_>) -> BTreeMap<ControllerId, String> {
+pub fn delays(state: &State, view: &LeaderView<'_>) -> BTreeMap<ControllerId, String> {
     let delay = |id: ControllerId, controller: &Controller| match controller.wish {
-        DesiredRole::Voter if standing.members.learners.contains(&id.0) => {
-            delays_vote(state, standing, id, controller)
+        DesiredRole::Voter if view.members.learners.contains(&id.0) => {
+            delays_vote(state, view, id, controller)
         }
-        DesiredRole::Leaving if standing.members.contains(id.0) => {
-            let is_needed = standing.members.voters.contains(&id.0)
-                && !leaves_a_majority(&[(id.0, Role::Gone)], standing);
-            delays_removal(state, standing, id, &[]).or_else(|| {
+        DesiredRole::Leaving if view.members.contains(id.0) => {
+            let is_needed =
+                view.members.voters.contains(&id.0) && !leaves_a_majority(&[(id.0, Role::Gone)], view);
+            delays_removal(state, view, id, &[]).or_else(|| {
                 is_needed.then(|| "a majority of the remaining voters must be connected".to_owned())
             })
         }
@@ -141,27 +142,27 @@ pub fn delays(state: &State, standing: &LeaderView<'_>) -> BTreeMap<ControllerId
 /// Why a learner may not vote yet.
 fn delays_vote(
     state: &State,
-    standing: &LeaderView<'_>,
+    view: &LeaderView<'_>,
     id: ControllerId,
     controller: &Controller,
 ) -> Option<String> {
-    if !(standing.progress)(id).is_some_and(|progress| has_caught_up(&progress, standing.committed)) {
+    if !(view.progress)(id).is_some_and(|progress| has_caught_up(&progress, view.committed)) {
         return Some("it is not connected, or has not caught up with the log".to_owned());
     }
     if !supports_version(state, controller) {
         return Some("its release is older than the cluster's".to_owned());
     }
-    copies::delays_vote(standing.survey?, id)
+    copies::delays_vote(view.survey?, id)
 }
 
 /// Why a member may not be removed in one change with `steps`.
 fn delays_removal(
     state: &State,
-    standing: &LeaderView<'_>,
+    view: &LeaderView<'_>,
     id: ControllerId,
     steps: &[(u64, Role)],
 ) -> Option<String> {
-    let voters = &standing.members.voters;
+    let voters = &view.members.voters;
     let awaited = state.controllers().find(|(other, successor)| {
         let votes = voters.contains(&other.0) || steps.contains(&(other.0, Role::Voter));
         successor.replaces == Some(id) && successor.wish == DesiredRole::Voter && !votes
@@ -169,18 +170,18 @@ fn delays_removal(
     if let Some((successor, _)) = awaited {
         return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
     }
-    let survey = standing.survey.filter(|_| voters.contains(&id.0))?;
+    let survey = view.survey.filter(|_| voters.contains(&id.0))?;
     // An unreachable voter is removed in the same change that promotes its successor, since an extra voter in between would
     // only raise the quorum.
     let is_swap = |other: u64| {
-        !standing.hears(id.0)
+        !view.is_connected(id.0)
             && state.controller(ControllerId(other)).is_some_and(|new| new.replaces == Some(id))
     };
     if steps.iter().any(|(other, role)| (*role == Role::Voter && !is_swap(*other)) || voters.contains(other))
     {
         return Some("another voter changes first".to_owned());
     }
-    copies::delays_removal(survey, standing.members, id, standing.hears(id.0))
+    copies::delays_removal(survey, view.members, id, view.is_connected(id.0))
 }
 
 /// Whether a controller can apply entries of the version in force. One that cannot stops as soon as it learns of that
@@ -190,16 +191,16 @@ fn supports_version(state: &State, controller: &Controller) -> bool {
 }
 
 /// Whether a majority of the voters after these steps is heard.
-fn leaves_a_majority(steps: &[(u64, Role)], standing: &LeaderView<'_>) -> bool {
+fn leaves_a_majority(steps: &[(u64, Role)], view: &LeaderView<'_>) -> bool {
     let promoted = steps.iter().filter(|(_, role)| *role == Role::Voter).map(|(id, _)| *id);
-    let left = standing
+    let left = view
         .members
         .voters
         .iter()
         .copied()
         .filter(|id| !steps.iter().any(|(step, role)| step == id && *role != Role::Voter));
     let voters: BTreeSet<u64> = left.chain(promoted).collect();
-    voters.iter().filter(|id| standing.hears(**id)).count() * 2 > voters.len()
+    voters.iter().filter(|id| view.is_connected(**id)).count() * 2 > voters.len()
 }
 
 /// Whether a member is heard, and has nearly all committed entries.
@@ -210,13 +211,12 @@ pub(crate) fn has_caught_up(progress: &Progress, committed: u64) -> bool {
 
 /// The voter that leads after the present leader: one that stays, with the most entries. Any voter can end joint consensus.
 /// It must have caught up: Raft refuses all proposals during a transfer, and a failed one is repeated at once.
-fn successor(state: &State, standing: &LeaderView<'_>) -> Option<ControllerId> {
+fn successor(state: &State, view: &LeaderView<'_>) -> Option<ControllerId> {
     let rank = |id: ControllerId| {
-        let progress =
-            (standing.progress)(id).filter(|progress| has_caught_up(progress, standing.committed))?;
+        let progress = (view.progress)(id).filter(|progress| has_caught_up(progress, view.committed))?;
         let stays = state.controller(id).is_some_and(|other| other.wish == DesiredRole::Voter);
-        (stays || standing.members.is_joint()).then_some((stays, progress.matched, id))
+        (stays || view.members.is_joint()).then_some((stays, progress.matched, id))
     };
-    let others = standing.members.voters.iter().copied().map(ControllerId).filter(|id| *id != standing.own);
+    let others = view.members.voters.iter().copied().map(ControllerId).filter(|id| *id != view.own);
     others.filter_map(rank).max().map(|(.., id)| id)
 }

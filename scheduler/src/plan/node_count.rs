@@ -11,7 +11,8 @@ use std::ops::Bound;
 
 /// How many empty nodes hold the largest `elements` of those that wait and were not placed, counted up to `most`.
 pub(super) fn nodes_for_singles(
-    (waiting, placed): (&NeedCounts, &NeedCounts),
+    waiting: &NeedCounts,
+    placed: &NeedCounts,
     mut elements: u64,
     pool: &Pool,
     most: u64,
@@ -56,7 +57,8 @@ fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, m
             add(&mut open, free, count - used);
             add(&mut open, free_after(&free, part, each), full);
             add(&mut open, free_after(&free, part, waiting - full * each), used - full);
-            (waiting, from) = (waiting.saturating_sub(used * each), Bound::Excluded(free));
+            waiting = waiting.saturating_sub(used * each);
+            from = Bound::Excluded(free);
         }
         let each = u64::from(elements_per_node(capacity, &need)).min(waiting).max(1);
         let full = waiting / each;

@@ -48,6 +48,15 @@ pub(super) struct PoolPlacement<'a, 'q> {
     unplaced: Unplaced<'q>,
 }
 
+/// A pool that has queued runs.
+pub(super) struct QueuedPool<'a, 'q> {
+    pub(super) id: PoolId,
+    pub(super) pool: &'a Pool,
+    pub(super) queue: &'q Queue,
+    /// How many more nodes the pool could request now.
+    pub(super) growth: u32,
+}
+
 /// A part of the queue that waits for its turn.
 enum WaitingPart<'a, 'q> {
     Demands(&'q Demands),
@@ -78,10 +87,10 @@ enum PlaceResult {
 impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(super) fn new(
         situation: &'a Situation<'a>,
-        (id, pool): (PoolId, &'a Pool),
-        (queue, nodes): (&'q Queue, &'a mut Nodes),
+        QueuedPool { id, pool, queue, growth }: QueuedPool<'a, 'q>,
+        nodes: &'a mut Nodes,
         taken: &'a mut Vec<TakenCapacity>,
-        (limit, growth): (&'a mut RunningLimit, u32),
+        limit: &'a mut RunningLimit,
     ) -> PoolPlacement<'a, 'q> {
         let reservations = Reservations::under(pool.settings.policy.backfill);
         let unplaced = Unplaced {
@@ -91,7 +100,6 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             excluded: excluded_nodes(situation, pool, nodes.pool(id)),
             ..Unplaced::default()
         };
-        let (barred, known) = (BTreeMap::new(), KnownFits::default());
         PoolPlacement {
             situation,
             id,
@@ -102,8 +110,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             limit,
             growth,
             reservations,
-            barred,
-            known,
+            barred: BTreeMap::new(),
+            known: KnownFits::default(),
             unplaced,
         }
     }
@@ -185,7 +193,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             }
             // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
             let again = !blocked && group.demand.members == 1 && group.remaining > 0;
-            if let Some(next) = again.then_some(rank).or_else(|| group.next_run()) {
+            let next = if again { Some(rank) } else { group.next_run() };
+            if let Some(next) = next {
                 walk.push(next, WaitingPart::Group(group));
             }
         }
@@ -274,7 +283,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         if members == 1 {
             self.unplaced.first_single.get_or_insert(run);
         }
-        self.reservations.are_open() && self.reserve(run, &group.demand, (is_scattered, &without), plan)
+        self.reservations.are_open() && self.reserve(run, &group.demand, is_scattered, &without, plan)
     }
 
     /// Reserves nodes for a run that does not fit. Returns whether the next run of its group is to be checked too.
@@ -282,18 +291,21 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         &mut self,
         run: RunId,
         demand: &Demand,
-        (is_scattered, without): (bool, &BTreeSet<NodeId>),
+        is_scattered: bool,
+        without: &BTreeSet<NodeId>,
         plan: &mut Plan,
     ) -> bool {
         let waits = self.situation.state.run(run).map_or(Millis::default(), |run| run.queued);
         let patience_ends = waits.after(self.situation.limits.patience);
         let nodes = self.nodes.pool_or_empty(self.id);
         let growth = Some(self.growth);
-        let offers = match (is_scattered, self.situation.state.has_failed(self.pool)) {
-            (true, _) => vec![None],
-            // The provider failed to make nodes lately: prefer those that exist.
-            (false, true) => vec![None, growth],
-            (false, false) => vec![growth],
+        let offers = if is_scattered {
+            vec![None]
+        } else if self.situation.state.has_failed(self.pool) {
+            // The provider has recently failed to create nodes, so prefer those that exist.
+            vec![None, growth]
+        } else {
+            vec![growth]
         };
         let request = |growth| ReservationRequest { demand, without, growth, patience_ends };
         let made = offers.into_iter().find_map(|growth| {
@@ -353,7 +365,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             });
             let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
             let (node, devices) = self
-                .with_its_data(run, &need, node, avoided.as_ref().unwrap_or(barred))
+                .best_by_locality(run, &need, node, avoided.as_ref().unwrap_or(barred))
                 .unwrap_or((node, devices));
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.element(self.situation.state, run, is_suspect) else {
@@ -371,14 +383,15 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
 
     /// Among the nodes that are as good as `best`, chooses the one most likely to have the run's data and environment
     /// cached.
-    fn with_its_data(
+    fn best_by_locality(
         &self,
         run: RunId,
         need: &Need,
         best: NodeId,
         without: &BTreeSet<NodeId>,
     ) -> Option<(NodeId, Devices)> {
-        let (state, nodes) = (self.situation.state, self.nodes.pool(self.id)?);
+        let state = self.situation.state;
+        let nodes = self.nodes.pool(self.id)?;
         let holders = state.settings(run)?.locality.iter().map(|key| state.locality.nodes(*key));
         // Full free capacity does not prove that a node is idle, because a run may reserve nothing.
         let is_idle = |node| state.node(node).is_some_and(|node| node.attempts.is_empty());
@@ -395,12 +408,17 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 chosen.retain(|node| has.contains(node));
             }
         }
-        nodes.devices_on(chosen.contains(&best).then_some(best).or(chosen.first().copied())?, need)
+        let node = if chosen.contains(&best) { best } else { *chosen.first()? };
+        nodes.devices_on(node, need)
     }
 
     /// What an element takes of a node.
     fn takes(&self, need: &Need, node: NodeId) -> Resources {
-        let own = self.pool.is_unequal().then(|| self.situation.state.node(node)?.size).flatten();
+        let own = if self.pool.is_unequal() {
+            self.situation.state.node(node).and_then(|node| node.size)
+        } else {
+            None
+        };
         need.on(own.as_ref().unwrap_or(self.pool.capacity()))
     }
 
@@ -433,7 +451,8 @@ impl<'a> RunGroup<'a, '_> {
     /// Moves on to the next run, and returns its rank.
     fn next_run(&mut self) -> Option<Rank> {
         let (rank, startable) = self.runs.next()?;
-        (self.remaining, self.elements) = (startable, None);
+        self.remaining = startable;
+        self.elements = None;
         Some(rank)
     }
 

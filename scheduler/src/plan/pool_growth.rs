@@ -36,7 +36,7 @@ impl<'a> Growth<'a> {
     pub(super) fn spare(&mut self, id: PoolId, pool: &Pool, pools: PoolsView<'_>) -> &mut u64 {
         let situation = self.situation;
         let GrowthLimit { open, spare } = self.limit(id, pool);
-        spare.get_or_insert_with(|| pools.spare(situation, (id, pool), *open))
+        spare.get_or_insert_with(|| pools.spare(situation, id, pool, *open))
     }
 
     fn limit(&mut self, id: PoolId, pool: &Pool) -> &mut GrowthLimit {
@@ -66,7 +66,7 @@ impl<'a> PoolsView<'a> {
     }
 
     /// How many nodes a pool has idle or could request, beyond those that its own queue needs.
-    fn spare(&self, situation: &Situation<'_>, (id, pool): (PoolId, &Pool), open: u64) -> u64 {
+    fn spare(&self, situation: &Situation<'_>, id: PoolId, pool: &Pool, open: u64) -> u64 {
         let nodes = self.nodes.pool(id);
         let idle = nodes.into_iter().flat_map(PoolNodes::idle);
         let idle = idle.filter(|(_, node)| !situation.silent.contains(node)).count() as u64;
@@ -84,8 +84,7 @@ fn needed_nodes(situation: &Situation<'_>, pool: &Pool, queue: &Queue, most: u64
     let limits = state.workspace_of(pool.workspace).map(|workspace| &workspace.limits);
     let running = limits.and_then(|limits| limits.max_running).unwrap_or(u32::MAX);
     let singles = queue.singles();
-    let mut needed_nodes =
-        nodes_for_singles((singles, &NeedCounts::default()), singles.elements(), pool, most);
+    let mut needed_nodes = nodes_for_singles(singles, &NeedCounts::default(), singles.elements(), pool, most);
     queue.search(|team, demands| {
         let least @ Demand { need, members, .. } = demands.bounds.least;
         let each = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));

@@ -5,7 +5,7 @@ use super::node_count::room_on;
 use super::pass::{Plan, Situation};
 use super::team_share;
 use super::unplaced::Unplaced;
-use super::victims::{self, NODES, Victim};
+use super::victims::{self, NODES_CONSIDERED, Victim};
 use crate::command::PlanCommand;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::index::PoolNodes;
@@ -23,19 +23,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a pool rests between two preemptions: stopped runs need time to end, and other runs that end by themselves
 /// free capacity without a loss.
-const PAUSE: Millis = Millis::seconds(10);
+const COOLDOWN: Millis = Millis::seconds(10);
 
 /// For how many runs one pass considers preemption.
-const RUNS: usize = 4;
+const RUNS_PER_PASS: usize = 4;
 
 /// How many blocked runs a pass must record. Without preemption one is enough, to show that runs are waiting.
 pub(super) fn candidates(pool: &Pool) -> usize {
-    if pool.settings.policy.preemption == Preemption::None { 1 } else { RUNS }
+    if pool.settings.policy.preemption == Preemption::None { 1 } else { RUNS_PER_PASS }
 }
 
 /// The end of the cooldown after the pool last lost a run or a node.
-pub(super) fn rests_until(pool: &Pool) -> Millis {
-    if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(PAUSE) }
+pub(super) fn cooldown_ends(pool: &Pool) -> Millis {
+    if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(COOLDOWN) }
 }
 
 /// Stops what is in the way of the first run for which that helps. A run that needs more than there is, or that may
@@ -50,21 +50,21 @@ pub(super) fn preempt(
     if pool.settings.policy.preemption == Preemption::None || unplaced.blocked.is_empty() {
         return;
     }
-    let rests_until = rests_until(pool);
-    if rests_until > situation.now {
-        return plan.look_again_at(rests_until);
+    let cooldown_ends = cooldown_ends(pool);
+    if cooldown_ends > situation.now {
+        return plan.look_again_at(cooldown_ends);
     }
     // Nodes are on their way: wait for them instead.
     if nodes.coming().next().is_some() {
         return;
     }
-    for (at, run) in unplaced.blocked.iter().take(RUNS).enumerate() {
+    for (at, run) in unplaced.blocked.iter().take(RUNS_PER_PASS).enumerate() {
         let Some(waiting) = situation.state.run(*run) else { continue };
         let usable =
             |node: &NodeId| !unplaced.excluded.contains(node) && situation.state.fulfils(*node, *run);
         if let Some(victims) = find_victims(situation, pool, waiting, nodes, usable) {
             let freed = freed(situation.state, &victims);
-            let takes = |first: &RunId| would_be_reserved(situation, (pool, nodes), unplaced, *first, &freed);
+            let takes = |first: &RunId| would_be_reserved(situation, pool, nodes, unplaced, *first, &freed);
             if unplaced.blocked[..at].iter().any(takes) {
                 break;
             }
@@ -91,7 +91,8 @@ fn freed(state: &State, victims: &[Fence]) -> BTreeSet<NodeId> {
 /// Whether an earlier run would get a reservation on the freed nodes: then no later run may have them.
 fn would_be_reserved(
     situation: &Situation<'_>,
-    (pool, nodes): (&Pool, &PoolNodes),
+    pool: &Pool,
+    nodes: &PoolNodes,
     unplaced: &Unplaced<'_>,
     run: RunId,
     freed: &BTreeSet<NodeId>,
@@ -99,10 +100,10 @@ fn would_be_reserved(
     let Some(run) = situation.state.run(run) else { return false };
     let demand = run.demand();
 
-    let is_patient = run.queued.after(situation.limits.patience) <= situation.now;
+    let has_waited_long = run.queued.after(situation.limits.patience) <= situation.now;
     let mut clear = nodes.clearing().filter(|(clears, node)| {
         let is_known = *clears != Millis::NEVER || freed.contains(node);
-        (is_known || is_patient) && !unplaced.excluded.contains(node)
+        (is_known || has_waited_long) && !unplaced.excluded.contains(node)
     });
     let mut room = 0;
     clear.any(|(_, node)| {
@@ -121,14 +122,14 @@ fn find_victims(
     usable: impl Fn(&NodeId) -> bool,
 ) -> Option<Vec<Fence>> {
     let entitlement = Entitlement::of(situation, pool, waiting);
-    let members = if waiting.gang().is_some() { waiting.elements.count() } else { 1 };
-    let on = |node, members| node_preemption(situation, pool, waiting, &entitlement, (node, members));
-    let nodes = nodes.free().map(|(_, node)| node).filter(usable).take(NODES);
-    let mut choices: Vec<NodePreemption> = nodes.filter_map(|node| on(node, members)).collect();
+    let members = waiting.members();
+    let preempt_on = |node, members| node_preemption(situation, pool, waiting, &entitlement, node, members);
+    let nodes = nodes.free().map(|(_, node)| node).filter(usable).take(NODES_CONSIDERED);
+    let mut choices: Vec<NodePreemption> = nodes.filter_map(|node| preempt_on(node, members)).collect();
     choices.sort_unstable();
     let chosen = match waiting.demand().topology {
-        Topology::Required => of_one_domain(situation.state, choices, members, on),
-        Topology::Any | Topology::Preferred => enough(choices, members, on),
+        Topology::Required => of_one_domain(situation.state, choices, members, preempt_on),
+        Topology::Any | Topology::Preferred => enough(choices, members, preempt_on),
     };
     // Members of one gang on several nodes are separate victims, although all of them stop with the first.
     let victims = chosen?.into_iter().flat_map(|choice| choice.victims).map(|victim| victim.fence);
@@ -139,13 +140,13 @@ fn find_victims(
 fn enough(
     choices: Vec<NodePreemption>,
     members: u32,
-    on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
+    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
 ) -> Option<Vec<NodePreemption>> {
     let mut unplaced = members;
     let mut chosen = Vec::new();
     for choice in choices {
         // On the last node stop only what the remaining members need.
-        let choice = if choice.members > unplaced { on(choice.node, unplaced)? } else { choice };
+        let choice = if choice.members > unplaced { preempt_on(choice.node, unplaced)? } else { choice };
         unplaced -= choice.members;
         chosen.push(choice);
         if unplaced == 0 {
@@ -160,14 +161,14 @@ fn of_one_domain(
     state: &State,
     choices: Vec<NodePreemption>,
     members: u32,
-    on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
+    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
 ) -> Option<Vec<NodePreemption>> {
     let mut domains: BTreeMap<&str, Vec<NodePreemption>> = BTreeMap::new();
     for choice in choices {
         let domain = state.node(choice.node).map_or("", |node| &node.domain);
         domains.entry(domain).or_default().push(choice);
     }
-    let chosen = domains.into_values().filter_map(|choices| enough(choices, members, &on));
+    let chosen = domains.into_values().filter_map(|choices| enough(choices, members, &preempt_on));
     chosen.min_by(|one, other| one.last().cmp(&other.last()))
 }
 
@@ -188,11 +189,12 @@ fn node_preemption(
     pool: &Pool,
     waiting: &Run,
     entitlement: &Entitlement<'_>,
-    (id, most): (NodeId, u32),
+    id: NodeId,
+    most: u32,
 ) -> Option<NodePreemption> {
     let state = situation.state;
     let node = state.node(id)?;
-    let mut victims = victims::stoppable(state, id, situation.now, false)?;
+    let mut victims = victims::stoppable(state, id, situation.now)?;
     victims.retain(|victim| entitlement.may_preempt(victim));
     let shape = packing::task_shape(&waiting.need.on(pool.capacity()))?;
     let is_stopping = |attempt: &&Attempt| attempt.stopping.is_some();
@@ -209,12 +211,12 @@ fn node_preemption(
         }
     };
     let members = room(&victims).min(most);
+    if members == 0 {
+        return None;
+    }
     let fits = |taken: &[Victim]| room(taken) >= members;
-    let mut chosen = match mutants::is(Mutant::PreemptTooMany) {
-        _ if members == 0 => return None,
-        false => victims::fewest(victims, fits)?,
-        true => victims,
-    };
+    let mut chosen =
+        if mutants::is(Mutant::PreemptTooMany) { victims } else { victims::fewest(victims, fits)? };
     let band = chosen.iter().map(|victim| victim.band).max();
     let lost = chosen.iter().map(|victim| victim.lost).sum::<u64>() / u64::from(members);
     let others: Vec<Victim> =

@@ -46,39 +46,49 @@ impl ProjectedQuota {
         });
         let gone: BTreeSet<NodeId> = released.collect();
         let now = situation.moment();
-        let (draining, slow) = (Vec::new(), BTreeMap::new());
+        let draining = Vec::new();
+        let slow = BTreeMap::new();
         let mut projected = ProjectedQuota { now, soon, later, held, draining, slow, gone };
         let serves = |node: &&NodeId| situation.state.node(**node).is_some_and(Node::serves);
         let nodes: Vec<NodeId> =
             projected.gone.iter().filter(serves).copied().chain(index.leaving_nodes()).collect();
-        nodes.into_iter().for_each(|node| projected.count_leaving(situation, node, plan));
+        for node in nodes {
+            projected.count_leaving(situation, node, plan);
+        }
         projected
     }
 
     fn count_leaving(&mut self, situation: &Situation<'_>, id: NodeId, plan: &mut Plan) {
         let Some(node) = situation.state.node(id) else { return };
         let Some(pool) = situation.state.pool(node.pool) else { return };
-        let until = match node.serves() {
-            true => Millis::NEVER,
-            // If all runs on the node have an `expected_time`, wait until the last should end.
-            false if node.gives_way() && node.clears < Millis::NEVER => {
-                node.since.after(PATIENCE).max(node.clears)
-            }
-            false => node.since.after(PATIENCE),
+        let until = if node.serves() {
+            Millis::NEVER
+        } else if node.gives_way() && node.clears < Millis::NEVER {
+            // All runs on the node have an `expected_time`, so wait until the last should end.
+            node.since.after(PATIENCE).max(node.clears)
+        } else {
+            node.since.after(PATIENCE)
         };
         let is_late = until <= self.now.time;
         let gives_way = node.gives_way() && !self.gone.contains(&id);
-        let (account, stage, vcpu) = (pool.account(), node.stage(), node.capacity(pool).vcpu.into());
+        let account = pool.account();
+        let stage = node.stage();
+        let vcpu = node.capacity(pool).vcpu.into();
         let refund = |quota: &mut Quota| quota.refund(&account, stage, vcpu, self.now);
-        match (gives_way, is_late) {
-            (true, true) => self.slow.entry(node.pool).or_default().push(id),
-            (true, false) => {
-                [&mut self.later, &mut self.held].into_iter().for_each(refund);
-                self.draining.push(id);
-                plan.look_again_at(until);
-            }
-            (false, true) => refund(&mut self.held),
-            (false, false) => [&mut self.soon, &mut self.later, &mut self.held].into_iter().for_each(refund),
+        if gives_way && is_late {
+            self.slow.entry(node.pool).or_default().push(id);
+            return;
+        }
+        refund(&mut self.held);
+        if is_late {
+            return;
+        }
+        refund(&mut self.later);
+        if gives_way {
+            self.draining.push(id);
+            plan.look_again_at(until);
+        } else {
+            refund(&mut self.soon);
         }
     }
 
@@ -87,7 +97,8 @@ impl ProjectedQuota {
         // Quota that waits for a fair-share drain gives no claim: no run is stopped for it.
         let soon = u64::try_from(self.soon.available(account, self.now)).unwrap_or(0).min(vcpu);
         self.soon.grant(account, soon, self.now);
-        [&mut self.later, &mut self.held].into_iter().for_each(|quota| quota.grant(account, vcpu, self.now));
+        self.later.grant(account, vcpu, self.now);
+        self.held.grant(account, vcpu, self.now);
     }
 
     /// Counts a node of this pool as drained.

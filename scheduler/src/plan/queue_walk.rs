@@ -45,9 +45,13 @@ impl<'a, T> QueueWalk<'a, T> {
     /// A walk over parts, each with its team and the rank of its first run.
     pub(super) fn of(parts: impl Iterator<Item = (&'a str, Rank, T)>, shares: &TeamShares<'_>) -> Self {
         let mut teams: BTreeMap<&str, BinaryHeap<QueuePart<T>>> = BTreeMap::new();
-        parts.for_each(|(team, rank, part)| teams.entry(team).or_default().push(QueuePart(rank, part)));
+        for (team, rank, part) in parts {
+            teams.entry(team).or_default().push(QueuePart(rank, part));
+        }
         let mut walk = QueueWalk { teams: teams.into_iter().collect(), order: BinaryHeap::new(), current: 0 };
-        (1..walk.teams.len()).for_each(|team| walk.requeue(team, shares));
+        for team in 1..walk.teams.len() {
+            walk.requeue(team, shares);
+        }
         walk
     }
 
@@ -63,7 +67,8 @@ impl<'a, T> QueueWalk<'a, T> {
     pub(super) fn next(&mut self, shares: &TeamShares<'_>) -> Option<(&'a str, Rank, T)> {
         if !self.order.is_empty() {
             self.requeue(self.current, shares);
-            self.current = self.order.pop()?.0.1;
+            let Reverse((_, next_team)) = self.order.pop()?;
+            self.current = next_team;
         }
         let (team, parts) = self.teams.get_mut(self.current)?;
         parts.pop().map(|QueuePart(rank, part)| (*team, rank, part))

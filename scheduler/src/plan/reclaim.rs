@@ -5,7 +5,7 @@
 
 use super::node_request::NodeRequest;
 use super::pass::{Plan, Situation};
-use super::preempt::rests_until;
+use super::preempt::cooldown_ends;
 use super::projected_quota::{self, ProjectedQuota};
 use super::victims;
 use crate::command::PlanCommand;
@@ -16,9 +16,9 @@ use crate::state::quota::{Account, Claim, Now, Quota, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many nodes are reclaimed for one batch.
-const NODES: usize = 64;
+const NODES_PER_BATCH: usize = 64;
 /// How many nodes of each pool are considered.
-const LOOKS: usize = 1024;
+const NODES_CONSIDERED: usize = 1024;
 
 /// A node that could be reclaimed, and the work that is lost with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,10 +61,11 @@ impl QuotaReclaim {
         // Only a request within the account's own quota may reclaim.
         let standing = projected.soon.standing(&request.account, request.batch_vcpu(), now);
         let Some(claim) = standing.claim() else { return false };
-        let claim = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !standing.own.0 };
+        let (team_borrows, _) = standing.own;
+        let claim = ReclaimScope { other_workspaces: claim == Claim::Region, siblings: !team_borrows };
         // Changes on the nodes of others mark their pools and not this one, so it must be planned again before long.
         plan.waits = true;
-        let known = self.candidates.remove(&request.pool).filter(|(of, _)| *of == claim);
+        let known = self.candidates.remove(&request.pool).filter(|(scope, _)| *scope == claim);
         let candidates = match known {
             Some((_, candidates)) => candidates,
             None => reclaimable_nodes(situation, index, request, claim, &mut projected.soon, plan),
@@ -107,14 +108,14 @@ fn reclaimable_nodes(
         if !takes_from(quota, pool, &request.account, now) {
             continue;
         }
-        let rests_until = rests_until(pool);
-        if rests_until > situation.now {
-            plan.look_again_at(rests_until);
+        let cooldown_ends = cooldown_ends(pool);
+        if cooldown_ends > situation.now {
+            plan.look_again_at(cooldown_ends);
             continue;
         }
         let gives_way = |node: &NodeId| situation.state.node(*node).is_some_and(|node| node.gives_way());
         let free = pool_nodes.draining().filter(gives_way).chain(pool_nodes.free().map(|(_, node)| node));
-        nodes.extend(free.take(LOOKS).filter_map(|node| candidate(situation, id, node)));
+        nodes.extend(free.take(NODES_CONSIDERED).filter_map(|node| candidate(situation, id, node)));
         if let Some(at) = victims::next_stoppable_at(situation.state, pool, pool_nodes, situation.now) {
             plan.look_again_at(at);
         }
@@ -145,18 +146,20 @@ fn fewest<'a>(
     quota: &mut Quota,
 ) -> Option<Vec<ReclaimCandidate>> {
     let now = situation.moment();
-    let of = |candidate: &ReclaimCandidate| situation.state.pool(candidate.pool);
+    let pool_of = |candidate: &ReclaimCandidate| situation.state.pool(candidate.pool);
     let count = |quota: &mut Quota, candidate: &ReclaimCandidate, how| {
-        of(candidate).into_iter().for_each(|pool| projected_quota::count(quota, pool, how, now));
+        if let Some(pool) = pool_of(candidate) {
+            projected_quota::count(quota, pool, how, now);
+        }
     };
     let has_quota = |quota: &Quota| quota.room(&request.account, request.batch_vcpu(), now) > 0;
     let mut taken = Vec::new();
-    for candidate in candidates.take(LOOKS) {
-        if has_quota(quota) || taken.len() >= NODES {
+    for candidate in candidates.take(NODES_CONSIDERED) {
+        if has_quota(quota) || taken.len() >= NODES_PER_BATCH {
             break;
         }
         // An account that has no more than its own quota by now gives nothing.
-        if of(candidate).is_some_and(|pool| quota.may_go(&pool.account(), &request.account)) {
+        if pool_of(candidate).is_some_and(|pool| quota.may_go(&pool.account(), &request.account)) {
             count(quota, candidate, Quota::refund);
             taken.push(*candidate);
         }
@@ -172,7 +175,9 @@ fn fewest<'a>(
         }
     }
     if !has_quota(quota) {
-        taken.iter().for_each(|candidate| count(quota, candidate, Quota::charge));
+        for candidate in &taken {
+            count(quota, candidate, Quota::charge);
+        }
         return None;
     }
     Some(taken)
@@ -180,7 +185,8 @@ fn fewest<'a>(
 
 /// Whether the pool's nodes reduce the quota that is available to `from`. Nodes of another family may not.
 pub(super) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: Now) -> bool {
-    let (account, vcpu) = (pool.account(), pool.capacity().vcpu.into());
+    let account = pool.account();
+    let vcpu = pool.capacity().vcpu.into();
     let had = quota.available(from, now);
     quota.charge(&account, Stage::Bound, vcpu, now);
     let has = quota.available(from, now);
@@ -191,13 +197,19 @@ pub(super) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: No
 /// Whether a pool belongs to another owner and counts in a quota tree in which the account has a claim.
 fn competes(pool: &Pool, account: &Account, claim: ReclaimScope) -> bool {
     let other = &pool.settings;
-    let near = if other.workspace == account.workspace { claim.siblings } else { claim.other_workspaces };
-    near && other.region == account.region
+    let is_in_scope =
+        if other.workspace == account.workspace { claim.siblings } else { claim.other_workspaces };
+    is_in_scope
+        && other.region == account.region
         && other.tier == account.tier
         && pool.account().owner() != account.owner()
 }
 
 fn candidate(situation: &Situation<'_>, pool: PoolId, node: NodeId) -> Option<ReclaimCandidate> {
-    let victims = victims::stoppable(situation.state, node, situation.now, true)?;
+    let victims = victims::stoppable(situation.state, node, situation.now)?;
+    // A node can be reclaimed only if all its attempts may be stopped.
+    if victims.len() < situation.state.node(node)?.attempts.len() {
+        return None;
+    }
     Some(ReclaimCandidate { lost: victims.iter().map(|victim| victim.lost).sum(), node, pool })
 }

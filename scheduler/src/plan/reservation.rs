@@ -22,9 +22,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How many runs get a reservation at most.
-const RESERVATIONS: usize = 64;
+const MAX_RESERVATIONS: usize = 64;
 /// How many nodes are considered for a reservation if there are earlier ones.
-const NODES: usize = 1024;
+const NODES_CONSIDERED: usize = 1024;
 
 /// Nodes that are reserved for a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) struct NodeReservation {
     /// Reserved nodes that exist already.
     nodes: Vec<NodeId>,
     /// How many reserved nodes do not exist yet.
-    unnamed: usize,
+    future_nodes: usize,
 }
 
 /// A run's demand, and the nodes that may be reserved for it.
@@ -68,7 +68,7 @@ impl Reservations {
         let most = match policy {
             // No run may pass the first one, but its nodes must not be released.
             Backfill::None | Backfill::Easy => 1,
-            Backfill::Conservative => RESERVATIONS,
+            Backfill::Conservative => MAX_RESERVATIONS,
         };
         Reservations { made: Vec::new(), most }
     }
@@ -113,8 +113,8 @@ impl Reservations {
         let (from, nodes) =
             found.filter(|(from, _)| *from != Millis::NEVER || request.patience_ends <= situation.now)?;
         // For unequal machines this is only a lower bound.
-        let unnamed = least_nodes(pool, request.demand).saturating_sub(nodes.len());
-        self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, unnamed });
+        let future_nodes = least_nodes(pool, request.demand).saturating_sub(nodes.len());
+        self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, future_nodes });
         Some(from)
     }
 
@@ -141,12 +141,13 @@ impl Reservations {
         request: &ReservationRequest<'_>,
     ) -> Option<(Millis, Vec<NodeId>)> {
         let ReservationRequest { demand, without, growth, .. } = *request;
-        let (now, count) = (situation.now, least_nodes(pool, demand));
+        let now = situation.now;
+        let count = least_nodes(pool, demand);
         let boot = pool.usual_boot_time();
         let coming =
             nodes.coming().filter(|_| growth.is_some()).map(|(since, _)| (since.after(boot).max(now), None));
         // More nodes than the reservations and this run need make no difference: all of them would come at once.
-        let reserved: usize = self.made.iter().map(|reservation| reservation.unnamed).sum();
+        let reserved: usize = self.made.iter().map(|reservation| reservation.future_nodes).sum();
         let grown = (growth.unwrap_or(0) as usize).min(reserved + count);
         let grown = (0..grown).map(|_| (now.after(boot), None));
         let new = coming.chain(grown);
@@ -176,7 +177,9 @@ impl Reservations {
     ) -> Option<(Millis, Vec<NodeId>)> {
         match self.made.as_slice() {
             [] => first_clear(free.into_iter(), wanted),
-            made => first_gap(&free.into_iter().take(NODES).collect::<Vec<_>>(), made, wanted, time),
+            made => {
+                first_gap(&free.into_iter().take(NODES_CONSIDERED).collect::<Vec<_>>(), made, wanted, time)
+            }
         }
     }
 }
@@ -225,6 +228,7 @@ struct Merged<A: Iterator, B: Iterator> {
     other: std::iter::Peekable<B>,
 }
 
+/// When a node should be free, and its id unless it does not exist yet.
 type NodeFreeAt = (Millis, Option<NodeId>);
 
 impl<A: Iterator<Item = NodeFreeAt>, B: Iterator<Item = NodeFreeAt>> Iterator for Merged<A, B> {
@@ -247,12 +251,15 @@ fn first_clear(
 ) -> Option<(Millis, Vec<NodeId>)> {
     let mut free = free.peekable();
     let mut taken: VecDeque<(NodeId, u64)> = VecDeque::new();
-    let (mut from, mut room, mut taken_room) = (Millis::default(), 0, 0);
+    let mut from = Millis::default();
+    let mut room = 0;
+    let mut taken_room = 0;
     while let Some((clears, node)) =
         free.next_if(|(clears, _)| room < wanted.members || (from != Millis::NEVER && *clears <= from))
     {
         let holds = (wanted.on)(node);
-        (from, room) = (clears, room + holds);
+        from = clears;
+        room += holds;
         let Some(node) = node else { continue };
         taken.push_back((node, holds));
         taken_room += holds;
@@ -280,11 +287,12 @@ fn first_gap(
         let named: BTreeSet<NodeId> =
             taken.iter().flat_map(|reservation| reservation.nodes.iter().copied()).collect();
         // Nodes that do not exist yet have no id, so only their number counts.
-        let unnamed: usize = taken.iter().map(|reservation| reservation.unnamed).sum();
+        let future_nodes: usize = taken.iter().map(|reservation| reservation.future_nodes).sum();
         let in_time = free.iter().rev().filter(|(clears, _)| *clears <= from).map(|(_, node)| node);
         let existing = in_time.clone().filter(|node| node.is_some_and(|node| !named.contains(&node)));
-        let new = in_time.filter(|node| node.is_none()).skip(unnamed);
-        let (mut nodes, mut room) = (Vec::new(), 0);
+        let new = in_time.filter(|node| node.is_none()).skip(future_nodes);
+        let mut nodes = Vec::new();
+        let mut room = 0;
         for node in existing.chain(new) {
             nodes.extend(*node);
             room += (wanted.on)(*node);
@@ -332,7 +340,7 @@ mod tests {
     #[test]
     fn a_gap_is_as_long_as_the_run() {
         let nodes = free(&[(0, 1), (0, 2), (4, 0)]);
-        let made = [NodeReservation { from: Millis(5), to: Millis(9), nodes: ids(&[2]), unnamed: 1 }];
+        let made = [NodeReservation { from: Millis(5), to: Millis(9), nodes: ids(&[2]), future_nodes: 1 }];
         let gap = |count, time| first_gap(&nodes, &made, whole(count), Millis(time));
         assert_eq!(gap(1, 100), Some((Millis(0), ids(&[1]))));
         assert_eq!(gap(2, 5), Some((Millis(0), ids(&[2, 1]))));

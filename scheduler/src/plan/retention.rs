@@ -5,7 +5,7 @@ use crate::command::PlanCommand;
 use crate::ids::RunId;
 
 /// How many ended runs one pass checks. If users keep more than that, newer runs are not dropped either.
-const MOST: usize = 65_536;
+const RUNS_PER_PASS: usize = 65_536;
 
 pub(super) fn retain(situation: &Situation<'_>, plan: &mut Plan) {
     let limits = situation.limits;
@@ -18,7 +18,7 @@ pub(super) fn retain(situation: &Situation<'_>, plan: &mut Plan) {
     // Children go with their tree.
     let roots =
         forgotten.map(|(_, (_, run))| run).filter(|run| situation.state.trees().parent(*run).is_none());
-    let forget: Vec<RunId> = roots.take(MOST).filter(|run| !is_kept(run)).collect();
+    let forget: Vec<RunId> = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run)).collect();
     if !forget.is_empty() {
         plan.commands.push(PlanCommand::Forget { runs: forget });
     }

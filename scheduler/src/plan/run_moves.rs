@@ -40,14 +40,15 @@ pub(super) enum MoveResult {
 pub(super) fn move_run(
     situation: &Situation<'_>,
     id: RunId,
-    (to, pools): (&[(PoolId, &Pool)], PoolsView<'_>),
+    to: &[(PoolId, &Pool)],
+    pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) -> MoveResult {
     let Some(run) = situation.state.run(id).filter(|run| run.elements.counts().placed == 0) else {
         return MoveResult::PartlyPlaced;
     };
-    let Some((to, pool, nodes)) = destination(situation, &run.demand(), (to, pools), growth) else {
+    let Some((to, pool, nodes)) = destination(situation, &run.demand(), to, pools, growth) else {
         return MoveResult::NoPool;
     };
     *growth.spare(to, pool, pools) -= nodes;
@@ -59,7 +60,8 @@ pub(super) fn move_run(
 pub(super) fn destination<'a>(
     situation: &Situation<'_>,
     demand: &Demand,
-    (to, pools): (&[(PoolId, &'a Pool)], PoolsView<'_>),
+    to: &[(PoolId, &'a Pool)],
+    pools: PoolsView<'_>,
     growth: &mut Growth<'_>,
 ) -> Option<(PoolId, &'a Pool, u64)> {
     let Demand { need, members, require, .. } = *demand;

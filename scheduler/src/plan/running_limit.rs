@@ -68,7 +68,8 @@ impl RunningLimits {
     pub(super) fn of(
         &mut self,
         situation: &Situation<'_>,
-        (index, growth): (&Index, &mut Growth<'_>),
+        index: &Index,
+        growth: &mut Growth<'_>,
         workspace: WorkspaceId,
         released: &BTreeSet<NodeId>,
     ) -> &mut RunningLimit {
@@ -78,9 +79,9 @@ impl RunningLimits {
                 return RunningLimit { all: 0, gang: None };
             };
             // A workspace that may run nothing more has nothing to reserve.
-            let most = limits.limits.max_running.filter(|_| limits.room() > 0);
-            let gang = most.and_then(|most| {
-                gang_to_reserve_for(situation, (index, growth), (workspace, most), released)
+            let max_running = limits.limits.max_running.filter(|_| limits.room() > 0);
+            let gang = max_running.and_then(|max_running| {
+                gang_to_reserve_for(situation, index, growth, workspace, max_running, released)
             });
             RunningLimit { all: limits.room(), gang }
         })
@@ -93,11 +94,13 @@ pub(crate) fn reserved_for_gang(
     index: &Index,
     workspace: WorkspaceId,
 ) -> Option<(RunId, u32)> {
-    let most = situation.state.workspace_of(workspace)?.limits.max_running?;
+    let max_running = situation.state.workspace_of(workspace)?.limits.max_running?;
     let gang = gang_to_reserve_for(
         situation,
-        (index, &mut Growth::of(situation)),
-        (workspace, most),
+        index,
+        &mut Growth::of(situation),
+        workspace,
+        max_running,
         &BTreeSet::new(),
     )?;
     Some((gang.run, gang.members))
@@ -107,8 +110,10 @@ pub(crate) fn reserved_for_gang(
 /// waits for those: other runs are not in its way. Nodes that this pass has `released` do not count.
 fn gang_to_reserve_for(
     situation: &Situation<'_>,
-    (index, growth): (&Index, &mut Growth<'_>),
-    (workspace, most): (WorkspaceId, u32),
+    index: &Index,
+    growth: &mut Growth<'_>,
+    workspace: WorkspaceId,
+    max_running: u32,
     released: &BTreeSet<NodeId>,
 ) -> Option<WaitingGang> {
     let state = situation.state;
@@ -118,7 +123,7 @@ fn gang_to_reserve_for(
         queue.search(|_, demands| {
             let DemandBounds { least, first, queued, .. } = demands.bounds;
             let is_behind = |found: WaitingGang| (first.band(), queued) > (found.band, found.queued);
-            if !(2..=most).contains(&least.members)
+            if !(2..=max_running).contains(&least.members)
                 || queued.after(situation.limits.patience) > situation.now
                 || found.is_some_and(is_behind)
             {
@@ -128,7 +133,7 @@ fn gang_to_reserve_for(
             // nodes.
             let demand = if demands.is_item() { least } else { Demand { topology: Topology::Any, ..least } };
             let fits =
-                fits_pool(situation, (pool, index.pool_nodes(id)), &demand, growth.nodes(id, pool), released);
+                fits_pool(situation, pool, index.pool_nodes(id), &demand, growth.nodes(id, pool), released);
             if fits
                 && demands.is_item()
                 && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= situation.now)
@@ -146,20 +151,21 @@ fn gang_to_reserve_for(
 /// Whether a gang fits on the pool's nodes, with those on their way and those that the pool could request.
 fn fits_pool(
     situation: &Situation<'_>,
-    (pool, nodes): (&Pool, Option<&PoolNodes>),
+    pool: &Pool,
+    nodes: Option<&PoolNodes>,
     demand: &Demand,
     growth: u64,
     released: &BTreeSet<NodeId>,
 ) -> bool {
     let mut excluded = excluded_nodes(situation, pool, nodes);
     excluded.extend(released);
-    let there = nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
-    if there >= demand.members {
+    let room = nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
+    if room >= demand.members {
         // There are enough nodes, if they are near enough to each other. It is unknown whether others would be.
         return demand.topology != Topology::Required
             || nodes.is_some_and(|nodes| gang::choose(situation.state, nodes, demand, &excluded).is_some());
     }
     let new = nodes.map_or(0, |nodes| nodes.coming().len() as u64) + growth;
-    u64::from(there) + new * u64::from(elements_per_node(pool.capacity(), &demand.need))
+    u64::from(room) + new * u64::from(elements_per_node(pool.capacity(), &demand.need))
         >= demand.members.into()
 }

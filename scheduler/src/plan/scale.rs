@@ -19,24 +19,33 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 
 /// For how many gangs one pass requests nodes.
-const GANGS: usize = 64;
+const GANGS_PER_PASS: usize = 64;
 /// A pool with this many failures in a row to get a node may not take nodes from other accounts.
-const FAILURES: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 /// A pool may take nodes again if it has not tried for this long after its next try was due.
-const FAILURE_REST: Millis = Millis::seconds(900);
+const FAILURE_COOLDOWN: Millis = Millis::seconds(900);
 
-/// Releases nodes that are not needed, and returns what the pool requests: for each gang all nodes that it lacks, or
-/// none, then those for all other runs. `growth` is how many nodes the pool could request now.
+/// A pool whose size is being decided.
+#[derive(Clone, Copy)]
+pub(super) struct ScaledPool<'a> {
+    pub(super) id: PoolId,
+    pub(super) pool: &'a Pool,
+    pub(super) nodes: Option<&'a PoolNodes>,
+    /// How many more nodes the pool could request now.
+    pub(super) growth: u64,
+}
+
+/// Releases nodes that are not needed, and returns the pool's requests: one batch for each gang, then single nodes for all
+/// other runs.
 pub(super) fn scale(
     situation: &Situation<'_>,
-    nodes: Option<&PoolNodes>,
-    (id, pool): (PoolId, &Pool),
+    scaled: ScaledPool<'_>,
     unplaced: &Unplaced<'_>,
-    growth: u64,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
+    let ScaledPool { id, pool, nodes, .. } = scaled;
     let Some(nodes) = nodes else {
-        return node_requests(situation, None, (0, growth), (id, pool), unplaced, plan);
+        return node_requests(situation, scaled, 0, unplaced, plan);
     };
     let state = situation.state;
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
@@ -57,7 +66,7 @@ pub(super) fn scale(
         let idle = nodes.cordoned().filter(|(busy, _)| !busy).map(|(_, node)| node);
         plan.commands.extend(idle.map(|node| release(node, ReleaseReason::PoolShrunk)));
     }
-    restore_set_aside(situation, nodes, plan);
+    end_expired_quarantines(situation, nodes, plan);
     // After an unfinished pass it is unknown which nodes will be idle.
     if plan.unfinished.contains(&id) {
         return Vec::new();
@@ -66,11 +75,11 @@ pub(super) fn scale(
     if pool.deleting {
         return Vec::new();
     }
-    node_requests(situation, Some(nodes), (released, growth), (id, pool), unplaced, plan)
+    node_requests(situation, scaled, released, unplaced, plan)
 }
 
 /// Ends the quarantines that have expired.
-fn restore_set_aside(situation: &Situation<'_>, nodes: &PoolNodes, plan: &mut Plan) {
+fn end_expired_quarantines(situation: &Situation<'_>, nodes: &PoolNodes, plan: &mut Plan) {
     for (_, node) in nodes.cordoned() {
         match situation.state.set_aside_until(node) {
             Some(until) if until <= situation.now => plan.commands.push(PlanCommand::Stay { node }),
@@ -125,7 +134,7 @@ fn stopped_by(situation: &Situation<'_>, node: NodeId) -> Option<Millis> {
 }
 
 /// The least number of nodes for the pool: its minimum, or the busy ones and its headroom if that is more.
-pub(super) fn least(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
+pub(super) fn min_nodes(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
     let settings = &pool.settings;
     let busy = nodes.map_or(0, |nodes| nodes.ready() - nodes.idle().len()) as u32;
     let headroom = match settings.policy.headroom {
@@ -139,16 +148,15 @@ pub(super) fn least(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
 /// What the pool requests now.
 fn node_requests(
     situation: &Situation<'_>,
-    nodes: Option<&PoolNodes>,
-    (released, growth): (u32, u64),
-    (id, pool): (PoolId, &Pool),
+    ScaledPool { id, pool, nodes, growth }: ScaledPool<'_>,
+    released: u32,
     unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
     let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes));
     let open = open.min(situation.state.affordable(id, situation.wall));
-    let below = u64::from(least(pool, nodes).saturating_sub(serving));
+    let below = u64::from(min_nodes(pool, nodes).saturating_sub(serving));
     if open == 0
         || situation.state.pool_drain(id).is_some()
         || (below == 0 && unplaced.is_empty() && unplaced.scattered.is_none())
@@ -178,7 +186,7 @@ fn node_requests(
     let has = vcpu * (u64::from(serving) + cordoned);
     let refusals = situation.state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
     let may_take =
-        pool.boot_failures.max(refusals) < FAILURES || retry_at.after(FAILURE_REST) <= situation.now;
+        pool.boot_failures.max(refusals) < MAX_FAILURES || retry_at.after(FAILURE_COOLDOWN) <= situation.now;
     let request =
         |nodes, batch| NodeRequest { pool: id, account: account.clone(), vcpu, batch, nodes, has, may_take };
     // After a failure, or with a new image, probe with a single node before requesting more.
@@ -196,7 +204,8 @@ fn node_requests(
 
 /// An upper bound on the nodes that one pass can grant to a pool, even if all other pools lose theirs.
 fn most_granted(state: &State, pool: &Pool, growth: u64) -> u64 {
-    let (region, tier) = (pool.settings.region.clone(), pool.settings.tier);
+    let region = pool.settings.region.clone();
+    let tier = pool.settings.tier;
     let used = state.quota().usage(&QuotaKey { region, family: None, tier, workspace: None, team: None });
     growth + used.total().div_ceil(pool.capacity().vcpu.max(1).into()) + 1
 }
@@ -229,8 +238,9 @@ fn gang_requests(
     let mut used: u64 = 0;
     let mut gangs = unplaced.walk_gangs(situation.state);
     // Of the batches that exceed the present quota: their sum, and the smallest.
-    let (mut unmet, mut smallest) = (0, u64::MAX);
-    while batches.len() < GANGS {
+    let mut unmet = 0;
+    let mut smallest = u64::MAX;
+    while batches.len() < GANGS_PER_PASS {
         let most = supply.open.saturating_sub(unmet).max(smallest - 1).min(supply.open);
         let is_in_reach = |Demand { need, members, .. }: &Demand| {
             let new = (supply.coming + most) * u64::from(elements_per_node(pool.capacity(), need));
@@ -246,24 +256,27 @@ fn gang_requests(
         let hosts = nodes.map(|nodes| nodes.hosts(need)).unwrap_or_default();
         let hosts = hosts.into_iter().filter(|(node, _)| !situation.silent.contains(node));
         // Nodes that one gang will use are not counted for the next.
-        let mut there = hosts.map(|(_, times)| u64::from(times)).sum::<u64>().saturating_sub(used);
+        let mut room = hosts.map(|(_, times)| u64::from(times)).sum::<u64>().saturating_sub(used);
         let each = u64::from(elements_per_node(pool.capacity(), need));
         let members = u64::from(*members);
         for _ in 0..*count {
-            let missing = members.saturating_sub(there).div_ceil(each);
+            let missing = members.saturating_sub(room).div_ceil(each);
             let taken = missing.min(supply.coming);
             let asked = missing - taken;
             let limit = u64::from(supply.limit.of(situation.state, *first));
-            if asked > supply.open.min(most) || batches.len() >= GANGS || members > limit {
+            if asked > supply.open.min(most) || batches.len() >= GANGS_PER_PASS || members > limit {
                 break;
             }
-            batches.extend((asked > 0).then_some(asked));
+            if asked > 0 {
+                batches.push(asked);
+            }
             if asked > supply.growth {
-                (unmet, smallest) = (unmet + asked, smallest.min(asked));
+                unmet += asked;
+                smallest = smallest.min(asked);
                 break;
             }
-            used += members.min(there);
-            there = there.saturating_sub(members);
+            used += members.min(room);
+            room = room.saturating_sub(members);
             supply.coming -= taken;
             supply.open -= asked;
             supply.growth -= asked;
@@ -311,7 +324,7 @@ fn release_idle(
     plan: &mut Plan,
 ) -> u32 {
     let settings = &pool.settings;
-    let least = least(pool, Some(nodes));
+    let min_nodes = min_nodes(pool, Some(nodes));
     let mut serving = nodes.serving();
     let before = serving;
     let over_quota = std::mem::take(&mut plan.over_quota);
@@ -327,7 +340,7 @@ fn release_idle(
     let gang = gang.and_then(|run| Some((run, situation.state.run(run)?.queued)));
     let held_for = |since| gang.filter(|(_, queued)| *queued <= since).map(|(run, _)| run);
     for (since, node) in nodes.idle().filter(|(_, node)| !over_quota.contains(node)).chain(coming) {
-        if serving <= least {
+        if serving <= min_nodes {
             break;
         }
         let shrunk = shrinks(serving);
@@ -339,14 +352,15 @@ fn release_idle(
         } else {
             since.after(settings.idle_time_before_scale_down)
         };
-        let reason = match (shrunk, due <= situation.now, held_for(since)) {
-            (true, ..) => ReleaseReason::PoolShrunk,
-            (false, true, Some(run)) => ReleaseReason::Incomplete { run },
-            (false, true, None) => ReleaseReason::Idle,
-            (false, false, _) => {
-                plan.look_again_at(due);
-                break;
-            }
+        let reason = if shrunk {
+            ReleaseReason::PoolShrunk
+        } else if due > situation.now {
+            plan.look_again_at(due);
+            break;
+        } else if let Some(run) = held_for(since) {
+            ReleaseReason::Incomplete { run }
+        } else {
+            ReleaseReason::Idle
         };
         plan.commands.push(PlanCommand::ReleaseNode { node, reason });
         serving -= 1;

@@ -15,7 +15,8 @@ const UNUSED: Millis = Millis::seconds(24 * 3600);
 /// Proposes the deletion as a client would ask for it: every release can apply that, and refuses it if a run
 /// was submitted meanwhile.
 pub(super) fn delete_unused(situation: &Situation<'_>, plan: &mut Plan) {
-    let (state, now) = (situation.state, situation.now);
+    let state = situation.state;
+    let now = situation.now;
     if state.version() < version::LAST_ENDS {
         return;
     }
@@ -32,7 +33,8 @@ pub(super) fn delete_unused(situation: &Situation<'_>, plan: &mut Plan) {
             plan.look_again_at(due);
             continue;
         }
-        let (workspace, pool) = (pool.settings.workspace.clone(), pool.settings.name.clone());
+        let workspace = pool.settings.workspace.clone();
+        let pool = pool.settings.name.clone();
         plan.requests.push(ClientCommand::DeletePool { workspace, pool, force: false });
     }
 }

@@ -70,9 +70,14 @@ pub(super) struct Unplaced<'a> {
 }
 
 impl<'a> Unplaced<'a> {
-    /// Drops the elements that the workspace may not run, since they need no node. `is_all` tells whether the pass has
+    /// Drops the elements that the workspace may not run, since they need no node. `saw_whole_queue` tells whether the pass has
     /// seen the whole queue.
-    pub(super) fn within(mut self, state: &State, limit: &RunningLimit, is_all: bool) -> Unplaced<'a> {
+    pub(super) fn within(
+        mut self,
+        state: &State,
+        limit: &RunningLimit,
+        saw_whole_queue: bool,
+    ) -> Unplaced<'a> {
         self.limit = *limit;
         self.first_gang = if limit.unreserved() >= agreed::MEMBERS {
             self.gangs.first().map(|(_, rank, _)| rank.run())
@@ -81,7 +86,7 @@ impl<'a> Unplaced<'a> {
         };
         self.singles = match self.first_single {
             // None of them lacks a node: those that wait may not run.
-            None if is_all => 0,
+            None if saw_whole_queue => 0,
             _ => self.singles_within(state, limit),
         };
         self
@@ -102,7 +107,7 @@ impl<'a> Unplaced<'a> {
         most: u64,
     ) -> u64 {
         let elements = self.singles_within(state, limit);
-        self.queue.map_or(0, |queue| nodes_for_singles((queue.singles(), &self.placed), elements, pool, most))
+        self.queue.map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, most))
     }
 
     /// Begins a walk over the gangs that the workspace may run.
@@ -141,9 +146,9 @@ impl GangWalk<'_> {
                         continue;
                     }
                     if let Some(sides) = demands.sides() {
-                        sides
-                            .iter()
-                            .for_each(|side| self.walk.push(side.bounds.first, BlockedGangs::Skipped(side)));
+                        for side in sides {
+                            self.walk.push(side.bounds.first, BlockedGangs::Skipped(side));
+                        }
                         continue;
                     }
                     let count = (*queue)?.shape(team, &least)?.waiting() / u64::from(members);

@@ -12,7 +12,7 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 
 /// How many nodes of a pool are considered.
-pub(super) const NODES: usize = 4096;
+pub(super) const NODES_CONSIDERED: usize = 4096;
 
 /// An attempt that may be stopped; the cheapest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,19 +28,12 @@ pub(super) struct Victim {
     pub(super) fence: Fence,
 }
 
-/// The attempts on a node that may be stopped, the cheapest first. With `all`, `None` if any attempt there may not be
-/// stopped or is stopping already.
-pub(super) fn stoppable(state: &State, node: NodeId, now: Millis, all: bool) -> Option<Vec<Victim>> {
+/// The attempts on a node that may be stopped, the cheapest first.
+pub(super) fn stoppable(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
     let node = state.node(node)?;
     let pool = state.pool(node.pool)?;
-    let mut victims = Vec::new();
-    for fence in &node.attempts {
-        match victim(state, pool, *fence, now) {
-            Some(victim) => victims.push(victim),
-            None if all => return None,
-            None => {}
-        }
-    }
+    let mut victims: Vec<Victim> =
+        node.attempts.iter().filter_map(|fence| victim(state, pool, *fence, now)).collect();
     victims.sort_unstable();
     Some(victims)
 }
@@ -57,7 +50,7 @@ pub(super) fn next_stoppable_at(
         return None;
     }
     let on = |(_, node): (Resources, NodeId)| state.node(node).map(|node| node.attempts.iter());
-    let attempts = nodes.free().take(NODES).filter_map(on).flatten();
+    let attempts = nodes.free().take(NODES_CONSIDERED).filter_map(on).flatten();
     let placed = attempts.filter_map(|fence| Some(state.attempt(*fence)?.placed.after(least)));
     placed.filter(|at| *at > now).min()
 }
@@ -71,7 +64,7 @@ fn victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victi
         return None;
     }
     // If one member of a gang stops, all others lose their work too.
-    let members = if run.gang().is_some() { u64::from(run.elements.count()) } else { 1 };
+    let members = u64::from(run.members());
     let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
     let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);
     let lost = u64::try_from(vcpu * u128::from(now.since(attempt.saved).0) / 1_000_000).unwrap_or(u64::MAX);
@@ -86,9 +79,7 @@ pub(super) fn fewest(victims: Vec<Victim>, fits: impl Fn(&[Victim]) -> bool) -> 
     while !fits(&taken) {
         taken.push(rest.next()?);
     }
-    let mut at = taken.len();
-    while at > 0 {
-        at -= 1;
+    for at in (0..taken.len()).rev() {
         let spared = taken.remove(at);
         if !fits(&taken) {
             taken.insert(at, spared);

@@ -32,9 +32,13 @@ impl Reconciler {
         let answered = std::mem::take(&mut self.listing.answered);
         let vms = match result {
             Ok(vms) => vms,
-            Err(failure) => return self.listing.failure = Some(failure.message),
+            Err(failure) => {
+                self.listing.failure = Some(failure.message);
+                return;
+            }
         };
-        (self.listing.complete, self.listing.failure) = (self.listing.asked, None);
+        self.listing.complete = self.listing.asked;
+        self.listing.failure = None;
         let listed: BTreeSet<&str> = vms.iter().map(|vm| vm.id.as_str()).collect();
         for (_, known) in self.vms.iter_mut().filter(|(id, _)| !listed.contains(id.as_str())) {
             // The answer to the deletion says whether it is gone, so ask now.
@@ -52,7 +56,9 @@ impl Reconciler {
         });
         for vm in vms {
             // Azure lists a VM while it is still looking for a host, so trust only the answer to the create call.
-            if answered.contains(&vm.node) || self.nodes.get(&vm.node).is_some_and(|it| it.is_in_flight) {
+            if answered.contains(&vm.node)
+                || self.nodes.get(&vm.node).is_some_and(|rental| rental.is_in_flight)
+            {
                 continue;
             }
             let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm::new(vm.clone(), now));
@@ -70,7 +76,9 @@ impl Reconciler {
 
     fn created(&mut self, now: Millis, node: NodeId, result: Result<ListedVm, CallFailure>) {
         let pacing = self.pacing;
-        self.listing.answered.extend(self.listing.is_in_flight.then_some(node));
+        if self.listing.is_in_flight {
+            self.listing.answered.insert(node);
+        }
         let rental = self.rental(node);
         rental.is_in_flight = false;
         let Some((market, asked)) = rental.request.clone() else { return };

@@ -137,8 +137,11 @@ impl Reconciler {
     /// [`Pacing::list_busy`]. `now` is the cluster's time.
     pub fn step(&mut self, now: Millis, state: &State, pools: &BTreeMap<PoolId, RentingPool>) -> Reconciled {
         let nodes = || state.nodes().filter(|(_, node)| pools.contains_key(&node.pool));
-        if !std::mem::replace(&mut self.has_stepped, true) {
-            nodes().for_each(|(id, node)| self.inherit(now, state, id, node));
+        if !self.has_stepped {
+            self.has_stepped = true;
+            for (id, node) in nodes() {
+                self.inherit(now, state, id, node);
+            }
         }
         self.nodes.retain(|id, _| state.node(*id).is_some());
         self.list(now, nodes().any(|(_, node)| !node.is_up() || node.phase == EVICTED));
@@ -167,7 +170,8 @@ impl Reconciler {
         self.rental(id).uncertain = Some(now);
         if let Some(known) = state.rentals().vm(id).filter(|known| !known.id.is_empty()) {
             self.rental(id).is_announced = true;
-            let (zone, address) = (node.domain.to_string(), String::new());
+            let zone = node.domain.to_string();
+            let address = String::new();
             let vm = ListedVm {
                 id: known.id.clone(),
                 node: id,
@@ -191,9 +195,11 @@ impl Reconciler {
 
     /// Makes a call if the rate allows it. Otherwise a later step comes to the same decision.
     fn call(&mut self, now: Millis, call: CloudCall) -> bool {
-        let may = self.limiter.admit(now, &self.pacing);
-        self.next.calls.extend(may.then_some(call));
-        may
+        let is_admitted = self.limiter.admit(now, &self.pacing);
+        if is_admitted {
+            self.next.calls.push(call);
+        }
+        is_admitted
     }
 
     fn list(&mut self, now: Millis, is_busy: bool) {
@@ -206,8 +212,11 @@ impl Reconciler {
             && is_due(self.listing.asked, every)
             && self.call(now, CloudCall::List { with_leftovers })
         {
-            (self.listing.asked, self.listing.is_in_flight) = (Some(now), true);
-            self.listing.swept = if with_leftovers { Some(now) } else { self.listing.swept };
+            self.listing.asked = Some(now);
+            self.listing.is_in_flight = true;
+            if with_leftovers {
+                self.listing.swept = Some(now);
+            }
         }
     }
 
@@ -219,27 +228,33 @@ impl Reconciler {
             && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
             && let Some(known) = self.vms.get_mut(&vm.id)
         {
-            (known.delete_at, known.was_settled) = (Some(Millis::NEVER), known.settles <= now);
+            known.delete_at = Some(Millis::NEVER);
+            known.was_settled = known.settles <= now;
         }
     }
 
-    fn step_node(&mut self, now: Millis, it: &NodeVms<'_>) {
-        if let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight) {
+    fn step_node(&mut self, now: Millis, rented: &NodeVms<'_>) {
+        if let Some(vm) =
+            rented.live().next().or(rented.vms.first()).filter(|_| !self.rental(rented.id).is_in_flight)
+        {
             self.announce(vm, Millis::NEVER);
         }
-        match it.node.phase {
-            NodePhase::Leaving => self.release(now, it),
+        match rented.node.phase {
+            NodePhase::Leaving => self.release(now, rented),
             NodePhase::Unusable { .. } => {}
-            _ if self.rental(it.id).failure.is_some() => {}
-            NodePhase::Requested | NodePhase::Booting if it.vms.is_empty() => self.create(now, it),
-            NodePhase::Requested | NodePhase::Booting => self.expect_join(now, it),
-            NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. } => self.keep(now, it),
+            _ if self.rental(rented.id).failure.is_some() => {}
+            NodePhase::Requested | NodePhase::Booting if rented.vms.is_empty() => self.create(now, rented),
+            NodePhase::Requested | NodePhase::Booting => self.expect_join(now, rented),
+            NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. } => {
+                self.keep(now, rented)
+            }
         }
     }
 
     /// Tells the state of a node's VM, once.
     pub(super) fn announce(&mut self, vm: &ListedVm, ago: Millis) {
-        if !std::mem::replace(&mut self.rental(vm.node).is_announced, true) {
+        if !self.rental(vm.node).is_announced {
+            self.rental(vm.node).is_announced = true;
             self.tell(vm.node, ProviderEvent::Created { vm: vm.id.clone(), ago });
             if !vm.zone.is_empty() {
                 self.tell(vm.node, ProviderEvent::Placed { domain: vm.zone.clone() });
@@ -247,33 +262,40 @@ impl Reconciler {
         }
     }
 
-    fn create(&mut self, now: Millis, it: &NodeVms<'_>) {
-        let (repeat, listed) = (self.pacing.repeat(), self.listing.complete);
-        let rental = self.nodes.entry(it.id).or_default();
+    fn create(&mut self, now: Millis, rented: &NodeVms<'_>) {
+        let repeat = self.pacing.repeat();
+        let listed = self.listing.complete;
+        let rental = self.nodes.entry(rented.id).or_default();
         // A VM that cannot be listed could not be found again.
         if let Some(failure) = self.listing.failure.as_ref().filter(|_| !rental.is_in_flight)
-            && now.since(it.node.requested) >= self.pacing.list_idle
+            && now.since(rented.node.requested) >= self.pacing.list_idle
         {
             let reason = format!("VMs cannot be listed: {failure}");
-            return self.fail(it.id, reason, None);
+            return self.fail(rented.id, reason, None);
         }
         let has_looked = listed.is_some_and(|at| rental.uncertain.is_none_or(|uncertain| at >= uncertain));
-        let rests = rental.failing_since.is_some()
+        let is_backing_off = rental.failing_since.is_some()
             && rental.request.as_ref().is_some_and(|(_, at)| now.since(*at) < repeat);
-        if rental.is_in_flight || !has_looked || rests || self.listing.failure.is_some() {
+        if rental.is_in_flight || !has_looked || is_backing_off || self.listing.failure.is_some() {
             return;
         }
         // Only the same request is safe to repeat.
         let same =
             rental.request.as_ref().filter(|_| rental.failing_since.is_some()).map(|((_, _, zone), _)| zone);
-        let Some(zone) = same.or(self.zones.choose(it.settings, &it.pool.zones, it.evicted, now)).cloned()
+        let Some(zone) =
+            same.or(self.zones.choose(rented.settings, &rented.pool.zones, rented.evicted, now)).cloned()
         else {
-            return self.fail(it.id, self.zones.reason(it.settings, &it.pool.zones), Some(Scarcity::Stock));
+            return self.fail(
+                rented.id,
+                self.zones.reason(rented.settings, &rented.pool.zones),
+                Some(Scarcity::Stock),
+            );
         };
-        let request = Some((market(it.settings, &zone), now));
-        if self.call(now, CloudCall::Create { node: it.id, zone }) {
-            let rental = self.rental(it.id);
-            (rental.request, rental.is_in_flight) = (request, true);
+        let request = Some((market(rented.settings, &zone), now));
+        if self.call(now, CloudCall::Create { node: rented.id, zone }) {
+            let rental = self.rental(rented.id);
+            rental.request = request;
+            rental.is_in_flight = true;
         }
     }
 
@@ -290,76 +312,83 @@ impl Reconciler {
 
     /// Waits for a node's VM to join, and fails the node if the VM stops or times out. If there are two VMs, both are kept
     /// until one has joined.
-    fn expect_join(&mut self, now: Millis, it: &NodeVms<'_>) {
-        let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight)
+    fn expect_join(&mut self, now: Millis, rented: &NodeVms<'_>) {
+        let Some(vm) =
+            rented.live().next().or(rented.vms.first()).filter(|_| !self.rental(rented.id).is_in_flight)
         else {
             return;
         };
-        self.pass_on_notice(it, vm);
+        self.pass_on_notice(rented, vm);
         let reason = if vm.state != VmState::Live {
             format!("VM {} stopped before it joined", vm.id)
-        } else if now.since(it.node.requested) >= it.pool.boot_timeout {
-            format!("VM {} did not join within {} (`boot_timeout`)", vm.id, it.pool.boot_timeout)
+        } else if now.since(rented.node.requested) >= rented.pool.boot_timeout {
+            format!("VM {} did not join within {} (`boot_timeout`)", vm.id, rented.pool.boot_timeout)
         } else {
             return;
         };
-        if self.call(now, CloudCall::ReadBootLog { node: it.id, vm: vm.id.clone() }) {
-            self.rental(it.id).failure = Some(reason);
+        if self.call(now, CloudCall::ReadBootLog { node: rented.id, vm: vm.id.clone() }) {
+            self.rental(rented.id).failure = Some(reason);
         }
     }
 
-    fn pass_on_notice(&mut self, it: &NodeVms<'_>, vm: &ListedVm) {
+    fn pass_on_notice(&mut self, rented: &NodeVms<'_>, vm: &ListedVm) {
         if let Some(notice) = vm.notice
-            && !std::mem::replace(&mut self.rental(it.id).is_evicted, true)
+            && !self.rental(rented.id).is_evicted
         {
-            self.tell(it.id, ProviderEvent::Evicted { notice: notice.max(Millis(1)) });
+            self.rental(rented.id).is_evicted = true;
+            self.tell(rented.id, ProviderEvent::Evicted { notice: notice.max(Millis(1)) });
         }
     }
 
-    fn keep(&mut self, now: Millis, it: &NodeVms<'_>) {
+    fn keep(&mut self, now: Millis, rented: &NodeVms<'_>) {
         // The agent has reported its address. A VM with a different one is a duplicate that can no longer join.
         let is_joined = |vm: &&ListedVm| {
             mutants::is(Mutant::KeepFirstDouble)
-                || (!vm.address.is_empty() && *vm.address == *it.node.address)
+                || (!vm.address.is_empty() && *vm.address == *rented.node.address)
         };
-        let only = it.vms.first().filter(|vm| it.vms.len() == 1 && vm.address.is_empty());
-        let joined = it.vms.iter().find(is_joined).or(only).filter(|_| !mutants::is(Mutant::KeepDoubles));
-        let is_double = |vm: &ListedVm| {
+        let only = rented.vms.first().filter(|vm| rented.vms.len() == 1 && vm.address.is_empty());
+        let joined = rented.vms.iter().find(is_joined).or(only).filter(|_| !mutants::is(Mutant::KeepDoubles));
+        let is_duplicate = |vm: &ListedVm| {
             joined.is_some_and(|joined| !vm.address.is_empty() && joined.address != vm.address)
         };
-        for vm in &it.vms {
+        for vm in &rented.vms {
             let is_early = vm.notice.is_some() && mutants::is(Mutant::DeleteAtNotice);
-            if is_double(vm) || vm.state == VmState::Stopped || is_early {
+            if is_duplicate(vm) || vm.state == VmState::Stopped || is_early {
                 self.delete(now, vm);
             } else if vm.state == VmState::Live {
-                self.pass_on_notice(it, vm);
+                self.pass_on_notice(rented, vm);
             }
         }
         // A duplicate that has ended may be listed before the VM that joined.
-        let ended = joined.filter(|vm| vm.state != VmState::Live && it.live().all(is_double));
+        let ended = joined.filter(|vm| vm.state != VmState::Live && rented.live().all(is_duplicate));
         if let Some(vm) = ended {
             let reason = format!("VM {} was stopped or deleted in its cloud", vm.id);
-            match it.settings.tier {
-                Tier::Dedicated => self.fail(it.id, reason, None),
+            match rented.settings.tier {
+                Tier::Dedicated => self.fail(rented.id, reason, None),
                 Tier::LowPriority => {
-                    self.rental(it.id).failure = Some(reason);
-                    self.tell(it.id, ProviderEvent::Evicted { notice: Millis(0) });
+                    self.rental(rented.id).failure = Some(reason);
+                    self.tell(rented.id, ProviderEvent::Evicted { notice: Millis(0) });
                 }
             }
         }
     }
 
-    fn release(&mut self, now: Millis, it: &NodeVms<'_>) {
+    fn release(&mut self, now: Millis, rented: &NodeVms<'_>) {
         let most = if mutants::is(Mutant::KeepDoubles) { 1 } else { usize::MAX };
-        it.vms.iter().take(most).for_each(|vm| self.delete(now, vm));
-        let (settle, listed) = (self.pacing.settle, self.listing.complete);
-        let rental = self.rental(it.id);
+        for vm in rented.vms.iter().take(most) {
+            self.delete(now, vm);
+        }
+        let settle = self.pacing.settle;
+        let listed = self.listing.complete;
+        let rental = self.rental(rented.id);
         // A second VM that is listed later is deleted as an orphan.
         let is_certain =
-            !it.vms.is_empty() || rental.uncertain.is_none_or(|at| listed >= Some(at.after(settle)));
-        let is_gone = it.vms.iter().all(|vm| vm.state == VmState::Gone) || mutants::is(Mutant::GoneWhenAsked);
-        if is_gone && is_certain && !rental.is_in_flight && !std::mem::replace(&mut rental.is_gone, true) {
-            self.tell(it.id, ProviderEvent::Gone);
+            !rented.vms.is_empty() || rental.uncertain.is_none_or(|at| listed >= Some(at.after(settle)));
+        let is_gone =
+            rented.vms.iter().all(|vm| vm.state == VmState::Gone) || mutants::is(Mutant::GoneWhenAsked);
+        if is_gone && is_certain && !rental.is_in_flight && !rental.is_gone {
+            rental.is_gone = true;
+            self.tell(rented.id, ProviderEvent::Gone);
         }
     }
 }

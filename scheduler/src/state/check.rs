@@ -51,7 +51,9 @@ impl State {
                 broken.push(format!("{id} has {} nodes, but the sizes {:?}", pool.nodes, pool.sizes));
             }
         }
-        per_pool.keys().for_each(|pool| broken.push(format!("there are nodes of {pool}, which is gone")));
+        for pool in per_pool.keys() {
+            broken.push(format!("there are nodes of {pool}, which is gone"));
+        }
     }
 
     fn check_node(&self, id: NodeId, broken: &mut Vec<String>) {
@@ -94,7 +96,9 @@ impl State {
                 broken.push(format!("{id} has a wrong count of {} open runs", pool.open_runs));
             }
         }
-        open.keys().for_each(|pool| broken.push(format!("there are open runs for {pool}, which is gone")));
+        for pool in open.keys() {
+            broken.push(format!("there are open runs for {pool}, which is gone"));
+        }
     }
 
     fn check_quota(&self, broken: &mut Vec<String>) {
@@ -106,7 +110,8 @@ impl State {
             }
         }
         for key in self.quota.keys().chain(expected.keys()) {
-            let (counted, made) = (self.quota.usage(&key), expected.usage(&key));
+            let counted = self.quota.usage(&key);
+            let made = expected.usage(&key);
             if counted != made {
                 broken.push(format!("quota {key} counts {counted:?}, but its nodes use {made:?}"));
             }
@@ -148,7 +153,9 @@ impl State {
             }
         }
         parts.retain(|_, part| *part > 0);
-        parts.keys().for_each(|(pool, team)| broken.push(format!("{pool} counts nothing for team `{team}`")));
+        for (pool, team) in parts.keys() {
+            broken.push(format!("{pool} counts nothing for team `{team}`"));
+        }
     }
 
     fn check_dependents(&self, broken: &mut Vec<String>) {
@@ -168,6 +175,8 @@ impl State {
                 ));
             }
         }
-        pending.keys().for_each(|run| broken.push(format!("{run} is gone, but still waits for another run")));
+        for run in pending.keys() {
+            broken.push(format!("{run} is gone, but still waits for another run"));
+        }
     }
 }

@@ -45,7 +45,8 @@ impl SpendingMeter {
     fn at(mut self, wall: WallMicros) -> SpendingMeter {
         let (month, _) = Period::Month.around(wall);
         if self.at < month {
-            (self.at, self.spent) = (month, 0);
+            self.at = month;
+            self.spent = 0;
         }
         self.spent = self.spent.saturating_add(nanos(self.billed, wall.0.saturating_sub(self.at.0)));
         self.at = self.at.max(wall);
@@ -166,7 +167,9 @@ impl State {
     /// The ledger, brought up to date until `wall`. The stored one covers each VM only up to its last change.
     pub fn ledger_at(&self, wall: WallMicros) -> CostLedger {
         let mut state = State { wall, ..self.fork() };
-        self.rentals.vms.iter().for_each(|(node, _)| state.bill(node));
+        for (node, _) in self.rentals.vms.iter() {
+            state.bill(node);
+        }
         state.rentals.ledger
     }
 
@@ -207,9 +210,12 @@ impl State {
 
     /// Each attempt pays for its dominant share of the VM. If the shares add up to more than the VM, they are scaled down.
     fn bill_span(&mut self, id: NodeId, day: WallMicros, micros: u64) -> Option<()> {
-        let (node, vm) = (self.nodes.get(&id)?, self.rentals.vm(id)?);
-        let (pool, capacity, price, was_ready) =
-            (node.pool, self.pool(node.pool)?.capacity(), vm.price, vm.was_ready);
+        let node = self.nodes.get(&id)?;
+        let vm = self.rentals.vm(id)?;
+        let pool = node.pool;
+        let capacity = self.pool(node.pool)?.capacity();
+        let price = vm.price;
+        let was_ready = vm.was_ready;
         let attempts = node.attempts.iter().filter_map(|fence| Some((*fence, self.attempts.get(fence)?)));
         let parts: Vec<(Fence, RunId, u64)> = attempts
             .map(|(fence, attempt)| (fence, attempt.slot.run, attempt.resources.dominant_part(capacity)))

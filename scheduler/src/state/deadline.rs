@@ -56,24 +56,21 @@ impl Deadline {
 mod tests {
     use super::*;
 
-    fn minutes(hours: f64) -> Millis {
+    fn hours(hours: f64) -> Millis {
         Millis((hours * 3_600_000.0) as u64)
     }
 
     /// Ten hours of work within twenty hours; a change of VMs takes a quarter of an hour.
     #[test]
     fn work_is_spread_evenly() {
-        let deadline = Deadline { work: minutes(10.0), span: minutes(20.0), change: minutes(0.25) };
-        assert_eq!(deadline.behind_after(minutes(2.75)), minutes(5.5));
-        assert!(
-            !deadline.is_behind(minutes(2.75), minutes(5.5))
-                && deadline.is_behind(minutes(2.75), minutes(5.6))
-        );
-        assert_eq!(deadline.ahead_in(minutes(2.75), minutes(5.75)), Some(minutes(0.75)));
-        assert_eq!(deadline.ahead_in(minutes(3.5), minutes(6.5)), Some(Millis(0)));
+        let deadline = Deadline { work: hours(10.0), span: hours(20.0), change: hours(0.25) };
+        assert_eq!(deadline.behind_after(hours(2.75)), hours(5.5));
+        assert!(!deadline.is_behind(hours(2.75), hours(5.5)) && deadline.is_behind(hours(2.75), hours(5.6)));
+        assert_eq!(deadline.ahead_in(hours(2.75), hours(5.75)), Some(hours(0.75)));
+        assert_eq!(deadline.ahead_in(hours(3.5), hours(6.5)), Some(Millis(0)));
         // Too little time is left for another pause.
-        assert_eq!(deadline.behind_after(minutes(9.9)), minutes(19.4));
-        assert_eq!(deadline.ahead_in(minutes(0.0), minutes(9.6)), None);
+        assert_eq!(deadline.behind_after(hours(9.9)), hours(19.4));
+        assert_eq!(deadline.ahead_in(hours(0.0), hours(9.6)), None);
     }
 
     #[test]

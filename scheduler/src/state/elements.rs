@@ -68,9 +68,13 @@ impl Waiting<'_> {
     /// The next element for a node on which the run has failed. While only a few wait for a retry, one that has not run yet
     /// goes first: otherwise a bad node would use up all retries of one element after another.
     pub fn next_for_suspect_node(&mut self) -> Option<u32> {
-        let fresh =
-            (self.returned.len() < 8).then(|| self.fresh.find(|element| self.ended.get(*element).is_none()));
-        fresh.flatten().or_else(|| self.next())
+        const FEW: usize = 8;
+        if self.returned.len() < FEW
+            && let Some(element) = self.fresh.find(|element| self.ended.get(*element).is_none())
+        {
+            return Some(element);
+        }
+        self.next()
     }
 }
 
@@ -213,9 +217,9 @@ impl Elements {
 
     fn ended_as(&self, element: u32) -> Option<Ending> {
         match self.count {
-            n if n == self.completed => Some(Ending::Completed),
-            n if n == self.failed => Some(Ending::Failed),
-            n if n == self.canceled => Some(Ending::Canceled),
+            count if count == self.completed => Some(Ending::Completed),
+            count if count == self.failed => Some(Ending::Failed),
+            count if count == self.canceled => Some(Ending::Canceled),
             _ if element >= self.limit() => Some(Ending::Canceled),
             _ => self.ended.get(element),
         }
@@ -233,13 +237,11 @@ impl Elements {
         };
         if self.returned.remove(&element).is_none() {
             // Elements leave in order. If one leaves early, those before it must be remembered.
-            (self.next..element)
-                .filter(|&skipped| self.ended.get(skipped).is_none() && !self.placed.contains_key(&skipped))
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|skipped| {
+            for skipped in self.next..element {
+                if self.ended.get(skipped).is_none() && !self.placed.contains_key(&skipped) {
                     self.returned.insert(skipped, Tries::default());
-                });
+                }
+            }
             self.next = self.next.max(element + 1);
         }
         self.placed.insert(element, fence);
@@ -325,7 +327,9 @@ impl Elements {
         for element in &ended {
             self.returned.insert(*element, tries);
         }
-        (self.completed, self.failed, self.canceled) = (0, 0, 0);
+        self.completed = 0;
+        self.failed = 0;
+        self.canceled = 0;
         self.ended = EndedMap::default();
         self.next = self.next.max(ended.last().map_or(0, |last| last + 1));
         ended
@@ -349,10 +353,15 @@ impl Elements {
             return 0;
         }
         self.spread_endings();
-        let lifted = u64::from(self.lift_cut());
-        let ended: Vec<u32> = self.ended.iter().collect();
-        let single = if self.count == 1 { vec![0] } else { ended };
-        lifted + single.into_iter().map(|element| u64::from(self.retry_one(element, tries))).sum::<u64>()
+        let mut retried = u64::from(self.lift_cut());
+        // The ending of a single element is never in the map.
+        let ended: Vec<u32> = if self.count == 1 { vec![0] } else { self.ended.iter().collect() };
+        for element in ended {
+            if self.retry_one(element, tries) {
+                retried += 1;
+            }
+        }
+        retried
     }
 
     /// Requeues the elements that were cancelled in bulk, and returns their number.
@@ -370,10 +379,13 @@ impl Elements {
             (self.failed, Ending::Failed),
             (self.canceled, Ending::Canceled),
         ];
-        if let Some((_, ending)) = all.into_iter().find(|(n, _)| *n == self.count).filter(|_| self.count > 1)
+        if let Some((_, ending)) =
+            all.into_iter().find(|(count, _)| *count == self.count).filter(|_| self.count > 1)
         {
             let limit = self.limit();
-            (0..limit).for_each(|element| self.ended.set(element, Some(ending)));
+            for element in 0..limit {
+                self.ended.set(element, Some(ending));
+            }
         }
     }
 
@@ -404,7 +416,9 @@ impl Elements {
     fn materialize_cut(&mut self) {
         self.spread_endings();
         if let Some(cut) = self.cut.take() {
-            (cut..self.count).for_each(|element| self.ended.set(element, Some(Ending::Canceled)));
+            for element in cut..self.count {
+                self.ended.set(element, Some(Ending::Canceled));
+            }
         }
     }
 }

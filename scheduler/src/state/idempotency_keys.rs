@@ -1,7 +1,7 @@
 //! Replies to requests with an idempotency key. A repeated request gets the same reply, also from another leader.
 
 use crate::command::{ClientCommand, Outcome};
-use crate::ids::RequestKey;
+use crate::ids::{FNV_OFFSET, RequestKey, fnv1a};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
@@ -77,7 +77,5 @@ impl IdempotencyKeys {
 pub fn digest(command: &ClientCommand) -> u64 {
     // A request that is repeated after the machine version has risen is the same request.
     let bytes = stored::write(command.as_environment_command().as_ref().unwrap_or(command));
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
+    fnv1a(FNV_OFFSET, &bytes)
 }

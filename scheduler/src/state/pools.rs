@@ -22,7 +22,7 @@ pub const DEFAULT_POOL: &str = "default";
 /// same cores, memory and GPUs again.
 pub const THIS_MACHINE: &str = "this-machine";
 /// Assumed boot time of a pool whose nodes never booted.
-const BOOT: Millis = Millis::seconds(60);
+const DEFAULT_BOOT_TIME: Millis = Millis::seconds(60);
 
 /// The share of the `tidegate up` machine that a run reserves if it gives no `cpus`, `memory` or `gpus`. A quarter leaves
 /// room for an endpoint and for the run's own children. The run may still use the whole machine.
@@ -134,7 +134,7 @@ impl Pool {
 
     /// Expected time from the request for a node until it is ready.
     pub fn usual_boot_time(&self) -> Millis {
-        if self.boot_time.0 > 0 { self.boot_time } else { BOOT }
+        if self.boot_time.0 > 0 { self.boot_time } else { DEFAULT_BOOT_TIME }
     }
 
     /// The quota account that its nodes count against.
@@ -199,7 +199,8 @@ pub fn check(settings: &PoolSettings) -> Result<(), Refusal> {
     let bad = |reason: String| Err(Refusal::BadPool { pool: settings.name.clone(), reason });
     check_limit("max_instances", settings.max_instances.into(), agreed::INSTANCES.into())?;
     if settings.min_instances > settings.max_instances {
-        let (min, max) = (settings.min_instances, settings.max_instances);
+        let min = settings.min_instances;
+        let max = settings.max_instances;
         return bad(format!("min_instances ({min}) is more than max_instances ({max})"));
     }
     if settings.size.capacity.gpu_milli > 1000 * Gpus::COUNT as u32 {

@@ -226,7 +226,7 @@ impl Quota {
     }
 
     pub(crate) fn has_budget(&self) -> bool {
-        self.keys().any(|key| self.allowance(&key).is_some_and(|it| it.budget.is_some()))
+        self.keys().any(|key| self.allowance(&key).is_some_and(|allowance| allowance.budget.is_some()))
     }
 
     /// Every account that has an allowance or use, in order.
@@ -264,10 +264,9 @@ impl Quota {
 
     /// The family whose accounts compete with this one for quota; `None` if all families do.
     pub fn rivals(&self, account: &Account) -> Option<String> {
-        let mut trees = account.trees();
-        let own = trees.next().and_then(|key| key.family);
-        let over_all = trees.next().and_then(|key| self.trees.get(&key));
-        own.filter(|_| !over_all.is_some_and(|tree| tree.grants()))
+        let all_families = TreeKey { region: account.region.clone(), family: None, tier: account.tier };
+        let is_shared = self.trees.get(&all_families).is_some_and(|tree| tree.has_allowances());
+        if is_shared { None } else { Some(account.family.clone()) }
     }
 
     /// Whether `to` may get quota that `from` uses. If any account owns quota, `from` must borrow on each level below
@@ -349,17 +348,19 @@ impl Quota {
         let scope = account.scope();
         let none = (false, Ratio::NOTHING);
         // Without any allowance there is nothing to share out. Then the family's own tree decides.
-        let granted: Vec<TreeKey> =
-            account.trees().filter(|key| self.trees.get(key).is_some_and(|tree| tree.grants())).collect();
+        let granted: Vec<TreeKey> = account
+            .trees()
+            .filter(|key| self.trees.get(key).is_some_and(|tree| tree.has_allowances()))
+            .collect();
         let of_family = account.trees().next().filter(|_| granted.is_empty());
         let trees = granted.iter().chain(&of_family).filter_map(|key| self.trees.get(key));
         let worse = |one: Level, other: Level| (one.0 || other.0, one.1.max(other.1));
-        trees.fold(Standing { workspace: none, own: none }, |stands, tree| {
+        trees.fold(Standing { workspace: none, own: none }, |worst, tree| {
             let Standing { workspace, own } = tree.standing(&scope, vcpu, lately);
-            let there = |(borrows, share): Level| (borrows && tree.has_owners(), share);
+            let in_tree = |(borrows, share): Level| (borrows && tree.has_owners(), share);
             Standing {
-                workspace: worse(stands.workspace, there(workspace)),
-                own: worse(stands.own, there(own)),
+                workspace: worse(worst.workspace, in_tree(workspace)),
+                own: worse(worst.own, in_tree(own)),
             }
         })
     }
@@ -402,9 +403,9 @@ impl Quota {
     pub(super) fn check(&self, now: Now) -> Vec<String> {
         let mut broken = Vec::new();
         for (key, tree) in self.trees.iter() {
-            let mut anew = QuotaTree::clone(tree);
-            anew.rebuild(now);
-            for ((scope, was), (_, is)) in tree.branches().zip(anew.branches()) {
+            let mut rebuilt = QuotaTree::clone(tree);
+            rebuilt.rebuild(now);
+            for ((scope, was), (_, is)) in tree.branches().zip(rebuilt.branches()) {
                 let sums = |branch: &tree::Branch| (branch.charged, branch.subtree, branch.local);
                 if sums(was) != sums(is) {
                     let key = key.key(scope);

@@ -94,6 +94,13 @@ pub enum SpendingKind {
     NoPrice,
 }
 
+/// Cost limits, with the spending that counts against them.
+struct MeteredLimits<'a> {
+    limits: &'a SpendingLimits,
+    meter: &'a SpendingMeter,
+    is_of_account: bool,
+}
+
 impl RentedPool {
     /// The image of the next VM.
     pub fn image(&self) -> &str {
@@ -161,22 +168,27 @@ impl State {
         })
     }
 
-    /// The limits in money of a pool and of its account, each with its meter and whether it is the account's.
-    fn meters(&self, id: PoolId) -> Option<[(&SpendingLimits, &SpendingMeter, bool); 2]> {
+    /// The cost limits of a pool and of its account.
+    fn meters(&self, id: PoolId) -> Option<[MeteredLimits<'_>; 2]> {
         let pool = self.rentals.pool(id)?;
         let account = self.rentals.account(&self.pool(id)?.settings.region)?;
-        Some([(&pool.terms.limits, &pool.meter, false), (&account.terms.limits, &account.meter, true)])
+        Some([
+            MeteredLimits { limits: &pool.terms.limits, meter: &pool.meter, is_of_account: false },
+            MeteredLimits { limits: &account.terms.limits, meter: &account.meter, is_of_account: true },
+        ])
     }
 
     /// The tightest limit on further VMs for a pool; `None` if the pool rents none.
     pub fn spending_room(&self, id: PoolId, wall: WallMicros) -> Option<SpendingRoom> {
         let meters = self.meters(id)?;
         let settings = &self.pool(id)?.settings;
-        let (price, account) = (settings.size.hourly_price_micros, self.rentals.account(&settings.region)?);
-        let (limit, used) = (u64::from(account.terms.max_vms), u64::from(account.meter.vms));
+        let price = settings.size.hourly_price_micros;
+        let account = self.rentals.account(&settings.region)?;
+        let limit = u64::from(account.terms.max_vms);
+        let used = u64::from(account.meter.vms);
         let vms = limit.saturating_sub(used);
         let mut least = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
-        for (limits, meter, is_of_account) in meters {
+        for MeteredLimits { limits, meter, is_of_account } in meters {
             let room = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
             if price == 0 && limits.any() {
                 return Some(room(0, SpendingKind::NoPrice, 0, 0));
@@ -200,7 +212,7 @@ impl State {
 
     /// How long the monthly limits of a pool last at the present prices, at most until the month ends; `None` without one.
     pub(crate) fn budget_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
-        let lasts = |(limits, meter, _): (&SpendingLimits, &SpendingMeter, bool)| {
+        let lasts = |MeteredLimits { limits, meter, .. }: MeteredLimits<'_>| {
             let left = u128::from(limits.monthly?.saturating_sub(meter.month(wall)));
             let millis = (left * 3_600_000).div_ceil(meter.hourly.max(1).into());
             Some(Millis(u64::try_from(millis).unwrap_or(u64::MAX)).min(Period::Month.remaining(wall)))

@@ -7,7 +7,7 @@ use crate::command::{DependsOn, OnDisconnect, QueueOrder};
 use crate::demand::{Demand, rounded};
 use crate::event::Ending;
 use crate::gpus::Devices;
-use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot, WorkspaceId};
+use crate::ids::{ContentId, FNV_OFFSET, Fence, NodeId, PoolId, RunId, Slot, WorkspaceId, fnv1a};
 use crate::job::ResumeFrom;
 use crate::limits::agreed;
 use crate::message::{ResumeOrder, StopCause};
@@ -144,6 +144,11 @@ impl Run {
         self.terms.as_ref().and_then(|terms| terms.gang)
     }
 
+    /// How many elements start together: all of a gang, otherwise one.
+    pub(crate) fn members(&self) -> u32 {
+        if self.gang().is_some() { self.elements.count() } else { 1 }
+    }
+
     /// The nodes on which it has failed and not succeeded since, if there are any.
     pub fn failed_on(&self) -> Option<&BTreeSet<NodeId>> {
         Some(&self.terms.as_ref()?.past.failed_on).filter(|nodes| !nodes.is_empty())
@@ -166,8 +171,8 @@ impl Run {
 
     /// Whether it ended as `on` requires; `None` while it has not ended. A run that was not needed has not failed.
     pub fn meets(&self, on: DependsOn) -> Option<bool> {
-        let in_vain = on == DependsOn::Failed && self.is_not_needed();
-        self.ending().map(|ending| on.is_met_by(ending) && !in_vain)
+        let was_skipped = on == DependsOn::Failed && self.is_not_needed();
+        self.ending().map(|ending| on.is_met_by(ending) && !was_skipped)
     }
 
     /// Whether it must not be stopped for another run.
@@ -193,7 +198,8 @@ impl Run {
     /// Records that the gang got all its nodes.
     pub fn reset_gang_delay(&mut self) {
         if let Some(terms) = &mut self.terms {
-            (terms.incomplete, terms.gang_at) = (0, Millis::default());
+            terms.incomplete = 0;
+            terms.gang_at = Millis::default();
         }
     }
 
@@ -214,11 +220,10 @@ impl Run {
 
     /// What the run demands of its pool.
     pub fn demand(&self) -> Demand {
-        let gang = self.gang();
         Demand {
             need: self.need,
-            members: if gang.is_some() { self.elements.count() } else { 1 },
-            topology: gang.map_or(Topology::Any, |gang| gang.topology),
+            members: self.members(),
+            topology: self.gang().map_or(Topology::Any, |gang| gang.topology),
             time: rounded(self.expected_time()),
             require: self.terms.as_ref().map_or(0, |terms| terms.require),
         }
@@ -249,7 +254,7 @@ impl Run {
 
     /// How many elements may start now.
     pub fn startable(&self) -> u32 {
-        if !self.has_pool() || self.elements.is_held() && !mutants::is(Mutant::StartHeld) {
+        if !self.has_pool() || (self.elements.is_held() && !mutants::is(Mutant::StartHeld)) {
             return 0;
         }
         let counts = self.elements.counts();
@@ -350,7 +355,11 @@ impl Runs {
         self.by_id.range(first..).filter_map(move |(id, run)| {
             let needs = |(run, on): &(RunId, DependsOn)| *on == DependsOn::Completed && chain.contains(run);
             let is_behind = run.terms.as_ref()?.after.iter().any(needs);
-            (is_behind && run.elements.ending() == Some(Ending::Canceled) && chain.insert(id)).then_some(run)
+            if !is_behind || run.elements.ending() != Some(Ending::Canceled) {
+                return None;
+            }
+            chain.insert(id);
+            Some(run)
         })
     }
 
@@ -382,8 +391,5 @@ impl Runs {
 
 /// FNV-1a of workspace and name. Every replica and every release must compute the same.
 fn name_hash(workspace: WorkspaceId, name: &str) -> u64 {
-    let bytes = workspace.0.to_le_bytes().into_iter().chain(name.bytes());
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
+    fnv1a(fnv1a(FNV_OFFSET, &workspace.0.to_le_bytes()), name.as_bytes())
 }

@@ -66,7 +66,9 @@ impl ProviderShortages {
     pub fn granted(&mut self, pool: &Pool) -> bool {
         let before = self.0.len();
         if before > 0 {
-            sources(pool).iter().for_each(|source| drop(self.0.remove(source)));
+            for source in &sources(pool) {
+                self.0.remove(source);
+            }
         }
         self.0.len() < before
     }

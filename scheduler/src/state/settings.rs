@@ -61,11 +61,11 @@ impl SettingsOfRuns {
     /// Makes these settings hold from `run` on, up to the next entry.
     fn begin(&mut self, run: RunId, settings: JobSettings) {
         self.0.remove(&run);
-        let is_so = match self.of(run) {
+        let already_applies = match self.of(run) {
             Some(before) => *before == settings,
             None => settings == JobSettings::default(),
         };
-        if !is_so {
+        if !already_applies {
             self.0.insert(run, Arc::new(settings));
         }
     }

@@ -1,6 +1,7 @@
 //! The whole state as bytes, and as a hash that replicas can compare.
 
 use super::State;
+use crate::ids::{FNV_OFFSET, fnv1a};
 use crate::stored::{self, Unreadable};
 use crate::version::{self, Unsupported};
 use thiserror::Error;
@@ -42,9 +43,7 @@ impl State {
 
     /// FNV-1a over the image: equal states have equal hashes.
     pub fn hash(&self) -> u64 {
-        self.encode().iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        })
+        fnv1a(FNV_OFFSET, &self.encode())
     }
 }
 
@@ -52,7 +51,7 @@ impl State {
 fn version_of(body: &[u8]) -> Option<u32> {
     const ARRAY: u8 = 0xdc;
     let (head, rest) = body.split_first_chunk::<3>()?;
-    (head[0] == ARRAY).then(|| stored::read(rest).ok()).flatten()
+    if head[0] == ARRAY { stored::read(rest).ok() } else { None }
 }
 
 #[cfg(test)]

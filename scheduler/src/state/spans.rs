@@ -49,8 +49,12 @@ mod tests {
     #[test]
     fn recent_durations_count_more_and_few_are_stored() {
         let mut spans = Durations::default();
-        (0..5000).for_each(|_| spans.add(Millis::seconds(10)));
-        (0..5000).for_each(|at| spans.add(Millis::seconds(100 + at % 7)));
+        for _ in 0..5000 {
+            spans.add(Millis::seconds(10));
+        }
+        for at in 0..5000 {
+            spans.add(Millis::seconds(100 + at % 7));
+        }
         let all: Vec<(Millis, u32)> = spans.iter().collect();
         assert!(all.len() < 5 && all.iter().map(|(_, count)| count).sum::<u32>() <= FULL, "{all:?}");
         let long: u32 =

@@ -73,7 +73,7 @@ impl Trees {
     }
 
     /// Sets the verdict on a trial. Other runs are ignored.
-    pub(super) fn judge(&mut self, run: RunId, verdict: Option<TrialVerdict>) {
+    pub(super) fn set_verdict(&mut self, run: RunId, verdict: Option<TrialVerdict>) {
         if let Some(trial) = self.links.get_mut(&run).and_then(|link| link.step.as_mut()?.trial.as_mut()) {
             trial.verdict = verdict;
         }
@@ -127,11 +127,12 @@ impl Trees {
         let parent = self.parent(run)?;
         let open = self.open_children(parent).saturating_add_signed(if is_open { 1 } else { -1 });
         if open == 0 {
-            self.open.remove(&parent)
+            self.open.remove(&parent);
+            Some(parent)
         } else {
-            self.open.insert(parent, open)
-        };
-        (open == 0).then_some(parent)
+            self.open.insert(parent, open);
+            None
+        }
     }
 
     /// Advances the parent's revision, which invalidates pending decisions and prompts a new one.
@@ -155,7 +156,8 @@ impl State {
 
     /// All runs below this one, parents before their children.
     pub fn descendants(&self, run: RunId) -> Vec<RunId> {
-        let (mut all, mut next): (Vec<RunId>, _) = (self.trees.children(run).collect(), 0);
+        let mut all: Vec<RunId> = self.trees.children(run).collect();
+        let mut next = 0;
         while let Some(child) = all.get(next).copied() {
             all.extend(self.trees.children(child));
             next += 1;

@@ -33,7 +33,9 @@ impl Typical {
         *self.counts.entry(*need).or_default() += u64::from(elements);
         self.total += u64::from(elements);
         if self.total > FULL {
-            self.counts.values_mut().for_each(|count| *count = count.div_ceil(2));
+            for count in self.counts.values_mut() {
+                *count = count.div_ceil(2);
+            }
             self.total = self.counts.values().sum();
             self.fixed_at = self.fixed_at.min(self.total / 2);
         }

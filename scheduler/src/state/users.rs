@@ -143,20 +143,24 @@ impl Users {
                 };
                 let added = self.add(name, user);
                 let added = added.and_then(|()| match unix_user {
-                    Some(unix_user) => self.map(name, unix_user),
+                    Some(unix_user) => self.set_unix_user(name, unix_user),
                     None => Ok(()),
                 });
                 added.inspect_err(|_| *self = before)
             }
             UserChange::SetRole { name, workspace, role } => {
-                workspace.as_deref().map_or(Ok(()), |workspace| check_name("workspace", workspace))?;
+                if let Some(workspace) = workspace.as_deref() {
+                    check_name("workspace", workspace)?;
+                }
                 self.keep_an_owner(name, |user| user.roles.set(workspace.as_deref(), *role))
             }
             UserChange::SetToken { name, token, lifetime } => {
                 self.check_token(token)?;
                 let user = self.user_mut(name)?;
-                (user.token, user.expires) =
-                    (*token, lifetime.map_or(user.expires, |_| expiry(wall, *lifetime)));
+                user.token = *token;
+                if lifetime.is_some() {
+                    user.expires = expiry(wall, *lifetime);
+                }
                 Ok(())
             }
             UserChange::SetRate { name, requests_per_second } => {
@@ -165,7 +169,7 @@ impl Users {
             }
             UserChange::SetUnixUser { name, unix_user: Some(unix_user) } => {
                 self.check_known(name)?;
-                self.map(name, unix_user)
+                self.set_unix_user(name, unix_user)
             }
             UserChange::SetUnixUser { name, unix_user: None } => {
                 self.check_known(name)?;
@@ -204,7 +208,7 @@ impl Users {
         if is_known { Ok(()) } else { Err(unknown(name)) }
     }
 
-    fn map(&mut self, name: &str, unix_user: &str) -> Result<(), Refusal> {
+    fn set_unix_user(&mut self, name: &str, unix_user: &str) -> Result<(), Refusal> {
         check_unix_user(unix_user)?;
         if !self.unix_users.contains_key(name) {
             let count = self.unix_users.len() as u64 + 1;
@@ -256,7 +260,7 @@ fn unknown(name: &str) -> Refusal {
 /// Checks the name of a Unix user. It may include a domain, as in `LAB\ann` or `ann@lab`, but must not look like a
 /// command-line option.
 fn check_unix_user(name: &str) -> Result<(), Refusal> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@\\+$".contains(c);
+    let fits = |letter: char| letter.is_ascii_alphanumeric() || "-_.@\\+$".contains(letter);
     if !name.is_empty() && name.len() <= 255 && name.chars().all(fits) && !name.starts_with(['-', '.', '+']) {
         Ok(())
     } else {
@@ -284,7 +288,8 @@ mod tests {
 
     #[test]
     fn the_last_owner_stays() {
-        let (mut users, wall) = (Users::default(), WallMicros(1));
+        let mut users = Users::default();
+        let wall = WallMicros(1);
         let revoke = UserChange::RevokeServerToken { token: ContentId([9; 32]) };
         users.change(&add("ann", AccessRole::Operator), wall).unwrap();
         assert_eq!(users.change(&revoke, wall), Err(Refusal::LastOwner("admin".into())));
@@ -308,7 +313,8 @@ mod tests {
 
     #[test]
     fn names_and_tokens_are_unique() {
-        let (mut users, wall) = (Users::default(), WallMicros(1));
+        let mut users = Users::default();
+        let wall = WallMicros(1);
         users.change(&add("ann", AccessRole::Reader), wall).unwrap();
         assert_eq!(
             users.change(&add("ann", AccessRole::Owner), wall),
@@ -330,7 +336,8 @@ mod tests {
 
     #[test]
     fn a_unix_user_outlives_its_user_and_cannot_be_an_option() {
-        let (mut users, wall) = (Users::default(), WallMicros(1));
+        let mut users = Users::default();
+        let wall = WallMicros(1);
         let set = |name: &str, unix_user: Option<&str>| UserChange::SetUnixUser {
             name: name.into(),
             unix_user: unix_user.map(str::to_owned),

@@ -56,7 +56,8 @@ impl WebhookQueue {
 
     /// The messages in the order of their next tries. One that has failed comes last, so it holds up no other.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &WebhookMessage)> {
-        let (later, earlier) = (self.messages.range(self.failed + 1..), self.messages.range(..=self.failed));
+        let later = self.messages.range(self.failed + 1..);
+        let earlier = self.messages.range(..=self.failed);
         later.chain(earlier)
     }
 
@@ -96,7 +97,7 @@ impl Webhooks {
         &self.told
     }
 
-    fn tell(&mut self, workspace: &str, event: WebhookEvent, happened: WallMicros) {
+    fn enqueue(&mut self, workspace: &str, event: WebhookEvent, happened: WallMicros) {
         let message = WebhookMessage { happened, event: Arc::new(event) };
         for key in self.of_workspace(workspace).cloned().collect::<Vec<_>>() {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
@@ -115,7 +116,7 @@ impl State {
 
     /// Creates, renames or drops the queue of a changed webhook. The back-off is reset, since the change may have fixed the
     /// webhook.
-    pub(super) fn follow_webhook(&mut self, AssetCommand { key, change, .. }: &AssetCommand) {
+    pub(super) fn update_webhook_queue(&mut self, AssetCommand { key, change, .. }: &AssetCommand) {
         let queue = self.webhooks.queues.remove(key).unwrap_or_default();
         let name = if let AssetChange::Rename { to } = change { to } else { &key.name };
         let key = AssetKey::new(&key.workspace, key.kind, name);
@@ -128,10 +129,12 @@ impl State {
 
     /// Queues the webhook messages for the end of a run. `events` are those of the current entry, in which the reason for a
     /// failure is looked up.
-    pub(super) fn tell_end(&mut self, id: RunId, ending: Ending, events: &[Event]) {
+    pub(super) fn notify_run_ended(&mut self, id: RunId, ending: Ending, events: &[Event]) {
         // Steps are not reported, because the end of their parent is.
-        let is_told = !self.webhooks.is_empty() && self.trees.step(id).is_none();
-        let Some(run) = self.runs.get(id).filter(|_| is_told) else { return };
+        if self.webhooks.is_empty() || self.trees.step(id).is_some() {
+            return;
+        }
+        let Some(run) = self.runs.get(id) else { return };
         let workspace = self.workspace_name(run.workspace).to_owned();
         let reason = events.iter().rev().take(8).find_map(|event| match &event.what {
             What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
@@ -153,31 +156,37 @@ impl State {
         let pool = self.pools.get(&run.pool).map_or("", |pool| &pool.settings.name);
         let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", &reason)];
         let event = WebhookEvent::new(kind, &data);
-        self.webhooks.tell(&workspace, event, self.wall);
+        self.webhooks.enqueue(&workspace, event, self.wall);
     }
 
     pub(super) fn apply_webhook(&mut self, command: &WebhookCommand) -> Outcome {
-        let (now, wall) = (self.now, self.wall);
+        let now = self.now;
+        let wall = self.wall;
         match command {
             WebhookCommand::Troubles { begun, ended } => {
                 Arc::make_mut(&mut self.webhooks.told).retain(|key, _| !ended.contains(key));
                 for (key, event) in begun {
                     if !self.webhooks.told.contains_key(key) {
                         Arc::make_mut(&mut self.webhooks.told).insert(key.clone(), now);
-                        self.webhooks.tell(&key.workspace, event.clone(), wall);
+                        self.webhooks.enqueue(&key.workspace, event.clone(), wall);
                     }
                 }
             }
             WebhookCommand::Tried { webhook, done, delivered, failure } => {
                 let Some(queue) = self.webhooks.queues.get_mut(webhook) else { return Outcome::Done };
-                done.iter().for_each(|number| drop(queue.messages.remove(number)));
+                for number in done {
+                    queue.messages.remove(number);
+                }
                 if *delivered > 0 {
                     queue.delivered += delivered;
-                    (queue.failures, queue.retry_at, queue.last_success) = (0, Millis(0), Some(wall));
+                    queue.failures = 0;
+                    queue.retry_at = Millis(0);
+                    queue.last_success = Some(wall);
                 }
                 if let Some((number, reason)) = failure {
                     let pause = Millis::seconds(1 << queue.failures.min(16)).min(agreed::WEBHOOK_PAUSE_MAX);
-                    (queue.failed, queue.retry_at) = (*number, now.after(pause));
+                    queue.failed = *number;
+                    queue.retry_at = now.after(pause);
                     queue.failures = queue.failures.saturating_add(1);
                     queue.last_failure = Some((wall, reason.chars().take(agreed::REASON).collect()));
                     let kept_from = wall.0.saturating_sub(agreed::WEBHOOK_KEPT.0 * 1000);

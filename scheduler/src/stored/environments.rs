@@ -94,7 +94,8 @@ impl AssetCommand {
         version: Option<&str>,
         definition: &[u8],
     ) -> Self {
-        let (version, definition) = (version.map(str::to_owned), definition.to_vec());
+        let version = version.map(str::to_owned);
+        let definition = definition.to_vec();
         let change = AssetChange::Put { version, definition, blobs: Vec::new() };
         AssetCommand::new(AssetKey::new(workspace, AssetKind::ENVIRONMENT, name), change)
     }

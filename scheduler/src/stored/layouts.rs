@@ -137,7 +137,8 @@ mod tests {
                 state.machines.add_pool(PoolId(1));
             }
             if filled & 16 != 0 {
-                let (id, sealed) = (ContentId([4; 32]), vec![5]);
+                let id = ContentId([4; 32]);
+                let sealed = vec![5];
                 let new = NewAuthority { id, sealed, secrets_key: Vec::new(), new_secrets_key: Vec::new() };
                 state.authority.begin(&new, Millis(6), [NodeId(7)].into_iter());
             }

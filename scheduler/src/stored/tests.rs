@@ -172,7 +172,8 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     state.secrets.set("lab", "token", &[1], &[2], WallMicros(3)).unwrap();
     state.machines.add_pool(PoolId(1));
     let roles = Roles { cluster: Some(AccessRole::Owner), ..Roles::default() };
-    let (name, token) = ("ann".to_owned(), ContentId([1; 32]));
+    let name = "ann".to_owned();
+    let token = ContentId([1; 32]);
     state
         .users
         .change(
@@ -190,7 +191,9 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     let key =
         UsageKey { month: WallMicros(0), workspace: WorkspaceId(1), team: "".into(), user: "ann".into() };
     state.usage.add(key, Used { attempts: 1, ..Used::default() });
-    let (id, secrets_key, new_secrets_key) = (ContentId([4; 32]), vec![1], vec![5]);
+    let id = ContentId([4; 32]);
+    let secrets_key = vec![1];
+    let new_secrets_key = vec![5];
     let new = NewAuthority { id, sealed: vec![6], secrets_key, new_secrets_key };
     state.authority.begin(&new, Millis(7), [NodeId(8)].into_iter());
     let add = crate::command::AssetCommand::add_environment("lab", "torch", None, b"{}");

@@ -49,12 +49,15 @@ struct TrialStanding {
 impl Curve {
     /// `reports` are in the order of their steps.
     pub fn new(goal: Goal, reports: impl IntoIterator<Item = f64>) -> Curve {
-        let (mut best, mut sum, mut count) = (None, 0.0, 0.0);
+        let mut best = None;
+        let mut sum = 0.0;
+        let mut count = 0.0;
         let standing = |value: f64| {
             let last = Some(value).filter(|value| value.is_finite() || mutants::is(Mutant::NanIsAValue));
             if last.is_some() {
-                (sum, count) = (sum + value, count + 1.0);
-                best = std::cmp::min_by(best, last, |a, b| goal.order(*a, *b));
+                sum += value;
+                count += 1.0;
+                best = std::cmp::min_by(best, last, |one, other| goal.order(*one, *other));
             }
             TrialStanding { last, best, mean: best.map(|_| sum / count) }
         };
@@ -108,13 +111,17 @@ impl StoppingPolicy {
     pub(super) fn poor(self, goal: Goal, curves: &[Curve], running: &[u32]) -> Vec<(u32, Poor)> {
         // The trial with the most reports has no peer at its last report, so it is judged at the length of the second
         // longest curve. Otherwise it could never be stopped.
-        let lengths = curves.iter().map(|curve| curve.0.len());
-        let (_, second) = lengths.fold((0, 0), |(a, b), length| (a.max(length), b.max(a.min(length))));
-        let best = curves.iter().map(Curve::best).min_by(|a, b| goal.order(*a, *b)).flatten();
+        let mut longest = 0;
+        let mut second_longest = 0;
+        for curve in curves {
+            second_longest = curve.0.len().min(longest).max(second_longest);
+            longest = curve.0.len().max(longest);
+        }
+        let best = curves.iter().map(Curve::best).min_by(|one, other| goal.order(*one, *other)).flatten();
         let mut bars = BTreeMap::new();
         let judge = |position: &u32| {
             let curve = curves.get(*position as usize)?;
-            let reports = curve.0.len().min(second);
+            let reports = curve.0.len().min(second_longest);
             let reports = reports - reports % self.interval.max(1) as usize;
             if reports < self.delay.max(1) as usize
                 || (curve.best() == best && !mutants::is(Mutant::StopBestTrial))
@@ -141,10 +148,10 @@ impl StoppingRule {
         let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
         let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
             let mut values: Vec<f64> = all.iter().filter_map(part).collect();
-            values.sort_by(|a, b| goal.order(Some(*a), Some(*b)));
+            values.sort_by(|one, other| goal.order(Some(*one), Some(*other)));
             values
         };
-        let best = || sorted(|it| it.best).first().copied();
+        let best = || sorted(|standing| standing.best).first().copied();
         let bar = match self {
             StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
             // The bar is worse than the best value also if that is negative.
@@ -153,12 +160,17 @@ impl StoppingRule {
                 best => best / (1.0 + factor),
             },
             StoppingRule::Median => {
-                let means = sorted(|it| it.mean);
+                let means = sorted(|standing| standing.mean);
                 f64::midpoint(*means.get(means.len() / 2)?, means[(means.len() - 1) / 2])
             }
             StoppingRule::Truncation(percent) => {
-                let (values, cut) = (sorted(|it| it.last), all.len() * percent.min(99) as usize / 100);
-                *values.get(all.len() - cut - 1).or(values.last()).filter(|_| cut > 0)?
+                let values = sorted(|standing| standing.last);
+                let stopped = all.len() * percent.min(99) as usize / 100;
+                if stopped == 0 {
+                    return None;
+                }
+                // Trials without a value are the worst, and are missing from `values`.
+                *values.get(all.len() - stopped - 1).or(values.last())?
             }
         };
         Some((bar, all.len()))

@@ -84,10 +84,10 @@ impl SweepRules {
         let phase =
             |position: u32| facts.phases.get(position as usize).copied().unwrap_or(TrialPhase::Absent);
         let running: Vec<u32> =
-            (0..facts.phases.len() as u32).filter(|it| phase(*it) == TrialPhase::Open).collect();
+            (0..facts.phases.len() as u32).filter(|position| phase(*position) == TrialPhase::Open).collect();
         let open = facts.phases.iter().filter(|phase| phase.is_open()).count();
-        let mut due =
-            (0..self.trials).filter(|it| matches!(phase(*it), TrialPhase::Absent | TrialPhase::Again));
+        let due = (0..self.trials)
+            .filter(|position| matches!(phase(*position), TrialPhase::Absent | TrialPhase::Again));
         if open == 0 && due.clone().next().is_none() {
             return Some(SweepAction::End(None));
         }
@@ -102,8 +102,7 @@ impl SweepRules {
             return Some(SweepAction::StopPoor(poor));
         }
         let taken = if mutants::is(Mutant::StoppingTrialIsFree) { running.len() } else { open };
-        let starting: Vec<u32> =
-            due.by_ref().take((self.concurrent as usize).saturating_sub(taken)).collect();
+        let starting: Vec<u32> = due.take((self.concurrent as usize).saturating_sub(taken)).collect();
         (!starting.is_empty()).then_some(SweepAction::Start(starting))
     }
 
@@ -132,9 +131,17 @@ impl SweepRules {
     /// The position of the best trial, given the best value of each. Completed trials are preferred because they have all
     /// their outputs, and stopped trials come next. The first trial wins a tie.
     pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
-        let class = |phase| [TrialPhase::Ended(Ending::Completed), TrialPhase::Stopped].map(|it| it != phase);
-        let valued = (0..).zip(trials).filter_map(|(at, (phase, value))| Some((at, class(phase), value?)));
-        let best = valued.min_by(|a, b| a.1.cmp(&b.1).then(self.goal.order(Some(a.2), Some(b.2))));
-        best.map(|(position, ..)| position)
+        let rank = |phase: TrialPhase| -> u8 {
+            match phase {
+                TrialPhase::Ended(Ending::Completed) => 0,
+                TrialPhase::Stopped => 1,
+                _ => 2,
+            }
+        };
+        let with_value = (0..).zip(trials).filter(|(_, (_, value))| value.is_some());
+        let best = with_value.min_by(|(_, (phase, value)), (_, (other_phase, other_value))| {
+            rank(*phase).cmp(&rank(*other_phase)).then(self.goal.order(*value, *other_value))
+        });
+        best.map(|(position, _)| position)
     }
 }

@@ -41,7 +41,8 @@ impl NodesTakenInPass {
         plan: &mut Plan,
         first: usize,
     ) -> bool {
-        let (state, now) = (situation.state, situation.moment());
+        let state = situation.state;
+        let now = situation.moment();
         let new: Vec<(NodeId, bool)> = plan.commands[first..].iter().filter_map(taken_by).collect();
         if new.is_empty() {
             return false;

@@ -41,13 +41,14 @@ impl PoolPlacement<'_, '_> {
         // In fair order no run has a higher band than the first, and so none may use more of what is kept for a gang.
         let is_like_first = demands.least.members == 1 && self.pool.settings.order == QueueOrder::Fair;
         let state = self.situation.state;
-        demands.least.members
-            > if is_like_first { self.limit.of(state, demands.first.run()) } else { self.limit.all() }
+        let limit = if is_like_first { self.limit.of(state, demands.first.run()) } else { self.limit.all() };
+        demands.least.members > limit
     }
 
     /// Whether any of these demands may change the plan.
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
-        let (run, least) = (demands.first.run(), &demands.least);
+        let run = demands.first.run();
+        let least = &demands.least;
         self.unplaced.blocked.len() < preempt::candidates(self.pool)
             || (least.members == 1 && self.unplaced.first_single.is_none())
             || self.may_fit(run, least)

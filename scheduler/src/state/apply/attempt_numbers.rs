@@ -22,7 +22,9 @@ pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u3
 pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
     let returned = run.elements.returned.range(only.map_or(0..=u32::MAX, |only| only..=only));
     let attempts: Vec<_> = returned.map(|(element, tries)| (*element, tries.next_attempt() - 1)).collect();
-    attempts.into_iter().for_each(|(element, attempts)| note_end(run, element, Ending::Canceled, attempts));
+    for (element, attempts) in attempts {
+        note_end(run, element, Ending::Canceled, attempts);
+    }
 }
 
 /// The attempt counters of a retried element: its retries are reset, and its numbering continues.

@@ -2,7 +2,7 @@
 
 use super::{ApplyContext, State};
 use crate::access::{Act, Requester, Roles, SERVER_USER, UserChange};
-use crate::allowance::{Allowance, Period};
+use crate::allowance::Allowance;
 use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
 };
@@ -59,7 +59,8 @@ pub(super) fn note(
         return;
     }
     for Description { action, workspace, target } in described {
-        let (user, from) = (by.user.clone(), by.from.clone());
+        let user = by.user.clone();
+        let from = by.from.clone();
         context.event(What::Requested { user, from, action, workspace, target });
     }
 }
@@ -167,14 +168,7 @@ fn or_none(value: Option<impl ToString>) -> String {
 
 fn allowance_values(allowance: &Allowance) -> String {
     let Allowance { nominal, borrowing_limit, lending_limit, weight, budget } = *allowance;
-    let budget = budget.map(|budget| {
-        let period = match budget.period {
-            Period::Day => "day",
-            Period::Week => "week",
-            Period::Month => "month",
-        };
-        format!("{} vCPU-hours a {period}", budget.vcpu_hours)
-    });
+    let budget = budget.map(|budget| format!("{} vCPU-hours a {}", budget.vcpu_hours, budget.period));
     format!(
         "nominal={nominal}, borrowing_limit={}, lending_limit={}, weight={weight}, budget={}",
         or_none(borrowing_limit),
@@ -199,7 +193,8 @@ fn setting_value(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
-    let (of, cluster) = (in_workspace, in_cluster);
+    let of = in_workspace;
+    let cluster = in_cluster;
     match command {
         ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
@@ -354,7 +349,10 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         workspace: Some(key.workspace.clone()),
         target,
     };
-    values.iter().fold(plain, |plain, values| plain.with(values))
+    match values {
+        Some(values) => plain.with(&values),
+        None => plain,
+    }
 }
 
 /// Describes a change of a user, including the roles or limits that it sets.

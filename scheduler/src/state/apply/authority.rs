@@ -27,8 +27,8 @@ impl State {
 
     /// From now on the former CA is not trusted. Does nothing if that renewal has ended already.
     pub(super) fn end_renewal(&mut self, id: ContentId, context: &mut ApplyContext<'_>) -> Outcome {
-        let is_it = self.authority.renewal().is_some_and(|renewal| renewal.new.id == id);
-        if is_it && let Some(new) = self.authority.end() {
+        let is_in_progress = self.authority.renewal().is_some_and(|renewal| renewal.new.id == id);
+        if is_in_progress && let Some(new) = self.authority.end() {
             self.secrets.replace_key(&new.new_secrets_key);
             context.touch(IndexUpdate::Controllers);
         }

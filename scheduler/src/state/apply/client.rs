@@ -63,7 +63,7 @@ impl State {
             }
             ClientCommand::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
             ClientCommand::SetSecret { workspace, name, key, value } => {
-                self.set_secret((workspace, name), key, value, context.user())
+                self.set_secret(workspace, name, key, value, context.user())
             }
             ClientCommand::DeleteSecret { workspace, name } => {
                 self.secrets.delete(workspace, name).map(|()| Outcome::Done)
@@ -99,7 +99,8 @@ impl State {
 
     fn set_secret(
         &mut self,
-        (workspace, name): (&str, &str),
+        workspace: &str,
+        name: &str,
         key: &[u8],
         value: &[u8],
         user: Option<&str>,
@@ -125,7 +126,7 @@ impl State {
         if command.key.kind.properties().has_event_queue
             && !matches!(outcome, Outcome::Asset { known: true, .. })
         {
-            self.follow_webhook(command);
+            self.update_webhook_queue(command);
         }
         Ok(outcome)
     }
@@ -246,7 +247,7 @@ impl State {
             run.cancel_requested = true;
         }
         let placed: Vec<_> =
-            run.elements.placed().filter(|(e, _)| only.is_none_or(|only| only == *e)).collect();
+            run.elements.placed().filter(|(element, _)| only.is_none_or(|only| only == *element)).collect();
         let mut touched: u64 = ranges.iter().map(|(from, to)| u64::from(to - from)).sum();
         if touched > 0 || !placed.is_empty() {
             context.event(What::CancelRequested { run: id, element: only });
@@ -289,7 +290,8 @@ impl State {
         self.check_pool_remains(run)?;
         let after = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
-            let (run, after) = (name.clone(), unmet.name.to_string());
+            let run = name.clone();
+            let after = unmet.name.to_string();
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
         if run.ended.is_some() && self.trees.parent(id).is_none() {
@@ -297,10 +299,11 @@ impl State {
         }
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
         let was_over = run.ended.is_some();
-        let (is_gang, numbers_go_on) = (run.gang().is_some(), self.version >= version::PAST_ATTEMPTS);
+        let is_gang = run.gang().is_some();
+        let keeps_numbering = self.version >= version::PAST_ATTEMPTS;
         let mut tries = |element, ending| {
             let tries = attempt_numbers::after_retry(&mut run.terms, run.retries, element, ending);
-            if numbers_go_on { tries } else { Tries::default() }
+            if keeps_numbering { tries } else { Tries::default() }
         };
         let elements = match run.elements.ending() {
             _ if !is_gang => run.elements.retry_with(element, &mut tries),
@@ -331,7 +334,9 @@ impl State {
     ) -> CommandReply {
         check_name("workspace", &settings.workspace)?;
         check_name("pool name", &settings.name)?;
-        settings.team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
+        if let Some(team) = &settings.team {
+            check_name("team", team)?;
+        }
         pools::check(settings)?;
         let workspace = self.workspace_or_new(&settings.workspace);
         let known = self.find_pool(workspace, &settings.name);
@@ -354,7 +359,8 @@ impl State {
 
     /// History gets the settings of pools, including prices, so that it can be replayed.
     pub(super) fn record_pool(&self, settings: &PoolSettings, context: &mut ApplyContext<'_>) {
-        let (workspace, pool) = (settings.workspace.clone(), settings.name.clone());
+        let workspace = settings.workspace.clone();
+        let pool = settings.name.clone();
         context.event(What::PoolApplied { workspace, pool });
         if self.version >= version::JOB_SETTINGS || mutants::is(Mutant::TellTooEarly) {
             context.event(What::PoolSettings { settings: Box::new(settings.clone()) });
@@ -387,7 +393,8 @@ impl State {
         if (&size, old.tier, &old.region) != (&settings.size, settings.tier, &settings.region) {
             return bad(BrokenRule::SizeChanged.text());
         }
-        let (before, order) = (pool.account(), pool.settings.order);
+        let before = pool.account();
+        let order = pool.settings.order;
         pool.settings = settings.clone();
         pool.retry_at = self.now;
         let after = pool.account();
@@ -429,8 +436,10 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let unknown = || Refusal::UnknownPool(name.to_owned());
-        let id =
-            self.workspace(workspace).and_then(|w| Some(self.find_pool(w, name)?.0)).ok_or_else(unknown)?;
+        let id = self
+            .workspace(workspace)
+            .and_then(|workspace| Some(self.find_pool(workspace, name)?.0))
+            .ok_or_else(unknown)?;
         let pool = self.pools.get_mut(&id).ok_or_else(unknown)?;
         if pool.deleting {
             // The pool is being deleted already, and waits for its last run to end.
@@ -440,8 +449,12 @@ impl State {
             return Err(Refusal::PoolInUse { pool: name.to_owned(), runs: pool.open_runs });
         }
         pool.deleting = true;
-        let open: Vec<RunId> =
-            self.runs.iter().filter(|(_, r)| r.pool == id && r.ended.is_none()).map(|r| r.0).collect();
+        let open: Vec<RunId> = self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.pool == id && run.ended.is_none())
+            .map(|(run, _)| run)
+            .collect();
         for run in open {
             self.cancel_elements(run, None, context);
         }

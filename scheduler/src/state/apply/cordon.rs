@@ -52,12 +52,11 @@ impl State {
         reason: &str,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let can_stay = |node: &&Node| node.is_ready() || node.is_cordoned();
-        let is_away = self.is_own_machine(id);
+        let is_own_machine = self.is_own_machine(id);
         let node = self.nodes.get(&id).ok_or(Refusal::UnknownNode(id))?;
-        if can_stay(&node) {
+        if node.is_ready() || node.is_cordoned() {
             self.cordon(id, false, &shortened(reason), context);
-        } else if !is_away {
+        } else if !is_own_machine {
             return Err(Refusal::UnknownNode(id));
         }
         if let Some(machine) = self.machines.node_mut(id) {
@@ -87,8 +86,10 @@ impl State {
             self.nodes.get(&id).filter(|node| node.drain_deadline.is_some_and(|at| at <= self.wall))?;
         let mut fences: Vec<Fence> = node.attempts.iter().copied().collect();
         // Stop the gang's members on other nodes too. Otherwise they would fail, and use up one of the run's retries.
-        let runs =
-            fences.iter().filter_map(|fence| self.attempts.get(fence)).filter(|it| it.stopping.is_none());
+        let runs = fences
+            .iter()
+            .filter_map(|fence| self.attempts.get(fence))
+            .filter(|attempt| attempt.stopping.is_none());
         let runs: BTreeSet<RunId> = runs.map(|attempt| attempt.slot.run).collect();
         let gangs = runs.into_iter().filter_map(|run| self.runs.get(run)).filter(|run| run.gang().is_some());
         fences.extend(gangs.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
@@ -145,7 +146,8 @@ impl State {
         reason: &str,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let (id, reason) = (self.open_pool(workspace, name)?, shortened(reason));
+        let id = self.open_pool(workspace, name)?;
+        let reason = shortened(reason);
         self.drained_pools.insert(id, reason.clone());
         // Nodes that a client drained alone stay drained when the pool is resumed.
         let with_pool = |node: &Node| {

@@ -94,7 +94,8 @@ impl State {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.pending = run.pending.saturating_sub(1);
         if met || mutants::is(Mutant::StartInVain) {
-            (run.queued, run.waits_since) = (self.now, self.now);
+            run.queued = self.now;
+            run.waits_since = self.now;
             context.touch(IndexUpdate::Run(id));
         } else {
             run.elements.set_not_needed(not_needed);

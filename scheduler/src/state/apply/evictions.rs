@@ -13,7 +13,7 @@ use crate::mutants::{self, Mutant};
 use crate::policy::Scarcity;
 use crate::refusal::Refusal;
 use crate::state::nodes::{Draining, NodePhase};
-use crate::state::runs::{Checkpoint, RunExtras};
+use crate::state::runs::Checkpoint;
 use crate::state::scarce::Source;
 use crate::time::Millis;
 use crate::version;
@@ -52,9 +52,7 @@ impl State {
             Draining::Reclaimed => StopCause::Preempted,
             Draining::GivesWay => return,
         };
-        let fences: Vec<Fence> =
-            self.nodes.get(&id).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();
-        for fence in fences {
+        for fence in self.fences_on(id) {
             self.ask_to_stop(fence, cause, context);
         }
     }
@@ -193,9 +191,10 @@ impl State {
     ) {
         let now = self.now;
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
-        let (slot, node) = (attempt.slot, attempt.node);
+        let slot = attempt.slot;
+        let node = attempt.node;
         let Some(run) = self.runs.get_mut(slot.run) else { return };
-        let terms = run.terms.get_or_insert_with(|| Box::new(RunExtras::default()));
+        let terms = run.terms.get_or_insert_default();
         // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
         // from.
         let is_new = terms.checkpoints.get(&slot.element).is_none_or(|kept| kept.content != content);
@@ -230,8 +229,10 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let Some(node) = self.nodes.get(&id) else { return };
-        let (coming, Some(pool)) = (node.is_coming(), self.pools.get(&node.pool)) else { return };
-        let (region, tier) = (pool.settings.region.clone(), pool.settings.tier);
+        let Some(pool) = self.pools.get(&node.pool) else { return };
+        let coming = node.is_coming();
+        let region = pool.settings.region.clone();
+        let tier = pool.settings.tier;
         let source = match scarce {
             // Out of stock: only this pool waits, as after any VM that could not be created.
             Scarcity::Stock if coming => return self.node_failed(id, reason, context),

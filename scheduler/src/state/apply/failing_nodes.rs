@@ -19,7 +19,7 @@ const FAILURES: usize = 3;
 const REMEMBERED: usize = 32;
 /// The length of the first quarantine. It doubles with each further one, up to about a day, until an attempt succeeds on
 /// the node.
-const FIRST_PAUSE: Millis = Millis::seconds(300);
+const FIRST_QUARANTINE: Millis = Millis::seconds(300);
 const DOUBLINGS: u32 = 8;
 
 impl State {
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Updates the evidence when an attempt ends. `reported` is `None` if the attempt was lost or never started.
-    pub(super) fn weigh_end(
+    pub(super) fn update_quarantines(
         &mut self,
         attempt: &Attempt,
         reported: Option<&End>,
@@ -45,7 +45,9 @@ impl State {
             Some(_) | None => {}
         }
         let failed_on = self.runs.get(attempt.slot.run).and_then(|run| run.failed_on().cloned());
-        failed_on.into_iter().flatten().for_each(|node| self.review(node, context));
+        for node in failed_on.into_iter().flatten() {
+            self.review_quarantine(node, context);
+        }
     }
 
     fn note_success(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
@@ -56,7 +58,7 @@ impl State {
             past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
         }
         if self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some()) {
-            self.restore(attempt.node, context);
+            self.lift_quarantine(attempt.node, context);
         }
     }
 
@@ -82,7 +84,7 @@ impl State {
     }
 
     /// Begins or ends the quarantine of a node according to the current evidence.
-    fn review(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+    fn review_quarantine(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some((node, failing)) = self.nodes.get(&id).zip(self.failing.get(&id)) else { return };
         let in_pool = self.pools.get(&node.pool).map_or(0, |pool| pool.nodes as usize);
         let most = (in_pool / 3).clamp(1, REMEMBERED - 1);
@@ -93,19 +95,22 @@ impl State {
             failing.failures.iter().filter(counts).map(|(slot, _)| *slot).take(FAILURES).collect();
         if evidence.len() < FAILURES {
             if failing.until.is_some() {
-                self.restore(id, context);
+                self.lift_quarantine(id, context);
             }
             return;
         }
         let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
-        let is_aside =
+        let is_quarantined =
             |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
         if node.is_ready()
-            && self.failing.iter().filter(is_aside).count() < most
-            && self.nodes.iter().any(|(other, it)| other != id && it.pool == node.pool && it.is_ready())
+            && self.failing.iter().filter(is_quarantined).count() < most
+            && self
+                .nodes
+                .iter()
+                .any(|(other_id, other)| other_id != id && other.pool == node.pool && other.is_ready())
             && !mutants::is(Mutant::KeepBadNode)
         {
-            self.set_aside(id, &evidence, context);
+            self.quarantine(id, &evidence, context);
         }
     }
 
@@ -124,7 +129,7 @@ impl State {
             && (past.works_elsewhere || (run.elements.count() > 1 && running.any(outlasts)))
     }
 
-    fn set_aside(&mut self, id: NodeId, evidence: &[Slot], context: &mut ApplyContext<'_>) {
+    fn quarantine(&mut self, id: NodeId, evidence: &[Slot], context: &mut ApplyContext<'_>) {
         let name = |slot: &Slot| {
             let run = self.runs.get(slot.run)?;
             let index = if run.elements.count() > 1 { format!("[{}]", slot.element) } else { String::new() };
@@ -132,7 +137,7 @@ impl State {
         };
         let names: Vec<String> = evidence.iter().filter_map(name).collect();
         let times = self.failing.get(&id).map_or(0, |failing| failing.times);
-        let pause = Millis(FIRST_PAUSE.0 << times.min(DOUBLINGS));
+        let pause = Millis(FIRST_QUARANTINE.0 << times.min(DOUBLINGS));
         let verb = if self.version >= version::QUARANTINE_REASON { "quarantined" } else { "set aside" };
         let reason = format!(
             "{verb} for {} minutes: {} failed here, while their runs work on other nodes",
@@ -141,20 +146,25 @@ impl State {
         );
         self.cordon(id, false, &reason, context);
         if let Some(failing) = self.failing.get_mut(&id) {
-            (failing.times, failing.until) = (times.saturating_add(1), Some(self.now.after(pause)));
+            failing.times = times.saturating_add(1);
+            failing.until = Some(self.now.after(pause));
         }
     }
 
     /// Ends an expired quarantine. One more failure quarantines the node again.
-    pub(super) fn end_set_aside(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
+    pub(super) fn end_expired_quarantine(
+        &mut self,
+        id: NodeId,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
         self.set_aside_until(id).filter(|until| *until <= self.now)?;
         let FailingNode { failures, .. } = self.failing.get_mut(&id)?;
         failures.drain(..failures.len().saturating_sub(FAILURES - 1));
-        self.restore(id, context);
+        self.lift_quarantine(id, context);
         Some(())
     }
 
-    fn restore(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+    fn lift_quarantine(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         self.end_cordon(id, context);
         self.cordon_with_pool(id, context);
     }

@@ -29,8 +29,8 @@ impl State {
         if run.startable() as usize != count || (places.len() != count && !mutants::is(Mutant::PartialGang)) {
             return None;
         }
-        let crowds = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
-        if (crowds && !mutants::is(Mutant::CrowdWorkspace)) || !self.placements_fit(id, places) {
+        let exceeds_limit = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
+        if (exceeds_limit && !mutants::is(Mutant::CrowdWorkspace)) || !self.placements_fit(id, places) {
             return None;
         }
         // A provider may have named the domain of a node since the plan.
@@ -100,9 +100,9 @@ impl State {
         }
     }
 
-    fn stop_other_members(&mut self, but: Slot, context: &mut ApplyContext<'_>) {
-        let Some(run) = self.runs.get(but.run) else { return };
-        let others = run.elements.placed().filter(|(element, _)| *element != but.element);
+    fn stop_other_members(&mut self, except: Slot, context: &mut ApplyContext<'_>) {
+        let Some(run) = self.runs.get(except.run) else { return };
+        let others = run.elements.placed().filter(|(element, _)| *element != except.element);
         let others: Vec<Fence> = others.map(|(_, fence)| fence).collect();
         for fence in others {
             self.ask_to_stop(fence, StopCause::GangBroken, context);

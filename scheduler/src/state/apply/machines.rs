@@ -5,7 +5,7 @@ use super::unequal_machines::{NO_MACHINE, check_size, stated_size};
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{Outcome, PoolSettings};
 use crate::event::NodeChange;
-use crate::ids::{ContentId, Fence, NodeId, PoolId};
+use crate::ids::{ContentId, NodeId, PoolId};
 use crate::limits::agreed;
 use crate::machine::{Admits, JoinToken, JoiningMachine, Labels};
 use crate::message::{StopCause, ToWorker};
@@ -38,7 +38,8 @@ impl State {
         }
         let nodes = known.map_or(0, |(_, pool)| pool.nodes);
         let mut settings = PoolSettings { min_instances: nodes, max_instances: nodes, ..settings };
-        let (is_new, has_size) = (known.is_none(), settings.has_size());
+        let is_new = known.is_none();
+        let has_size = settings.has_size();
         match known {
             Some((_, pool)) if has_size && pool.is_unequal() => return Err(stated_size(&settings.name)),
             _ if has_size => {}
@@ -142,7 +143,9 @@ impl State {
             None => node.or((self.version < version::UNEQUAL_MACHINES).then_some(joining.capacity)),
         };
         let size = offered.is_none().then_some(joining.capacity);
-        size.map_or(Ok(()), |size| check_size(&pool, &size))?;
+        if let Some(size) = size {
+            check_size(&pool, &size)?;
+        }
         let count = offered.map_or(1, |offered| nodes_on(&joining.capacity, &offered));
         if let Some(offered) = offered.filter(|_| count == 0) {
             return Err(Refusal::MachineTooSmall {
@@ -218,7 +221,8 @@ impl State {
             let phase = NodePhase::Unusable { reason: NOT_CONNECTED.into() };
             let capacity = size.unwrap_or(*pool.capacity());
             let node = Node { phase, size, ..Node::requested(pool_id, capacity, self.now) };
-            let (account, vcpu) = (pool.account(), u64::from(capacity.vcpu));
+            let account = pool.account();
+            let vcpu = u64::from(capacity.vcpu);
             self.nodes.insert(id, node);
             self.quota.charge(&account, Stage::Bound, vcpu, now);
         }
@@ -234,15 +238,15 @@ impl State {
             return;
         }
         if let Some(pool) = self.pools.get_mut(&id) {
-            (pool.settings.min_instances, pool.settings.max_instances) = (pool.nodes, pool.nodes);
+            pool.settings.min_instances = pool.nodes;
+            pool.settings.max_instances = pool.nodes;
             context.touch(IndexUpdate::Pool(id));
         }
     }
 
     /// Queues the runs of a machine again, and stops them there. The machine stays a member.
     pub(super) fn stop_runs_of_machine(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> bool {
-        let fences: Vec<Fence> =
-            self.nodes.get(&id).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();
+        let fences = self.fences_on(id);
         for fence in &fences {
             context.send(id, ToWorker::Stop { fence: *fence, cause: StopCause::NodeLeaving });
         }

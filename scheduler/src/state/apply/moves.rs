@@ -37,7 +37,8 @@ impl State {
         if run.elements.counts().placed > 0 || run.cancel_requested {
             return None;
         }
-        let (from, workspace) = (run.pool, run.workspace);
+        let from = run.pool;
+        let workspace = run.workspace;
         let pool = self.pools.get(&to)?;
         let needs_machine = run.terms.as_ref().is_some_and(|terms| terms.require != 0);
         if needs_machine && !self.machines.has_pool(to) {

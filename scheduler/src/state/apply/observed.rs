@@ -3,7 +3,7 @@
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Observation;
 use crate::event::{NodeChange, What};
-use crate::ids::{Fence, NodeId, PoolId};
+use crate::ids::{NodeId, PoolId};
 use crate::message::{Report, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Tier;
@@ -61,7 +61,8 @@ impl State {
         let Some(node) = self.nodes.get(&id) else { return };
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => {
-                let (pool, took) = (node.pool, self.now.since(node.requested));
+                let pool = node.pool;
+                let took = self.now.since(node.requested);
                 self.vm_ready(id, pool);
                 self.set_phase(id, NodePhase::Ready, context);
                 if let Some(node) = self.nodes.get_mut(&id) {
@@ -119,7 +120,8 @@ impl State {
         if matches!(node.phase, NodePhase::Unusable { .. } | NodePhase::Leaving) {
             return;
         }
-        let (pool, now) = (node.pool, self.now);
+        let pool = node.pool;
+        let now = self.now;
         if node.is_coming() {
             if let Some(pool) = self.pools.get_mut(&pool) {
                 pool.boot_failed(now, reason.to_owned());
@@ -154,7 +156,10 @@ impl State {
 
     pub(super) fn node_gone(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
-        let (pool_id, stage, size, now) = (node.pool, node.stage(), node.size, self.moment());
+        let pool_id = node.pool;
+        let stage = node.stage();
+        let size = node.size;
+        let now = self.moment();
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
         self.vm_gone(id, pool_id);
@@ -164,7 +169,8 @@ impl State {
         self.failing.remove(&id);
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
-            let (account, vcpu) = (pool.account(), size.unwrap_or(*pool.capacity()).vcpu);
+            let account = pool.account();
+            let vcpu = size.unwrap_or(*pool.capacity()).vcpu;
             if !mutants::is(Mutant::SkipRefund) {
                 self.quota.refund(&account, stage, vcpu.into(), now);
             }
@@ -199,9 +205,7 @@ impl State {
     }
 
     pub(super) fn lose_attempts(&mut self, node: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
-        let fences: Vec<Fence> =
-            self.nodes.get(&node).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();
-        for fence in fences {
+        for fence in self.fences_on(node) {
             self.attempt_lost(fence, reason, context);
         }
     }
@@ -216,7 +220,8 @@ impl State {
         if let Some(failing) = self.failing.get_mut(&id) {
             failing.until = None;
         }
-        let (before, served) = (node.stage(), node.serves());
+        let before = node.stage();
+        let served = node.serves();
         node.phase = phase;
         node.drain_deadline = None;
         node.since = self.now;
@@ -226,7 +231,8 @@ impl State {
             context.touch(IndexUpdate::Quota);
         }
         if let Some(pool) = self.pools.get(&node.pool).filter(|_| before != after) {
-            let (account, vcpu) = (pool.account(), u64::from(node.capacity(pool).vcpu));
+            let account = pool.account();
+            let vcpu = u64::from(node.capacity(pool).vcpu);
             self.quota.refund(&account, before, vcpu, now);
             if !mutants::is(Mutant::LoseCharge) {
                 self.quota.charge(&account, after, vcpu, now);

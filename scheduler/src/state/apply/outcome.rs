@@ -110,7 +110,7 @@ impl State {
                 if matches!(source, EndSource::Lost(_)) && mutants::is(Mutant::LoseElement) => {}
             AttemptVerdict::Requeued(tries) => self.requeue_element(&attempt, fence, tries, source, context),
         }
-        self.weigh_end(
+        self.update_quarantines(
             &attempt,
             (matches!(source, EndSource::Reported(_)) && !is_refused).then_some(end),
             context,
@@ -246,7 +246,8 @@ impl State {
         if is_new {
             attempt.stopping = Some(cause);
         }
-        let (node, slot) = (attempt.node, attempt.slot);
+        let node = attempt.node;
+        let slot = attempt.slot;
         context.send(node, ToWorker::Stop { fence, cause: cause.for_agent() });
         if first && let Some(grace) = self.runs.get(slot.run).map(|run| run.grace) {
             self.expect_end(fence, self.now.after(grace), context);
@@ -264,7 +265,8 @@ impl State {
         else {
             return;
         };
-        let (pool, workspace) = (run.pool, run.workspace);
+        let pool = run.pool;
+        let workspace = run.workspace;
         self.drop_dependencies(id);
         if let Some(workspace) = self.workspaces.get_mut(&workspace) {
             workspace.open -= 1;
@@ -277,7 +279,7 @@ impl State {
                 pool.last_end = self.now;
             }
         }
-        self.tell_end(id, ending, &context.changes.events);
+        self.notify_run_ended(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
         self.drop_pool_if_empty(pool, context);
         self.child_ended(id, context);

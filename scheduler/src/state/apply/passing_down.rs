@@ -39,10 +39,17 @@ impl State {
 
     /// Passes a new priority or team on to the descendants that had the former value. A descendant with running elements
     /// keeps its team, because their use is charged to it.
-    pub(super) fn set_descendants(&mut self, id: RunId, former: (u8, &str), context: &mut ApplyContext<'_>) {
+    pub(super) fn set_descendants(
+        &mut self,
+        id: RunId,
+        former_priority: u8,
+        former_team: &str,
+        context: &mut ApplyContext<'_>,
+    ) {
         let Some(run) = self.runs.get(id) else { return };
-        let (priority, team) = (run.priority, Some(run.team().to_owned()).filter(|team| !team.is_empty()));
-        let changes_team = run.team() != former.1;
+        let priority = run.priority;
+        let team = Some(run.team().to_owned()).filter(|team| !team.is_empty());
+        let changes_team = run.team() != former_team;
         let mut pools = BTreeSet::new();
         for child in self.descendants(id) {
             let Some(run) = self.runs.get_mut(child).filter(|run| run.ending() != Some(Ending::Completed))
@@ -50,11 +57,12 @@ impl State {
                 continue;
             };
             let mut settings = Vec::new();
-            if priority != former.0 && run.priority == former.0 {
-                (run.priority, run.band) = (priority, Band::of(priority));
+            if priority != former_priority && run.priority == former_priority {
+                run.priority = priority;
+                run.band = Band::of(priority);
                 settings.push(RunSetting::Priority(priority));
             }
-            if changes_team && run.team() == former.1 && run.elements.counts().placed == 0 {
+            if changes_team && run.team() == former_team && run.elements.counts().placed == 0 {
                 run.terms.get_or_insert_default().team = team.as_deref().map(Box::from);
                 settings.push(RunSetting::Team(team.clone()));
             }
@@ -63,7 +71,9 @@ impl State {
                 context.event(What::RunSet { run: child, settings });
             }
         }
-        pools.into_iter().for_each(|pool| context.touch(IndexUpdate::Order(pool)));
+        for pool in pools {
+            context.touch(IndexUpdate::Order(pool));
+        }
     }
 
     /// Retries a run, and all below it that failed or was cancelled. What has completed stays as it is.
@@ -96,7 +106,8 @@ impl State {
             Err(refusal) => return Err(refusal),
         };
         // If the run has still ended, only its descendants are retried, and it must be reopened for them.
-        let (has_steps, now) = (self.has_steps(id), self.now);
+        let has_steps = self.has_steps(id);
+        let now = self.now;
         if let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) {
             // A sweep can complete despite failed trials, so discard its result.
             if has_steps {
@@ -113,7 +124,7 @@ impl State {
             }
             let has_ended = self.runs.get(child).is_some_and(|run| run.ended.is_some());
             if has_ended && self.trees.trial(child).is_some() && !mutants::is(Mutant::RetryAllTrials) {
-                self.trees.judge(child, Some(TrialVerdict::Again));
+                self.trees.set_verdict(child, Some(TrialVerdict::Again));
                 self.trees.revise(self.trees.parent(child), self.applied);
                 elements += 1;
             } else {
@@ -127,16 +138,15 @@ impl State {
     /// Retries a trial that is waiting to be resumed. If that is refused, for example because its pool is gone, the trial
     /// keeps its ending.
     pub(super) fn resume_trial(&mut self, sweep: RunId, position: u32, context: &mut ApplyContext<'_>) {
-        let is_due =
-            |id: &RunId| self.trees.trial(*id).is_some_and(|it| it.verdict == Some(TrialVerdict::Again));
+        let is_due = |id: &RunId| {
+            self.trees.trial(*id).is_some_and(|trial| trial.verdict == Some(TrialVerdict::Again))
+        };
         let Some(id) = self.trees.step_at(sweep, position).filter(is_due) else { return };
         let Some(run) = self.runs.get(id) else { return };
         let workspace = self.workspace_name(run.workspace).to_owned();
-        if self
-            .retry_tree(id, &RunSelector { workspace, run: run.name.to_string(), element: None }, context)
-            .is_err()
-        {
-            self.trees.judge(id, None);
+        let trial = RunSelector { workspace, run: run.name.to_string(), element: None };
+        if self.retry_tree(id, &trial, context).is_err() {
+            self.trees.set_verdict(id, None);
         }
     }
 
@@ -165,7 +175,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Result<u64, Refusal> {
         let is_refused =
-            |run: &Run| !run.has_pool() && run.ending().is_some_and(|it| it != Ending::Completed);
+            |run: &Run| !run.has_pool() && run.ending().is_some_and(|ending| ending != Ending::Completed);
         if self.has_steps(id) || !self.runs.get(id).is_some_and(is_refused) {
             return self.retry_elements(id, element, context);
         }
@@ -180,12 +190,13 @@ impl State {
     pub(super) fn reopen(&mut self, id: RunId) {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.cancel_requested = false;
-        let (workspace, pool) = (run.workspace, run.pool);
+        let workspace = run.workspace;
+        let pool = run.pool;
         self.runs.set_ended(id, None);
         self.count_open_run(workspace, pool);
         self.wait_for_prerequisites(id);
         self.trees.set_open(id, true);
-        self.trees.judge(id, None);
+        self.trees.set_verdict(id, None);
         self.trees.revise(self.trees.parent(id), self.applied);
         if self.has_steps(id) {
             self.trees.revisions.insert(id, self.applied);

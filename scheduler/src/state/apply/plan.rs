@@ -29,7 +29,7 @@ impl State {
             }
             PlanCommand::Stay { node } => self
                 .end_fair_share_drain(*node, context)
-                .or_else(|| self.end_set_aside(*node, context))
+                .or_else(|| self.end_expired_quarantine(*node, context))
                 .is_some(),
             PlanCommand::Postpone { run } => self.postpone(*run, context).is_some(),
             PlanCommand::Move { run, pool } => self.move_run(*run, *pool, context).is_some(),
@@ -60,11 +60,10 @@ impl State {
     /// overrides the node's free capacity, to account for other members of a gang.
     pub(super) fn capacity_after(
         &self,
-        run: RunId,
+        id: RunId,
         place: &Place,
         before: Option<(Resources, Gpus)>,
     ) -> Option<(Resources, Gpus)> {
-        let id = run;
         let run = self.runs.get(id)?;
         let node = self.nodes.get(&place.node).filter(|node| node.pool == run.pool)?;
         if run.terms.as_ref().is_some_and(|terms| terms.require != 0) && !self.fulfils(place.node, id) {
@@ -88,7 +87,8 @@ impl State {
         let (free, gpus) = self.capacity_after(slot.run, &place, None)?;
         self.bill(place.node);
         let run = self.runs.get(slot.run)?;
-        let (pool, until) = (run.pool, self.now.after(run.expected_time()));
+        let pool = run.pool;
+        let until = self.now.after(run.expected_time());
         let capacity = *self.pools.get(&pool)?.capacity();
         let resources = run.need.on(&self.nodes.get(&place.node)?.size.unwrap_or(capacity));
         let fence = context.fence()?;
@@ -115,7 +115,8 @@ impl State {
         run.waits_since = self.now;
         let tries = run.elements.place(slot.element, fence)?;
         let Place { node, devices } = place;
-        let (placed, saved) = (self.now, self.now);
+        let placed = self.now;
+        let saved = self.now;
         let attempt = Attempt { slot, node, resources, devices, tries, placed, until, saved, stopping: None };
         self.attempts.insert(fence, attempt);
         context.touch(IndexUpdate::Run(slot.run));
@@ -160,7 +161,9 @@ impl State {
             && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= most)
             && self.affordable(pool_id, self.wall) >= count.into()
             && self.now >= self.retry_at(pool);
-        let (account, capacity, now) = (pool.account(), *pool.capacity(), self.moment());
+        let account = pool.account();
+        let capacity = *pool.capacity();
+        let now = self.moment();
         let skips_check = mutants::is(Mutant::SkipQuotaCheck) || mutants::is(Mutant::IgnoreQuota);
         let vcpu = u64::from(capacity.vcpu);
         if !allowed || (!skips_check && self.quota.room(&account, vcpu, now) < count.into()) {
@@ -223,8 +226,7 @@ impl State {
 
     /// Asks all attempts on a node to stop. Returns whether any of them was not stopping already.
     fn ask_all_to_stop(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> bool {
-        let mut fences: Vec<Fence> =
-            self.nodes.get(&id).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();
+        let mut fences = self.fences_on(id);
         fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
         for fence in &fences {
             self.ask_to_stop(*fence, StopCause::NodeLeaving, context);
@@ -241,7 +243,8 @@ impl State {
             if order.is_none_or(|order| run.rises_at(order) > now) {
                 continue;
             }
-            (run.band, run.waits_since) = (run.band.higher(), now);
+            run.band = run.band.higher();
+            run.waits_since = now;
             let band = run.band;
             context.touch(IndexUpdate::Run(*id));
             context.event(What::Promoted { run: *id, band });

@@ -74,7 +74,9 @@ impl State {
         let account = self.rentals.accounts.entry(name.to_owned()).or_default();
         let location = if account.meter.vms > 0 { &account.terms.location } else { &terms.location }.clone();
         account.terms = AccountTerms { location, ..terms.clone() };
-        self.rentals.pools.iter().for_each(|(pool, _)| context.touch(IndexUpdate::Pool(pool)));
+        for (pool, _) in self.rentals.pools.iter() {
+            context.touch(IndexUpdate::Pool(pool));
+        }
     }
 
     fn known_account(&self, name: &str) -> Result<&AccountTerms, Refusal> {
@@ -138,7 +140,8 @@ impl State {
         if find(self).is_some_and(|id| self.rentals.pool(id).is_none()) {
             return bad("it exists with another provider; choose another name".into());
         }
-        let (size, price) = (&settings.size.name, settings.size.hourly_price_micros);
+        let size = &settings.size.name;
+        let price = settings.size.hourly_price_micros;
         let limits = [terms.limits, self.known_account(&settings.region)?.limits];
         if price == 0 && limits.iter().any(|limits| limits.any()) {
             return bad(format!(
@@ -174,7 +177,8 @@ impl State {
         match self.machines.node(id) {
             Some(known) if known.key == key && !known.is_revoked => {}
             None if is_awaited && self.machines.nodes_with_key(key).is_empty() => {
-                let (name, labels) = (format!("vm-{id}").into(), Arc::new(labels.clone()));
+                let name = format!("vm-{id}").into();
+                let labels = Arc::new(labels.clone());
                 self.machines.add_node(
                     id,
                     MachineNode { name, key, labels, drained: None, is_revoked: false, problem: None },
@@ -207,7 +211,8 @@ impl State {
     }
 
     fn begin_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
-        let (pool, wall) = (self.nodes.get(&id)?.pool, self.wall);
+        let pool = self.nodes.get(&id)?.pool;
+        let wall = self.wall;
         let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.billed_until.is_none())?;
         let from = WallMicros(wall.0.saturating_sub(ago.0.saturating_mul(1000))).max(vm.requested);
         vm.billed_until = Some(from);
@@ -235,7 +240,8 @@ impl State {
         if pool.tries_image() && vm.image == pool.terms.image {
             pool.image_failure = Some(reason.to_owned());
         } else if node.requested >= pool.failed_at {
-            (pool.failed_boots, pool.failed_at) = (pool.failed_boots + 1, self.now);
+            pool.failed_boots += 1;
+            pool.failed_at = self.now;
         }
         let doublings = pool.failed_boots.checked_sub(FAILED_BOOTS)?.min(16);
         let pause = Millis(agreed::BOOT_RETRY_MAX.0 << doublings).min(LONGEST_PAUSE);
@@ -245,7 +251,8 @@ impl State {
 
     pub(super) fn vm_gone(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         self.bill(id);
-        let (vm, wall) = (self.rentals.vms.remove(&id)?, self.wall);
+        let vm = self.rentals.vms.remove(&id)?;
+        let wall = self.wall;
         self.meter(pool, |meter| meter.end(vm.price, vm.billed_until.is_some(), wall))
     }
 }

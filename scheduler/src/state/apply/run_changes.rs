@@ -43,7 +43,7 @@ impl State {
             .iter()
             .any(|setting| matches!(setting, RunSetting::TimeLimit(_) | RunSetting::Resume { .. }));
         let may_change = |run: &&mut Run| {
-            run.ended.is_none() || prepares_retry && run.elements.ending() != Some(Ending::Completed)
+            run.ended.is_none() || (prepares_retry && run.elements.ending() != Some(Ending::Completed))
         };
         let Some(run) = self.runs.get_mut(id).filter(may_change) else {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
@@ -54,8 +54,10 @@ impl State {
             let reason = "it runs no command itself, so only its priority and team can change; change one of its steps";
             return Err(Refusal::BadRun { run: name.to_owned(), reason: reason.into() });
         }
-        let former = (run.priority, run.team().to_owned());
-        let (mut priority, mut time_limit) = (run.priority, None);
+        let former_priority = run.priority;
+        let former_team = run.team().to_owned();
+        let mut priority = run.priority;
+        let mut time_limit = None;
         let mut terms = run.terms.as_deref().cloned().unwrap_or_default();
         for setting in settings {
             match setting {
@@ -69,7 +71,8 @@ impl State {
         }
         check_change(run, &terms)?;
         if priority != run.priority {
-            (run.priority, run.band) = (priority, Band::of(priority));
+            run.priority = priority;
+            run.band = Band::of(priority);
         }
         run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
         // The index finds a run by these settings, so it could not remove the old entry. Rebuild the queue instead.
@@ -85,7 +88,7 @@ impl State {
             }
         }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
-        self.set_descendants(id, (former.0, &former.1), context);
+        self.set_descendants(id, former_priority, &former_team, context);
         Ok(Outcome::Done)
     }
 
@@ -121,7 +124,9 @@ impl State {
         if self.runs.get(id).is_some_and(|run| run.ended == Some(self.now)) {
             let runs = self.descendants(id).into_iter().chain([id]).filter_map(|run| self.runs.get(run));
             let pools: BTreeSet<_> = runs.filter(|run| run.has_pool()).map(|run| run.pool).collect();
-            pools.into_iter().for_each(|pool| context.touch(IndexUpdate::Order(pool)));
+            for pool in pools {
+                context.touch(IndexUpdate::Order(pool));
+            }
         }
         self.forget_runs(vec![id], context);
         Ok(Outcome::Done)
@@ -131,7 +136,9 @@ impl State {
 /// Refuses settings with which the run could not have been submitted.
 fn check_change(run: &Run, terms: &RunExtras) -> Result<(), Refusal> {
     let team = terms.team.as_deref();
-    team.map_or(Ok(()), |team| check_name("team", team))?;
+    if let Some(team) = team {
+        check_name("team", team)?;
+    }
     if team.unwrap_or_default() != run.team() && run.elements.counts().placed > 0 {
         let reason = BrokenRule::TeamChangedWhileRunning.text();
         return Err(Refusal::BadRun { run: run.name.to_string(), reason: reason.into() });

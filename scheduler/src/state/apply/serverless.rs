@@ -13,11 +13,20 @@ use crate::state::rentals::RentedPool;
 use crate::time::Millis;
 
 /// How many VM sizes are fallbacks for each other.
-const GROUP: usize = 3;
+const FALLBACK_GROUP_SIZE: usize = 3;
 /// The maximum number of nodes of a pool that is created for runs.
-const MOST: u32 = 1000;
+const MAX_INSTANCES: u32 = 1000;
 /// How long such a pool keeps an idle node.
-const IDLE: Millis = Millis::seconds(120);
+const IDLE_TIME: Millis = Millis::seconds(120);
+
+/// Ranks VM sizes: the lowest value is the best. The most serious obstacle is the first field.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SizeObstacles {
+    /// The run would not fit even if all quota were free.
+    exceeds_quota: bool,
+    is_drained: bool,
+    lacks_free_quota: bool,
+}
 
 impl State {
     /// The pool for a run that names none; created if it does not exist.
@@ -43,7 +52,8 @@ impl State {
             let known = self.find_pool(workspace, &choice.name);
             known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
         };
-        let mut choices: Vec<PoolSettings> = choices.into_iter().filter(usable).take(GROUP).collect();
+        let mut choices: Vec<PoolSettings> =
+            choices.into_iter().filter(usable).take(FALLBACK_GROUP_SIZE).collect();
         let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();
         for choice in &mut choices {
             choice.policy.fallbacks = names.iter().filter(|name| **name != choice.name).cloned().collect();
@@ -79,7 +89,8 @@ impl State {
     /// can use it too.
     pub(crate) fn is_as_created_for_runs(&self, id: PoolId, pool: &Pool) -> bool {
         let found = &pool.settings;
-        let (region, provider) = (found.region.clone(), found.provider.clone());
+        let region = found.region.clone();
+        let provider = found.provider.clone();
         let serverless = Serverless { tier: found.tier, region, sizes: Vec::new(), provider };
         let policy = PoolPolicy { fallbacks: found.policy.fallbacks.clone(), ..PoolPolicy::default() };
         *found
@@ -89,21 +100,19 @@ impl State {
             }
     }
 
-    /// What speaks against a VM size, the worst first: quota that can never hold the run, a pool that a client drained,
-    /// and quota that is in use.
-    fn obstacles(
-        &self,
-        workspace: WorkspaceId,
-        choice: &PoolSettings,
-        submit: &Submit,
-    ) -> (bool, bool, bool) {
+    /// What speaks against a VM size for this run.
+    fn obstacles(&self, workspace: WorkspaceId, choice: &PoolSettings, submit: &Submit) -> SizeObstacles {
         let account = choice.account();
         let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
         let vcpu = u64::from(choice.size.capacity.vcpu) * u64::from(members);
-        let used = self.quota.room(&account, vcpu, self.moment()) == 0;
+        let lacks_free_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
         let known = self.find_pool(workspace, &choice.name);
         let is_drained = known.is_some_and(|(id, _)| self.pool_drain(id).is_some());
-        (used && !self.quota.could_ever(&account, vcpu), is_drained, used)
+        SizeObstacles {
+            exceeds_quota: lacks_free_quota && !self.quota.could_ever(&account, vcpu),
+            is_drained,
+            lacks_free_quota,
+        }
     }
 }
 
@@ -131,8 +140,8 @@ fn settings(workspace: &str, serverless: &Serverless, size: &VmSize, is_rented: 
         size: size.clone(),
         tier: serverless.tier,
         min_instances: 0,
-        max_instances: MOST,
-        idle_time_before_scale_down: IDLE,
+        max_instances: MAX_INSTANCES,
+        idle_time_before_scale_down: IDLE_TIME,
         order: QueueOrder::Fair,
         policy: PoolPolicy::default(),
         provider: serverless.provider.clone(),

@@ -35,7 +35,9 @@ impl State {
     ) -> CommandReply {
         check_name(BrokenRule::RunName.text(), &submit.name)?;
         check_name("workspace", &submit.workspace)?;
-        submit.scheduling.team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
+        if let Some(team) = &submit.scheduling.team {
+            check_name("team", team)?;
+        }
         if let Some(workspace) = self.workspace(&submit.workspace) {
             return self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
         }
@@ -77,14 +79,16 @@ impl State {
         }
         check_labels(&settings.require)?;
         let require = requirement_hash(&settings.require);
-        terms(submit, Vec::new(), require)
-            .map_or(Ok(()), |terms| check_terms(&submit.name, submit.count, &terms))?;
+        if let Some(terms) = terms(submit, Vec::new(), require) {
+            check_terms(&submit.name, submit.count, &terms)?;
+        }
         if kind == SubmittedAs::Run {
             self.check_open_runs(workspace)?;
         }
         let after = self.prerequisites(workspace, &submit.scheduling.after)?;
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
-            let (run, after) = (submit.name.clone(), unmet.name.to_string());
+            let run = submit.name.clone();
+            let after = unmet.name.to_string();
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
         if require != 0 && has_pool {
@@ -95,7 +99,8 @@ impl State {
             (None, Some(serverless)) => self.serverless_pool(workspace, submit, serverless, context)?,
             _ => self.pool_for(workspace, submit)?,
         };
-        let run = self.runs.add(new_run(submit, (workspace, pool_id), (after, require), self.now, context));
+        let terms = terms(submit, after, require);
+        let run = self.runs.add(new_run(submit, workspace, pool_id, terms, self.now, context));
         self.settings.add(run, settings);
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
@@ -127,10 +132,11 @@ impl State {
         let Some(workspace) = self.workspaces.get(&id) else { return Ok(()) };
         let is_full = |most: &u32| workspace.open >= *most && !mutants::is(Mutant::OpenTooMany);
         match workspace.limits.max_open.filter(is_full) {
-            Some(limit) => {
-                let (workspace, open) = (workspace.name.to_string(), workspace.open);
-                Err(Refusal::TooManyRuns { workspace, open, limit })
-            }
+            Some(limit) => Err(Refusal::TooManyRuns {
+                workspace: workspace.name.to_string(),
+                open: workspace.open,
+                limit,
+            }),
             None => Ok(()),
         }
     }
@@ -168,7 +174,8 @@ impl State {
         if pool.can_hold(&submit.need) {
             Ok(id)
         } else if pool.is_unequal() {
-            let (need, largest) = (submit.need.to_string(), self.largest_machines(id));
+            let need = submit.need.to_string();
+            let largest = self.largest_machines(id);
             Err(Refusal::NoMachineFits { pool: pool.settings.name.clone(), need, largest })
         } else {
             Err(Refusal::NeverFits {
@@ -183,8 +190,9 @@ impl State {
 
 fn new_run(
     submit: &Submit,
-    (workspace, pool): (WorkspaceId, PoolId),
-    (after, require): (Vec<(RunId, DependsOn)>, u64),
+    workspace: WorkspaceId,
+    pool: PoolId,
+    terms: Option<Box<RunExtras>>,
     now: crate::time::Millis,
     context: &ApplyContext<'_>,
 ) -> Run {
@@ -199,7 +207,7 @@ fn new_run(
         queued: now,
         waits_since: now,
         pending: 0,
-        terms: terms(submit, after, require),
+        terms,
         retries: submit.retries,
         on_disconnect: submit.on_disconnect,
         grace: submit.grace,

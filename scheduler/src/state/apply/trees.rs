@@ -31,7 +31,8 @@ impl State {
             None => {}
         }
         let bad = |reason: String| Err(Refusal::BadRun { run: submit.name.clone(), reason });
-        let (owner, user) = (self.owner(parent), settings.owner.as_deref().unwrap_or(SERVER_USER));
+        let owner = self.owner(parent);
+        let user = settings.owner.as_deref().unwrap_or(SERVER_USER);
         // The child executes with the rights of the parent's owner. Only an owner of the cluster could obtain those rights
         // anyway.
         if user != owner && self.users.role(user, None) != Some(AccessRole::Owner) {
@@ -84,8 +85,12 @@ impl State {
             submit.priority = above.priority;
         }
         let team = &mut submit.scheduling.team;
-        team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
-        *team = team.take().or_else(|| Some(above.team().to_owned()).filter(|team| !team.is_empty()));
+        if let Some(team) = team.as_ref() {
+            check_name("team", team)?;
+        }
+        if team.is_none() && !above.team().is_empty() {
+            *team = Some(above.team().to_owned());
+        }
         settings.starts_held |= above.elements.is_held();
         let inherited = self.settings(parent);
         settings.owner = inherited.and_then(|settings| settings.owner.clone());
@@ -105,14 +110,14 @@ impl State {
         | TreeCommand::Stop { parent, .. }
         | TreeCommand::Resume { parent, .. }) = *command;
         let run = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
-        let now = self.trees.revisions.get(&parent).copied().filter(|_| run.takes_children());
-        let now = now.ok_or_else(|| Refusal::AlreadyEnded(run.name.to_string()))?;
+        let current_revision = self.trees.revisions.get(&parent).copied().filter(|_| run.takes_children());
+        let current_revision = current_revision.ok_or_else(|| Refusal::AlreadyEnded(run.name.to_string()))?;
         match command {
             TreeCommand::Step { job, record, result, .. } => {
                 return self.add_step(parent, job, record, result.as_ref(), context);
             }
             TreeCommand::Cancel { revision, .. } | TreeCommand::End { revision, .. }
-                if *revision != now && !mutants::is(Mutant::StaleDecision) => {}
+                if *revision != current_revision && !mutants::is(Mutant::StaleDecision) => {}
             TreeCommand::Cancel { positions, .. } => {
                 for position in positions {
                     if let Some(step) = self.trees.step_at(parent, *position) {
@@ -130,14 +135,16 @@ impl State {
                     let goes_on =
                         |trial: &RunId| self.runs.get(*trial).is_some_and(|run| run.takes_children());
                     if let Some(trial) = self.trees.step_at(parent, *position).filter(goes_on) {
-                        self.trees.judge(trial, Some(verdict.clone()));
+                        self.trees.set_verdict(trial, Some(verdict.clone()));
                         self.cancel_elements(trial, None, context);
                     }
                 }
                 self.trees.revise(Some(parent), self.applied);
             }
             TreeCommand::Resume { positions, .. } => {
-                positions.iter().for_each(|position| self.resume_trial(parent, *position, context));
+                for position in positions {
+                    self.resume_trial(parent, *position, context);
+                }
                 self.trees.revise(Some(parent), self.applied);
             }
         }

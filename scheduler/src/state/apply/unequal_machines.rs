@@ -33,17 +33,17 @@ impl State {
     pub(super) fn count_size(
         &mut self,
         id: PoolId,
-        gone: Option<Resources>,
-        come: Option<Resources>,
+        removed: Option<Resources>,
+        added: Option<Resources>,
         context: &mut ApplyContext<'_>,
     ) {
         let Some(pool) = self.pools.get_mut(&id) else { return };
         let Some(sizes) = &mut pool.sizes else { return };
-        if let Some(count) = gone.and_then(|gone| sizes.get_mut(&gone)) {
+        if let Some(count) = removed.and_then(|removed| sizes.get_mut(&removed)) {
             *count -= 1;
         }
-        if let Some(come) = come {
-            *sizes.entry(come).or_default() += 1;
+        if let Some(added) = added {
+            *sizes.entry(added).or_default() += 1;
         }
         sizes.retain(|_, count| *count > 0);
         let most = sizes.keys().fold(NO_MACHINE, |most, size| Resources {
@@ -88,7 +88,9 @@ impl State {
             self.quota.refund(&pool.account(), node.stage(), before.vcpu.into(), now);
             self.quota.charge(&pool.account(), node.stage(), size.vcpu.into(), now);
             let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
-            (node.size, node.free, node.gpus) = (Some(size), free, gpus);
+            node.size = Some(size);
+            node.free = free;
+            node.gpus = gpus;
             self.count_size(pool, Some(before), Some(size), context);
             context.touch(IndexUpdate::Node(id));
         }

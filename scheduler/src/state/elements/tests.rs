@@ -38,11 +38,11 @@ proptest! {
         let mut model: Vec<ElementState> = vec![ElementState::Waiting(Tries::default()); count as usize];
         for (n, step) in steps.into_iter().enumerate() {
             let fence = Fence(n as u64);
-            let waiting = |model: &[ElementState], e: u32| matches!(model.get(e as usize), Some(ElementState::Waiting(_)));
+            let waiting = |model: &[ElementState], element: u32| matches!(model.get(element as usize), Some(ElementState::Waiting(_)));
             match step {
                 ElementChange::PlaceNext => {
                     let next = elements.next_waiting();
-                    prop_assert_eq!(next.is_some(), (0..count).any(|e| waiting(&model, e)));
+                    prop_assert_eq!(next.is_some(), (0..count).any(|element| waiting(&model, element)));
                     if let Some(element) = next {
                         prop_assert!(elements.place(element, fence).is_some());
                         model[element as usize] = ElementState::Placed(fence);
@@ -67,21 +67,21 @@ proptest! {
                 ElementChange::Cancel(only) => {
                     let ranges = elements.cancel_waiting(only);
                     let cancelled: u32 = ranges.iter().map(|(from, to)| to - from).sum();
-                    let waits = |e: &u32| only.is_none_or(|only| only == *e) && waiting(&model, *e);
+                    let waits = |element: &u32| only.is_none_or(|only| only == *element) && waiting(&model, *element);
                     prop_assert_eq!(cancelled, (0..count).filter(waits).count() as u32);
-                    for e in 0..count {
-                        if only.is_none_or(|only| only == e) && waiting(&model, e) {
-                            model[e as usize] = ElementState::Ended(Ending::Canceled);
+                    for element in 0..count {
+                        if only.is_none_or(|only| only == element) && waiting(&model, element) {
+                            model[element as usize] = ElementState::Ended(Ending::Canceled);
                         }
                     }
                 }
                 ElementChange::Retry(only) => {
                     let touched = elements.retry(only);
                     let mut expected = 0;
-                    for e in 0..count {
-                        let state = &mut model[e as usize];
+                    for element in 0..count {
+                        let state = &mut model[element as usize];
                         let again = matches!(state, ElementState::Ended(Ending::Failed | Ending::Canceled));
-                        if only.is_none_or(|only| only == e) && again {
+                        if only.is_none_or(|only| only == element) && again {
                             *state = ElementState::Waiting(Tries::default());
                             expected += 1;
                         }
@@ -89,15 +89,15 @@ proptest! {
                     prop_assert_eq!(touched, expected);
                 }
             }
-            for e in 0..count {
-                prop_assert_eq!(elements.state(e), Some(model[e as usize]), "element {}", e);
+            for element in 0..count {
+                prop_assert_eq!(elements.state(element), Some(model[element as usize]), "element {}", element);
             }
             let counts = elements.counts();
-            let ended = |ending| model.iter().filter(|s| **s == ElementState::Ended(ending)).count() as u32;
+            let ended = |ending| model.iter().filter(|state| **state == ElementState::Ended(ending)).count() as u32;
             prop_assert_eq!(counts.completed, ended(Ending::Completed));
             prop_assert_eq!(counts.failed, ended(Ending::Failed));
             prop_assert_eq!(counts.canceled, ended(Ending::Canceled));
-            prop_assert_eq!(counts.waiting, (0..count).filter(|&e| waiting(&model, e)).count() as u32);
+            prop_assert_eq!(counts.waiting, (0..count).filter(|&element| waiting(&model, element)).count() as u32);
             prop_assert_eq!(elements.waiting().count() as u32, counts.waiting);
         }
     }

@@ -146,7 +146,8 @@ mod tests {
         for minute in 1..=20_000 {
             fine.set_rate(Millis::seconds(60 * minute), 700, 0);
         }
-        let (rough, fine) = (rough.value(fine.at), fine.value(fine.at));
+        let rough = rough.value(fine.at);
+        let fine = fine.value(fine.at);
         assert!(rough.abs_diff(fine) < rough / 100_000, "{rough} and {fine}");
     }
 

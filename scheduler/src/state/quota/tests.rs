@@ -125,7 +125,8 @@ fn all_teams_of_a_workspace_with_a_lower_share_come_first() {
     let mut order = teams.map(|(workspace, team, _)| (stands(workspace, team), team));
     order.sort();
     assert_eq!(order.map(|(_, team)| team), ["u2", "u1", "u4", "u3"]);
-    let (x, y) = (stands("X", "u3").workspace.1, stands("Y", "u1").workspace.1);
+    let x = stands("X", "u3").workspace.1;
+    let y = stands("Y", "u1").workspace.1;
     let times = (x.over * y.under) as f64 / (x.under * y.over) as f64;
     assert!((times - 2.0 / 0.8).abs() < 0.01, "{times}");
 }

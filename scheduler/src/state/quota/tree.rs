@@ -85,6 +85,16 @@ pub(super) fn signed(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(UNLIMITED).min(UNLIMITED)
 }
 
+/// Sums over the children of an account, in vCPU.
+#[derive(Default)]
+struct ChildSums {
+    nominal: i64,
+    lendable: i64,
+    used: i64,
+    /// The use beyond what the children never lend, which is charged to the parent.
+    passed_up: i64,
+}
+
 /// What blocks a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrantObstacle {
@@ -133,7 +143,7 @@ impl QuotaTree {
     }
 
     /// Whether any account has an allowance.
-    pub(super) fn grants(&self) -> bool {
+    pub(super) fn has_allowances(&self) -> bool {
         self.branches.values().any(|branch| branch.allowance.is_some())
     }
 
@@ -148,7 +158,8 @@ impl QuotaTree {
         }
         if let Some(branch) = self.branches.get_mut(scope) {
             let before = branch.allowance.and_then(|allowance| allowance.budget);
-            if before.map(|budget| budget.period) != allowance.and_then(|a| a.budget).map(|b| b.period) {
+            let after = allowance.and_then(|allowance| allowance.budget);
+            if before.map(|budget| budget.period) != after.map(|budget| budget.period) {
                 branch.spent = BudgetUse::default();
             }
             branch.allowance = allowance;
@@ -228,7 +239,8 @@ impl QuotaTree {
     /// Counts the levels, from `scope` up to an exceeded account, that stay within their own quota. Borrowers thus rank
     /// lowest, and shed nodes first. `None` if `scope` contributes to no excess.
     pub(super) fn excess_rank(&self, scope: &Scope) -> Option<u8> {
-        let (mut rank, mut is_passed_on) = (0, true);
+        let mut rank = 0;
+        let mut is_passed_on = true;
         for scope in scope.path().iter().rev() {
             let Some(branch) = self.branches.get(scope) else { continue };
             if is_passed_on && branch.is_exceeded(scope) {
@@ -296,7 +308,8 @@ impl QuotaTree {
         let root = of(&Scope::Region);
         match (scope, scope.parent()) {
             (Scope::Team(..), Some(workspace)) => {
-                let (team, workspace) = (of(scope), of(&workspace));
+                let team = of(scope);
+                let workspace = of(&workspace);
                 let own = level(team, signed(vcpu), workspace);
                 Standing { workspace: level(workspace, passes(team), root), own }
             }
@@ -326,12 +339,10 @@ impl QuotaTree {
         };
         self.has_owners = self.branches.iter().any(owns);
         let scopes: Vec<Scope> = self.branches.keys().rev().cloned().collect();
-        // Of all children: their quota, what they lend of it, and their use beyond what they never lend.
-        let mut below: BTreeMap<Scope, (i64, i64, i64)> = BTreeMap::new();
-        let mut totals: BTreeMap<Scope, i64> = BTreeMap::new();
+        let mut sums: BTreeMap<Scope, ChildSums> = BTreeMap::new();
+        // In reverse order, children come before their parents.
         for scope in scopes {
-            let (all, lent, passed) = below.remove(&scope).unwrap_or_default();
-            let children = totals.remove(&scope).unwrap_or_default();
+            let children = sums.remove(&scope).unwrap_or_default();
             let Some(branch) = self.branches.get_mut(&scope) else { continue };
             let allowance = branch.allowance.filter(|allowance| !allowance.is_without_amount());
             let nominal = match allowance {
@@ -339,19 +350,19 @@ impl QuotaTree {
                 None if scope == Scope::Region => UNLIMITED,
                 None => 0,
             };
-            let whole = nominal.max(all);
-            branch.subtree = whole - all + lent;
+            let whole = nominal.max(children.nominal);
+            branch.subtree = whole - children.nominal + children.lendable;
             let lending = branch.allowance.and_then(|allowance| allowance.lending_limit);
             branch.local = lending.map_or(0, |limit| (branch.subtree - signed(limit)).max(0));
             let used = signed(branch.usage.total());
-            branch.charged = used - children + passed;
+            branch.charged = used - children.used + children.passed_up;
             record_use(branch, 0, now);
             if let Some(parent) = scope.parent() {
-                let (all, lent, passed) = below.entry(parent.clone()).or_default();
-                *all += whole;
-                *lent += branch.subtree - branch.local;
-                *passed += (branch.charged - branch.local).max(0);
-                *totals.entry(parent).or_default() += used;
+                let siblings = sums.entry(parent).or_default();
+                siblings.nominal += whole;
+                siblings.lendable += branch.subtree - branch.local;
+                siblings.used += used;
+                siblings.passed_up += (branch.charged - branch.local).max(0);
             }
         }
     }
