@@ -142,6 +142,9 @@ pub const GANG_DOMAINS: u32 = 3;
 /// From this version on the use of a run that names no team counts for the team of its pool.
 pub const USAGE_OF_POOLS: u32 = 3;
 
+/// From this version on a gang that starts forgets a restart that a cancel has interrupted.
+pub const INTERRUPTED_RESTARTS: u32 = 4;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 4;
 

@@ -465,3 +465,22 @@ fn a_gang_that_requires_one_domain_does_not_wait_for_a_long_run() {
     ");
     cluster.check();
 }
+
+#[test]
+fn a_gang_that_was_cancelled_during_a_restart_runs_once_when_it_is_retried() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 2, 2));
+    cluster.submit(Submit { retries: 1, ..gang("train", 2, Need::WholeNode) });
+    let (node, fence) = cluster.attempt_of("train");
+    cluster.end(node, fence, End::Exited { code: 1 });
+    cluster.execute(ClientCommand::Cancel(select("train", None))).unwrap();
+    cluster.end_stopped();
+
+    cluster.execute(ClientCommand::Retry(select("train", None))).unwrap();
+    for (node, fence) in cluster.running() {
+        cluster.end(node, fence, End::Succeeded);
+    }
+    let (_, train) = cluster.core.state().find_run("default", "train").unwrap();
+    assert_eq!(train.ending(), Some(Ending::Completed));
+    cluster.check();
+}

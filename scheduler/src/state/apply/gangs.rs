@@ -44,6 +44,10 @@ impl State {
         if let Some(run) = self.runs.get_mut(id) {
             run.reset_gang_delay();
         }
+        // A gang that was cancelled during a restart, and then retried, is still marked as restarting.
+        if self.version >= version::INTERRUPTED_RESTARTS {
+            self.end_gang_restart(id);
+        }
         let mut fences = Vec::with_capacity(count);
         for (element, place) in (0..).zip(places) {
             fences.push(self.place(Slot { run: id, element }, *place, context)?);
