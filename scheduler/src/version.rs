@@ -145,6 +145,9 @@ pub const USAGE_OF_POOLS: u32 = 3;
 /// From this version on a gang that starts forgets a restart that a cancel has interrupted.
 pub const INTERRUPTED_RESTARTS: u32 = 4;
 
+/// From this version on a machine cannot join a pool of VMs that was created after its join token.
+pub const JOINS_CHECK_POOL: u32 = 4;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 4;
 

@@ -380,3 +380,14 @@ fn a_token_admits_what_it_was_made_for() {
     assert_eq!(cluster.execute(ClientCommand::RemoveJoinToken { id: TOKEN }), DONE);
     assert_eq!(cluster.execute(machine("m1", 1, 4, None)), Err(Refusal::BadJoinToken));
 }
+
+#[test]
+fn a_machine_cannot_join_a_pool_of_vms_that_was_created_after_its_token() {
+    let mut cluster = ManualCluster::new();
+    assert_eq!(cluster.execute(token(1)), DONE);
+    cluster.apply_pool(pool("lab", 1, 0, 1));
+    let joined = cluster.execute(machine("m1", 1, 4, None));
+    assert!(matches!(joined, Err(Refusal::BadPool { .. })), "{joined:?}");
+    assert_eq!(cluster.core.state().nodes().count(), 0);
+    cluster.check();
+}

@@ -67,9 +67,7 @@ impl State {
             }
             let known = self.workspace(workspace).and_then(|id| self.find_pool(id, pool));
             if known.is_some_and(|(id, _)| !self.machines.has_pool(id)) {
-                let reason = "its nodes are VMs of a provider, and no machine can join them; choose another \
-                              name, and the pool is made for the first machine";
-                return Err(Refusal::BadPool { pool: pool.clone(), reason: reason.to_owned() });
+                return Err(pool_of_vms(pool));
             }
             if node.is_some() && known.is_some_and(|(_, pool)| pool.is_unequal()) {
                 return Err(stated_size(pool));
@@ -126,16 +124,14 @@ impl State {
         if !known.is_empty() {
             return self.join_again(known, joining.capacity, context);
         }
-        let (workspace, pool, node) = match self.usable_token(&joining.token)? {
-            Admits::Workers { workspace, pool, node } => (workspace, pool, node),
-            Admits::Controllers { .. } => {
-                return Err(Refusal::OtherJoinToken {
-                    admits: "controllers".into(),
-                    wanted: "worker".into(),
-                });
-            }
+        let Admits::Workers { workspace, pool, node } = self.usable_token(&joining.token)? else {
+            return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
+        // The pool may have been created after the token.
+        if self.version >= version::JOINS_CHECK_POOL && found.is_some_and(|id| !self.machines.has_pool(id)) {
+            return Err(pool_of_vms(&pool));
+        }
         // The size of each node; `None` if the whole machine becomes one node.
         let offered = match found.and_then(|id| self.pools.get(&id)) {
             Some(known) if known.deleting => return Err(Refusal::PoolDeleting(pool)),
@@ -287,6 +283,13 @@ impl State {
             self.node_gone(id, context);
         }
     }
+}
+
+/// The refusal of a machine, or of a join token, for a pool whose nodes come from a provider.
+fn pool_of_vms(pool: &str) -> Refusal {
+    let reason = "its nodes are VMs of a provider, and no machine can join them; choose another name, and the \
+                  pool is made for the first machine";
+    Refusal::BadPool { pool: pool.to_owned(), reason: reason.to_owned() }
 }
 
 /// Refuses labels that are too many or too long.
