@@ -148,6 +148,9 @@ pub const INTERRUPTED_RESTARTS: u32 = 4;
 /// From this version on a machine cannot join a pool of VMs that was created after its join token.
 pub const JOINS_CHECK_POOL: u32 = 4;
 
+/// From this version on the health reports of a revoked machine are ignored.
+pub const FINAL_REVOCATIONS: u32 = 4;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 4;
 

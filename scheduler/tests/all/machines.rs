@@ -391,3 +391,17 @@ fn a_machine_cannot_join_a_pool_of_vms_that_was_created_after_its_token() {
     assert_eq!(cluster.core.state().nodes().count(), 0);
     cluster.check();
 }
+
+#[test]
+fn a_late_health_report_does_not_make_a_revoked_machine_ready() {
+    let mut cluster = lab();
+    submit(&mut cluster, "train");
+    let (node, _) = cluster.attempt_of("train");
+    let clock = cluster.moment.wall;
+    let report = |problem| Input::Worker { node, message: FromWorker::Health { problem, clock } };
+    cluster.step(report(Some("its disk is full".to_owned())));
+    assert_eq!(cluster.execute(ClientCommand::RevokeMachine { node }), DONE);
+    cluster.step(report(None));
+    assert!(cluster.core.state().node(node).unwrap().is_cordoned());
+    cluster.check();
+}

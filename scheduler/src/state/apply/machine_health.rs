@@ -16,6 +16,10 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let Some(machine) = self.machines.node_mut(id) else { return };
+        // A report that was in flight during the revocation must not lift the cordon.
+        if machine.is_revoked && self.version >= version::FINAL_REVOCATIONS {
+            return;
+        }
         machine.problem = problem.map(str::to_owned);
         let is_drained = machine.drained.is_some();
         match self.nodes.get(&id).map(|node| &node.phase) {
