@@ -350,3 +350,21 @@ fn a_pool_that_is_changed_through_its_alias_keeps_its_name() {
         pools.map(|(_, pool)| (pool.settings.name.as_str(), pool.settings.min_instances)).collect();
     assert_eq!(pools, [("default", 1)]);
 }
+
+#[test]
+fn a_run_that_is_cancelled_and_changed_in_one_entry_leaves_the_queue() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 0));
+    cluster.submit(run("train", 1, vcpu(1)));
+    // While the disk is busy with one entry, the next two commands are batched.
+    cluster.automatic = false;
+    cluster.send(ClientCommand::ApplyPool(Box::new(pool("other", 4, 0, 0))));
+    cluster.send(ClientCommand::Cancel(select("train", None)));
+    let settings = vec![RunSetting::Priority(90), RunSetting::TimeLimit(Millis::seconds(60))];
+    let change =
+        cluster.send(ClientCommand::SetRun { workspace: "default".into(), run: "train".into(), settings });
+    cluster.sync_all();
+    assert_eq!(cluster.replies[&change], Ok(Outcome::Done));
+    assert_eq!(cluster.core.index().waiting(), 0);
+    cluster.check();
+}

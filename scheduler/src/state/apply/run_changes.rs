@@ -75,8 +75,9 @@ impl State {
             run.band = Band::of(priority);
         }
         run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
-        // The index finds a run by these settings, so it could not remove the old entry. Rebuild the queue instead.
-        if run.ended.is_none() {
+        // The index finds a run by these settings, so it could not remove the old entry. Rebuild the queue instead. A run
+        // that has ended in this same log entry may still be in it.
+        if run.ended.is_none_or(|ended| ended == self.now) {
             context.touch(IndexUpdate::Order(run.pool));
         }
         if let Some(limit) = time_limit {
