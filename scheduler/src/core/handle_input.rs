@@ -5,13 +5,16 @@ use crate::command::Observation;
 use crate::effect::Effect;
 use crate::ids::{ContentId, Fence, NodeId};
 use crate::input::{Input, ProviderEvent};
-use crate::message::{FromWorker, Phase, StopCause, ToWorker};
+use crate::message::{FromWorker, Phase, Progress, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::node_monitor::ObservedPhase;
 use crate::state::nodes::NodePhase;
 use crate::time::{Millis, WallMicros};
 use crate::version;
 use std::collections::BTreeSet;
+
+/// The maximum length of [`Progress::message`], in characters.
+const PROGRESS_MESSAGE: usize = 200;
 
 impl Core {
     pub(crate) fn on_input(&mut self, input: Input) {
@@ -86,7 +89,7 @@ impl Core {
                 }
             }
             FromWorker::Checkpoint { fence, content } => self.on_checkpoint(node, fence, content),
-            FromWorker::Progress { fence, progress } => self.watch.set_progress(fence, progress),
+            FromWorker::Progress { fence, progress } => self.on_progress(node, fence, progress),
             FromWorker::Phase { fence, phase, at } => self.on_phase(node, fence, phase, at),
             FromWorker::Ended(report) => {
                 if mutants::is(Mutant::AcknowledgeUncommitted) {
@@ -102,6 +105,14 @@ impl Core {
                     self.observe(Observation::NodeEvicted { node, notice: notice.max(Millis(1)) });
                 }
             }
+        }
+    }
+
+    /// A node may report only on its own attempts. The limits are enforced here too, because followers copy every report.
+    fn on_progress(&mut self, node: NodeId, fence: Fence, progress: Progress) {
+        if self.state.attempt(fence).is_some_and(|attempt| attempt.node == node) {
+            let message = progress.message.chars().take(PROGRESS_MESSAGE).collect();
+            self.watch.set_progress(fence, Progress { permille: progress.permille.min(1000), message });
         }
     }
 

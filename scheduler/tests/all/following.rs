@@ -2,7 +2,7 @@
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::consensus::{Restored, SnapshotPoint};
-use tidegate_scheduler::ids::{ClientToken, ControllerId};
+use tidegate_scheduler::ids::{ClientToken, ControllerId, NodeId};
 use tidegate_scheduler::leader_view::LeaderView;
 use tidegate_scheduler::message::{FromWorker, Phase, Progress};
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -66,4 +66,22 @@ fn a_follower_uses_what_the_leader_knows_only_with_the_leaders_entries() {
     assert!(view.applied > follower.state().applied());
     assert!(!tell(&mut follower, &leader, view), "an entry is missing");
     assert_eq!(follower.leader_status().controller, ControllerId(2));
+}
+
+#[test]
+fn progress_is_accepted_only_from_the_attempts_node_and_within_limits() {
+    let mut leader = ManualCluster::new();
+    leader.apply_pool(pool("default", 4, 2, 2));
+    leader.submit(run("train", 1, vcpu(1)));
+    let (node, fence) = leader.attempt_of("train");
+    let other = if node == NodeId(1) { NodeId(2) } else { NodeId(1) };
+    let message =
+        FromWorker::Progress { fence, progress: Progress { permille: 5000, message: "é".repeat(1000) } };
+    leader.step(Input::Worker { node: other, message: message.clone() });
+    assert_eq!(leader.core.watch().progress(fence), None);
+    leader.step(Input::Worker { node, message });
+    assert_eq!(
+        leader.core.watch().progress(fence),
+        Some(&Progress { permille: 1000, message: "é".repeat(200) })
+    );
 }
