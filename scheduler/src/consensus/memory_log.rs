@@ -47,6 +47,7 @@ impl MemoryLog {
     }
 
     pub(super) fn set_hard_state(&mut self, hard_state: HardState) {
+        assert!(hard_state.term >= self.hard_state.term, "the Raft term must never decrease");
         self.hard_state = hard_state;
     }
 
@@ -154,6 +155,7 @@ impl Storage for MemoryLog {
         if low <= self.dropped.index {
             return Err(StorageError::Compacted.into());
         }
+        debug_assert!(high <= self.last() + 1, "Raft asks for entries beyond the end of the log");
         let from = (low - self.dropped.index - 1) as usize;
         let count = (high - low) as usize;
         let most = max_size.into().unwrap_or(u64::MAX);

@@ -73,6 +73,7 @@ impl Core {
                 clients.next();
             }
         }
+        debug_assert!(clients.as_slice().is_empty(), "a client of entry {index} got no reply");
         if self.state.is_standby() {
             return;
         }

@@ -76,6 +76,7 @@ impl Core {
             return false;
         }
         let entry = Entry { now: self.cluster_now(), wall: self.moment.wall, commands };
+        debug_assert!(entry.now >= self.state.now(), "the cluster's time must not go back");
         match self.consensus.propose(entry.encode()) {
             Ok(index) => {
                 let clients =

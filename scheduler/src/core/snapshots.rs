@@ -67,6 +67,7 @@ impl Core {
         // Raft installs only snapshots that were passed to `step` together with their state.
         let Loaded { state, index } =
             *loaded.expect("the state of a snapshot arrives before Raft installs it");
+        assert!(state.applied() >= self.state.applied(), "a snapshot must not undo applied entries");
         self.state = state;
         self.planned.clear();
         if !mutants::is(Mutant::KeepOldIndex) {

@@ -20,6 +20,7 @@ impl NeedCounts {
     /// Adds `more` elements with this need, or removes some if it is negative.
     pub(crate) fn add(&mut self, need: Need, more: i64) {
         let count = self.by_need.entry(need).or_default();
+        debug_assert!(count.checked_add_signed(more).is_some(), "more elements leave than were waiting");
         *count = count.saturating_add_signed(more);
         if *count == 0 {
             self.by_need.remove(&need);

@@ -269,7 +269,8 @@ impl<'a> DrainSearch<'a> {
     }
 
     fn take(&mut self, node: NodeId, pool: &Pool) {
-        self.projected.gone.insert(node);
+        let is_new = self.projected.gone.insert(node);
+        debug_assert!(is_new, "{node} is taken twice in one pass");
         self.projected.count_drained(pool);
         self.taken.push(node);
         self.changed = true;

@@ -92,5 +92,6 @@ pub(super) fn choose(
         // Ranks follow the node numbers, so that neighbours stay neighbours when a gang starts anew.
         chosen[begins..].sort_unstable();
     }
+    debug_assert_eq!(chosen.len(), demand.members as usize, "every member needs a node");
     Some(chosen)
 }

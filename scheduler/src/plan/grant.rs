@@ -170,6 +170,7 @@ impl QuotaGrants<'_> {
 }
 
 fn request_nodes(plan: &mut Plan, request: &NodeRequest, nodes: u64) {
+    assert!(nodes.is_multiple_of(request.batch), "nodes are requested in whole batches");
     let pool = request.pool;
     plan.commands.extend((0..nodes / request.batch).map(|_| match request.batch {
         1 => PlanCommand::RequestNode { pool },

@@ -82,6 +82,7 @@ pub(super) fn preempt(
 
 /// The nodes that are idle once these attempts have ended; `victims` is sorted.
 fn freed(state: &State, victims: &[Fence]) -> BTreeSet<NodeId> {
+    debug_assert!(victims.is_sorted());
     let is_stopping = |fence| state.attempt(fence).is_some_and(|attempt| attempt.stopping.is_some());
     let goes = |fence: &Fence| victims.binary_search(fence).is_ok() || is_stopping(*fence);
     let is_free = |id: &NodeId| state.node(*id).is_some_and(|node| node.attempts.iter().all(goes));

@@ -76,7 +76,8 @@ impl QuotaReclaim {
         self.candidates.insert(request.pool, (claim, candidates));
         let Some(taken) = taken else { return false };
         for candidate in taken {
-            projected.gone.insert(candidate.node);
+            let is_new = projected.gone.insert(candidate.node);
+            debug_assert!(is_new, "{} is taken twice in one pass", candidate.node);
             // A node in fair-share drain is already counted as gone.
             if !projected.draining.contains(&candidate.node)
                 && let Some(pool) = situation.state.pool(candidate.pool)

@@ -112,6 +112,9 @@ impl Reservations {
         let found = self.earliest(situation, pool, nodes, request);
         let (from, nodes) =
             found.filter(|(from, _)| *from != Millis::NEVER || request.patience_ends <= situation.now)?;
+        debug_assert!(self.are_open(), "the backfill policy allows no further reservation");
+        debug_assert!(from >= situation.now, "a reservation cannot begin in the past");
+        debug_assert!(nodes.iter().all(|node| !request.without.contains(node)), "a barred node is reserved");
         // For unequal machines this is only a lower bound.
         let future_nodes = least_nodes(pool, request.demand).saturating_sub(nodes.len());
         self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, future_nodes });

@@ -47,6 +47,7 @@ impl<'a> TeamShares<'a> {
     /// Adds millionths of a node to what a team has, for its run with this rank. Runs are placed in the order of their ranks.
     pub(super) fn take(&mut self, team: &str, rank: Rank, part: u64) {
         if let Some((_, taken)) = self.teams.get_mut(team) {
+            debug_assert!(taken.last().is_none_or(|(last, _)| *last <= rank), "{rank:?} is out of order");
             taken.push((rank, taken.last().map_or(0, |(_, taken)| *taken) + u128::from(part) * 1000));
         }
     }

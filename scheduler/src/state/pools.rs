@@ -152,6 +152,7 @@ impl Pool {
     /// Takes `part` from the use of a team.
     pub fn remove_team_use(&mut self, team: &str, part: u64, now: Millis) {
         if let Some(history) = self.teams.get_mut(team) {
+            debug_assert!(history.rate() >= part, "team `{team}` returns more than it uses");
             history.set_rate(now, history.rate().saturating_sub(part), 0);
         }
         self.teams.retain(|_, history| !history.is_forgotten(now));

@@ -107,6 +107,7 @@ impl Trees {
         for mark in step.iter().flat_map(|step| &step.marks) {
             self.marked.insert((*mark, child), ());
         }
+        debug_assert!(parent < child, "a parent must be older than its child, which rules out cycles");
         let link = ParentLink { parent, step };
         self.children.insert(link.key(child), child);
         self.links.insert(child, link);
@@ -125,6 +126,7 @@ impl Trees {
     /// Records that a run has ended, or is open again. Returns its parent if that has no open child left.
     pub(super) fn set_open(&mut self, run: RunId, is_open: bool) -> Option<RunId> {
         let parent = self.parent(run)?;
+        debug_assert!(is_open || self.open_children(parent) > 0, "{parent} did not count {run} as open");
         let open = self.open_children(parent).saturating_add_signed(if is_open { 1 } else { -1 });
         if open == 0 {
             self.open.remove(&parent);

@@ -50,7 +50,9 @@ impl State {
         }
         let mut fences = Vec::with_capacity(count);
         for (element, place) in (0..).zip(places) {
-            fences.push(self.place(Slot { run: id, element }, *place, context)?);
+            let fence = self.place(Slot { run: id, element }, *place, context);
+            debug_assert!(fence.is_some(), "member {element} of {id} does not fit, although the gang does");
+            fences.push(fence?);
         }
         // Each member gets the addresses of all, so none is told before all are placed.
         for fence in fences {
@@ -83,7 +85,10 @@ impl State {
         match (verdict, terms.restart) {
             (AttemptVerdict::Ended(ending), _) if canceled => AttemptVerdict::Ended(ending),
             // The gang is starting again, so the member is queued however it ended.
-            (_, Some(tries)) => AttemptVerdict::Requeued(tries),
+            (_, Some(tries)) => {
+                debug_assert!(!canceled, "{slot:?} is requeued although its gang was cancelled");
+                AttemptVerdict::Requeued(tries)
+            }
             (AttemptVerdict::Ended(Ending::Completed), None) => AttemptVerdict::Ended(Ending::Completed),
             (AttemptVerdict::Ended(ending), None) => {
                 // The others cannot continue without this member.

@@ -163,6 +163,7 @@ impl State {
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
         self.vm_gone(id, pool_id);
+        debug_assert!(self.fences_on(id).is_empty(), "{id} is removed while it has attempts");
         self.nodes.remove(&id);
         self.machines.remove_node(id);
         self.authority.forget(id);
@@ -222,7 +223,9 @@ impl State {
         }
         let before = node.stage();
         let served = node.serves();
+        debug_assert_ne!(node.phase, NodePhase::Leaving, "{id} was released, and cannot become {phase:?}");
         node.phase = phase;
+        debug_assert!(node.is_up() || node.attempts.is_empty(), "{id} is {:?}, but has attempts", node.phase);
         node.drain_deadline = None;
         node.since = self.now;
         let after = node.stage();
@@ -251,6 +254,7 @@ impl State {
         let Some(pool) = self.pools.get(&id) else { return };
         if pool.deleting && pool.nodes == 0 && pool.open_runs == 0 {
             let settings = pool.settings.clone();
+            debug_assert!(self.nodes().all(|(_, node)| node.pool != id), "{id} is dropped before its nodes");
             self.pools.remove(&id);
             self.drained_pools.remove(&id);
             self.machines.remove_pool(id);

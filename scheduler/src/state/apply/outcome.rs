@@ -6,7 +6,7 @@ use crate::ids::{Fence, RunId};
 use crate::limits::agreed;
 use crate::message::{End, Report, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
-use crate::state::elements::Tries;
+use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::{Attempt, Run};
 use crate::version;
 
@@ -182,6 +182,11 @@ impl State {
     /// Removes an attempt from its node. Later reports with its number are superseded.
     fn remove_attempt(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<Attempt> {
         let attempt = self.attempts.remove(&fence)?;
+        debug_assert_eq!(self.element(attempt.slot), Some(ElementState::Placed(fence)));
+        debug_assert!(
+            self.node(attempt.node).is_some_and(|node| node.attempts.contains(&fence)),
+            "the node of attempt {fence} does not list it"
+        );
         if self.version >= version::USERS && !mutants::is(Mutant::LoseUse) {
             self.count_usage(&attempt);
         }
@@ -267,6 +272,7 @@ impl State {
         };
         let pool = run.pool;
         let workspace = run.workspace;
+        debug_assert_eq!(self.trees.open_children(id), 0, "{id} ends before its children");
         self.drop_dependencies(id);
         if let Some(workspace) = self.workspaces.get_mut(&workspace) {
             workspace.open -= 1;
@@ -288,5 +294,7 @@ impl State {
 
 fn return_gpus(gpus: crate::gpus::Gpus, attempt: &Attempt) -> crate::gpus::Gpus {
     let need = attempt.resources.gpus();
-    need.and_then(|need| gpus.plus(need, attempt.devices)).unwrap_or(gpus)
+    let returned = need.and_then(|need| gpus.plus(need, attempt.devices));
+    debug_assert!(returned.is_some(), "{attempt:?} returns GPUs that are free already: {gpus:?}");
+    returned.unwrap_or(gpus)
 }

@@ -92,6 +92,11 @@ impl State {
         let capacity = *self.pools.get(&pool)?.capacity();
         let resources = run.need.on(&self.nodes.get(&place.node)?.size.unwrap_or(capacity));
         let fence = context.fence()?;
+        debug_assert!(self.attempts.last().is_none_or(|(last, _)| last < fence), "fences must increase");
+        debug_assert!(
+            run.ended.is_none() && run.pending == 0,
+            "{slot:?} has ended, or waits for another run"
+        );
         let workspace = self.workspaces.get_mut(&run.workspace)?;
         workspace.running += 1;
         if workspace.room() == 0 {

@@ -195,6 +195,7 @@ impl QuotaTree {
             *at = at.saturating_sub(vcpu);
             let over = (branch.charged - branch.local).max(0);
             branch.charged -= passed;
+            debug_assert!(branch.charged >= 0, "{scope:?} is refunded more than it was charged");
             passed = if mutants::is(Mutant::KeepRefund) { 0 } else { passed.min(over) };
             record_use(branch, 0, now);
         }
