@@ -62,6 +62,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(runs::grace_is_given::GraceIsGiven),
         Box::new(placement::preemption_is_justified::PreemptionIsJustified),
         Box::new(pools::taken_nodes_are_justified::TakenNodesAreJustified),
+        Box::new(pools::reclaims_are_entitled::ReclaimsAreEntitled),
         Box::new(placement::moves_are_justified::MovesAreJustified),
         Box::new(placement::late_runs_move::LateRunsMove::default()),
         Box::new(runs::work_is_resumed::WorkIsResumed::default()),

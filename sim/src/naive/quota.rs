@@ -210,6 +210,11 @@ impl NaiveQuota {
         names.iter().fold(root, |account, name| account.children.entry((*name).to_owned()).or_default())
     }
 
+    /// Whether any workspace or team owns quota in a tree in which the pool counts.
+    pub(crate) fn has_owners(&self, pool: &PoolSettings) -> bool {
+        trees_of(pool).iter().filter_map(|tree| self.trees.get(tree)).any(NaiveQuotaAccount::has_owners)
+    }
+
     /// Adds one node of this pool.
     pub(crate) fn add(&mut self, pool: &PoolSettings) {
         self.add_vcpu(pool, pool.size.capacity.vcpu);
