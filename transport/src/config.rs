@@ -6,7 +6,7 @@ use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes.
 const PROTOCOL: u32 = 7;
-/// The protocol of the last release, whose nodes and controllers are still served.
+/// The oldest protocol version that nodes and controllers may still speak.
 const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;

@@ -138,7 +138,8 @@ impl Endpoint {
         silence: Duration,
     ) -> Result<Link, ConnectError> {
         let client = self.0.tls.read().unwrap_or_else(PoisonError::into_inner).client(expected);
-        let (quic, shared) = (self.0.quic.clone(), self.0.shared.clone());
+        let quic = self.0.quic.clone();
+        let shared = self.0.shared.clone();
         let dialing = self.0.runtime.spawn(async move {
             let deadline = shared.config.handshake_timeout;
             let client = quic::client(client, &shared.transport)

@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn both_sides_take_the_highest_common_version() {
         for (a, b, expected) in [((1, 3), (2, 5), 3), ((1, 1), (1, 9), 1), ((4, 7), (4, 7), 7)] {
-            let (a, b) = (hello(a.0, a.1), hello(b.0, b.1));
+            let a = hello(a.0, a.1);
+            let b = hello(b.0, b.1);
             assert_eq!(a.agree(&b).unwrap(), expected);
             assert_eq!(b.agree(&a).unwrap(), expected);
         }

@@ -1,4 +1,4 @@
-//! The hosts to which a request may go whose URL a user has written.
+//! The hosts that may be called with a URL that a user has supplied.
 //!
 //! The check is part of the client's resolver. So it sees the addresses that are really dialled, at each connection and
 //! redirect, and a name that changes its address gains nothing.
@@ -28,28 +28,26 @@ struct HostRule {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RuleHosts {
-    /// With a dot in front, all names that end so.
+    /// A host name. With a leading dot it matches every name with that suffix.
     Name(String),
     /// An address, and how many of its first bits count.
     Network(IpAddr, u32),
 }
 
 #[derive(Debug, Error)]
-#[error(
-    "`{0}` is no host; write NAME, *.DOMAIN, ADDRESS or ADDRESS/BITS, the first three perhaps with :PORT"
-)]
+#[error("`{0}` is not a valid host; write NAME[:PORT], *.DOMAIN[:PORT], ADDRESS[:PORT] or ADDRESS/BITS")]
 pub struct InvalidHostRule(String);
 
-/// Why a host is not called. No text names it, because a URL can be a secret.
+/// Why a host is not called. The messages leave out the host, because a URL can be a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HostRefusal {
     #[error("its host is not in the list")]
     NotListed,
     #[error(
-        "its host has a private address, which passes only if that address or its network is in the list"
+        "its host has a private address, which is allowed only if that address or its network is in the list"
     )]
     Private,
-    #[error("its host has a link-local or reserved address, which never passes")]
+    #[error("its host has a link-local or reserved address, which is never allowed")]
     Never,
 }
 
@@ -71,7 +69,8 @@ impl From<HostRule> for String {
 fn parse(text: &str) -> Option<(RuleHosts, Option<u16>)> {
     let width = |address: IpAddr| if address.is_ipv4() { 32 } else { 128 };
     if let Some((address, bits)) = text.split_once('/') {
-        let (address, bits) = (address.parse().ok()?, bits.parse().ok()?);
+        let address = address.parse().ok()?;
+        let bits = bits.parse().ok()?;
         return (bits <= width(address)).then_some((RuleHosts::Network(address, bits), None));
     }
     let with_port = text.parse().ok().map(|at: SocketAddr| (at.ip(), Some(at.port())));
@@ -93,8 +92,8 @@ fn parse(text: &str) -> Option<(RuleHosts, Option<u16>)> {
 /// The IPv4 address that an IPv6 address stands for, if it is mapped or translated (NAT64).
 fn plain(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(six) if six.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
-            Ipv4Addr::from_bits(six.to_bits() as u32).into()
+        IpAddr::V6(ipv6) if ipv6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            Ipv4Addr::from_bits(ipv6.to_bits() as u32).into()
         }
         other => other,
     }
@@ -109,14 +108,14 @@ fn is_within(address: IpAddr, network: IpAddr, bits: u32) -> bool {
 }
 
 /// Clouds serve a VM's credentials at link-local addresses, and at the three others that are named here.
-fn never_passes(address: IpAddr) -> bool {
+fn is_always_refused(address: IpAddr) -> bool {
     let is_special = match address {
-        IpAddr::V4(four) => {
-            four.is_link_local()
-                || matches!(four.octets(), [0 | 240.., ..] | [100, 100, 100, 200] | [168, 63, 129, 16])
+        IpAddr::V4(ipv4) => {
+            ipv4.is_link_local()
+                || matches!(ipv4.octets(), [0 | 240.., ..] | [100, 100, 100, 200] | [168, 63, 129, 16])
         }
-        IpAddr::V6(six) => {
-            six.is_unicast_link_local() || six == Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)
+        IpAddr::V6(ipv6) => {
+            ipv6.is_unicast_link_local() || ipv6 == Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)
         }
     };
     is_special || address.is_unspecified() || address.is_multicast()
@@ -124,12 +123,12 @@ fn never_passes(address: IpAddr) -> bool {
 
 fn is_public(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(four) => {
+        IpAddr::V4(ipv4) => {
             let is_internal =
-                matches!(four.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [192, 0, 0, _]);
-            !(four.is_private() || four.is_loopback() || is_internal)
+                matches!(ipv4.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [192, 0, 0, _]);
+            !(ipv4.is_private() || ipv4.is_loopback() || is_internal)
         }
-        IpAddr::V6(six) => six.segments()[0] >> 13 == 1,
+        IpAddr::V6(ipv6) => ipv6.segments()[0] >> 13 == 1,
     }
 }
 
@@ -137,7 +136,7 @@ impl HostList {
     /// Reads the entries of a list.
     ///
     /// # Errors
-    /// The first entry that is no host.
+    /// For the first entry that is not a valid rule.
     pub fn parse(entries: &[&str]) -> Result<HostList, InvalidHostRule> {
         entries.iter().map(|entry| (*entry).to_owned().try_into()).collect::<Result<_, _>>().map(HostList)
     }
@@ -161,8 +160,9 @@ impl HostList {
     /// # Errors
     /// The reason why it may not.
     pub fn check(&self, host: &str, resolved: SocketAddr) -> Result<(), HostRefusal> {
-        let (address, host) = (plain(resolved.ip()), host.trim_end_matches('.').to_ascii_lowercase());
-        if never_passes(address) {
+        let address = plain(resolved.ip());
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        if is_always_refused(address) {
             return Err(HostRefusal::Never);
         }
         let mut refusal = HostRefusal::NotListed;
@@ -183,7 +183,7 @@ impl HostList {
 
     /// A resolver that gives only those addresses of `inner` that pass.
     pub fn resolver<R: Resolver>(&self, inner: R) -> impl Resolver + use<R> {
-        CheckedResolver(self.clone(), inner)
+        CheckedResolver { allowed: self.clone(), inner }
     }
 
     /// An HTTP client that reaches only these hosts; for others it fails with a [`HostRefusal`] in `ureq::Error::Other`. It
@@ -200,7 +200,10 @@ impl HostList {
 }
 
 #[derive(Debug)]
-struct CheckedResolver<R>(HostList, R);
+struct CheckedResolver<R> {
+    allowed: HostList,
+    inner: R,
+}
 
 impl<R: Resolver> Resolver for CheckedResolver<R> {
     fn resolve(
@@ -209,11 +212,12 @@ impl<R: Resolver> Resolver for CheckedResolver<R> {
         config: &Config,
         timeout: NextTimeout,
     ) -> Result<ResolvedSocketAddrs, ureq::Error> {
-        let (mut passed, mut refusal) = (self.empty(), HostRefusal::NotListed);
+        let mut passed = self.empty();
+        let mut refusal = HostRefusal::NotListed;
         // Without a list, not even a name server is asked.
-        if !self.0.is_empty() {
-            for address in self.1.resolve(uri, config, timeout)?.iter() {
-                match self.0.check(uri.host().unwrap_or_default(), *address) {
+        if !self.allowed.is_empty() {
+            for address in self.inner.resolve(uri, config, timeout)?.iter() {
+                match self.allowed.check(uri.host().unwrap_or_default(), *address) {
                     Ok(()) => passed.push(*address),
                     Err(why) => refusal = why,
                 }

@@ -66,7 +66,8 @@ impl FileSystem for LogFiles {
 
     fn new_writer(&self, handle: Arc<LogFile>) -> io::Result<FileCursor> {
         let end = handle.len()?;
-        let (reserve, ahead) = (self.reserve.clone(), self.ahead as u64);
+        let reserve = self.reserve.clone();
+        let ahead = self.ahead as u64;
         Ok(FileCursor { handle, reserve, ahead, position: 0, end, allowed_end: end })
     }
 }
@@ -166,7 +167,9 @@ impl Seek for FileCursor {
 impl WriteExt for FileCursor {
     fn truncate(&mut self, len: usize) -> io::Result<()> {
         self.handle.truncate(len)?;
-        (self.position, self.end, self.allowed_end) = (len as u64, len as u64, len as u64);
+        self.position = len as u64;
+        self.end = len as u64;
+        self.allowed_end = len as u64;
         Ok(())
     }
 

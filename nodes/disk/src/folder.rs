@@ -38,11 +38,7 @@ const PARTS: [&str; 5] = ["log", "snapshots", "store", TLS_FOLDER, NODES];
 /// # Errors
 /// When another process has locked the folder, or it cannot be created.
 pub fn lock_folder(path: &Path) -> Result<File, FolderError> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(io_error("create the directory", path))?;
+    create_private(path)?;
     let lock_path = path.join(LOCK_FILE);
     pidfile::lock(&lock_path).map_err(|error| match error {
         LockError::Held(pid) => FolderError::InUse { path: path.into(), pid },
@@ -66,25 +62,16 @@ impl DataFolder {
     /// is not changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, FolderError> {
         let path = path.as_ref();
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-            .map_err(io_error("create the directory", path))?;
+        create_private(path)?;
         let path = path.canonicalize().map_err(io_error("resolve", path))?;
         refuse_other_programs_folder(&path)?;
         let lock = lock_folder(&path)?;
         let format = Format::open(&path)?;
         make_private(&path)?;
         for part in PARTS {
-            let part = path.join(part);
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&part)
-                .map_err(io_error("create the directory", &part))?;
+            create_private(&path.join(part))?;
         }
-        let_users_pass(&path.join(NODES))?;
+        allow_traversal(&path.join(NODES))?;
         sync_folder(&path).map_err(io_error("sync", &path))?;
         Ok(Self { path, lock: Arc::new(lock), format })
     }
@@ -151,7 +138,7 @@ fn make_private(path: &Path) -> Result<(), FolderError> {
         }
     }
     let mode = fs::metadata(path).map_err(io_error("look at", path))?.permissions().mode() & 0o777;
-    // That users can pass does no harm, and lets their runs reach their own files.
+    // Execute permission for others is harmless, and their runs need it to reach their own files.
     if mode & 0o066 != 0 {
         tracing::warn!(folder = %path.display(), "other users could read the data directory (mode {mode:o}): its mode is now 700");
         fs::set_permissions(path, fs::Permissions::from_mode(0o700))
@@ -160,14 +147,19 @@ fn make_private(path: &Path) -> Result<(), FolderError> {
     Ok(())
 }
 
-/// Lets all users reach their runs below this folder, and list nothing.
-fn let_users_pass(path: &Path) -> Result<(), FolderError> {
+/// Lets all users traverse this folder to reach their runs. They still cannot list it.
+fn allow_traversal(path: &Path) -> Result<(), FolderError> {
     let mode = fs::metadata(path).map_err(io_error("look at", path))?.permissions().mode() & 0o777;
     if mode & 0o011 == 0o011 {
         return Ok(());
     }
     fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o011))
         .map_err(io_error("set the mode of", path))
+}
+
+/// Creates a folder and its missing parents, readable only by their owner.
+fn create_private(path: &Path) -> Result<(), FolderError> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error("create the directory", path))
 }
 
 fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> FolderError {

@@ -44,7 +44,8 @@ impl SnapshotStore {
             file.set_len(0).map_err(io_error("empty", &path))?;
             received = 0;
         }
-        let (store, point) = (self.clone(), point.clone());
+        let store = self.clone();
+        let point = point.clone();
         Ok(IncomingSnapshot { store, point, path, file, received, expected, digest })
     }
 }

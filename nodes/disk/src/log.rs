@@ -107,7 +107,8 @@ impl DurableLog {
         let plan = BatchPlan::of(persists, self.first_index(), self.last, self.hard_state)?;
         let changed = plan.hard_state != self.hard_state || self.hard_state_unwritten;
         if !plan.must_sync {
-            (self.hard_state, self.hard_state_unwritten) = (plan.hard_state, changed);
+            self.hard_state = plan.hard_state;
+            self.hard_state_unwritten = changed;
             return Ok(());
         }
         let mut batch = self.batch.take().unwrap_or_default();
@@ -119,7 +120,9 @@ impl DurableLog {
             self.put(&mut batch, codec::HARD_STATE, codec::from_hard_state(&plan.hard_state))?;
         }
         self.write(batch)?;
-        (self.last, self.hard_state, self.hard_state_unwritten) = (plan.last, plan.hard_state, false);
+        self.last = plan.last;
+        self.hard_state = plan.hard_state;
+        self.hard_state_unwritten = false;
         Ok(())
     }
 
@@ -237,8 +240,10 @@ impl DurableLog {
         self.put(&mut batch, codec::BEGINNING, codec::from_beginning(&beginning))?;
         self.put(&mut batch, codec::HARD_STATE, codec::from_hard_state(&hard_state))?;
         self.write(batch)?;
-        (self.beginning, self.last) = (beginning, last);
-        (self.hard_state, self.hard_state_unwritten) = (hard_state, false);
+        self.beginning = beginning;
+        self.last = last;
+        self.hard_state = hard_state;
+        self.hard_state_unwritten = false;
         self.remove_stale_files()
     }
 
@@ -307,7 +312,8 @@ impl DurableLog {
 
     /// Checks that recovery and the engine have found the same entries.
     fn check_against_engine(&self) -> Result<(), LogError> {
-        let (first, last) = (self.engine.first_index(GROUP), self.engine.last_index(GROUP));
+        let first = self.engine.first_index(GROUP);
+        let last = self.engine.last_index(GROUP);
         let expected = (self.first_index() <= self.last).then_some((self.first_index(), self.last));
         if first.zip(last) == expected {
             return Ok(());

@@ -49,7 +49,7 @@ impl NewestFile {
         Ok(Self { file, newest })
     }
 
-    /// Stores that file `newest` is synced. The text always has the same length, so this works on a full disk.
+    /// Records `newest` as the newest synced file. The text always has the same length, so this works on a full disk.
     pub(super) fn set(&mut self, newest: u64) -> io::Result<()> {
         if newest > self.newest {
             self.file.write_all_at(format!("{newest:016}\n").as_bytes(), 0)?;

@@ -40,7 +40,7 @@ pub(super) struct Record<'a> {
 }
 
 /// Whether a file begins with a valid header.
-pub(super) fn file_header_holds(file: &[u8]) -> bool {
+pub(super) fn has_valid_header(file: &[u8]) -> bool {
     file.len() >= FILE_HEADER
         && file.starts_with(MAGIC)
         && big_endian(&file[MAGIC.len()..]) == VERSION
@@ -53,8 +53,10 @@ pub(super) fn parse(bytes: &[u8], sequence: u64) -> Option<Record<'_>> {
     if bytes.len() < RECORD_HEADER {
         return None;
     }
-    let (length_and_type, footer) = (big_endian(bytes), big_endian(&bytes[8..]));
-    let (len, footer) = (usize::try_from(length_and_type >> 8).ok()?, usize::try_from(footer).ok()?);
+    let length_and_type = big_endian(bytes);
+    let footer = big_endian(&bytes[8..]);
+    let len = usize::try_from(length_and_type >> 8).ok()?;
+    let footer = usize::try_from(footer).ok()?;
     let fits = length_and_type & 0xff == 0 && RECORD_HEADER <= footer && footer <= len && len <= bytes.len();
     if !fits {
         return None;

@@ -154,7 +154,7 @@ fn read_records(
     number: u64,
     findings: &mut LogFindings,
 ) -> Result<usize, LogError> {
-    if !record::file_header_holds(bytes) {
+    if !record::has_valid_header(bytes) {
         return Ok(0);
     }
     let mut offset = FILE_HEADER;

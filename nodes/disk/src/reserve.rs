@@ -50,7 +50,7 @@ impl fmt::Display for DiskPressure {
     }
 }
 
-/// The use of reserved space.
+/// What reserved space is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Log entries, which cannot use [`LAST_SLICE`].

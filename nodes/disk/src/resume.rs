@@ -1,4 +1,4 @@
-//! Lets the log continue a snapshot: one that is found at the start, or one that another member has sent.
+//! Aligns the log with a snapshot that was found at startup or received from another member.
 
 use tidegate_scheduler::consensus::{HardState, Persist, Restored, SnapshotPoint};
 
@@ -9,7 +9,8 @@ use super::log::DurableLog;
 const MAX_READ: usize = 8 << 20;
 
 impl DurableLog {
-    /// A write with another controller's snapshot restarts the log after that snapshot, between the writes before and after.
+    /// Stores a batch of writes in order. A write that carries another controller's snapshot restarts the log after that
+    /// snapshot.
     ///
     /// # Errors
     /// As [`DurableLog::append`] and [`DurableLog::restart_after`].
@@ -36,10 +37,10 @@ impl DurableLog {
     pub fn resume(&mut self, point: SnapshotPoint) -> Result<Option<Restored>, LogError> {
         // The log restarts after a snapshot of another member that is ahead of the log or does not fit it. That happens if
         // the process ended after it had stored the snapshot and before it had changed the log.
-        let leads_there = point.index == 0
+        let log_fits_snapshot = point.index == 0
             || point.index + 1 < self.first_index()
             || self.term(point.index).is_ok_and(|term| term == point.term);
-        if !leads_there {
+        if !log_fits_snapshot {
             let known = self.hard_state();
             let term = known.term.max(point.term);
             self.restart_after(&point, HardState { term, commit: point.index, ..known })?;

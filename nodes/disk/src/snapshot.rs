@@ -38,7 +38,7 @@ pub enum SnapshotError {
     Encode(#[from] rmp_serde::encode::Error),
 }
 
-/// Why a file is no valid snapshot.
+/// Why a file is not a valid snapshot.
 #[derive(Debug, Error)]
 pub enum SnapshotDamage {
     #[error("the file is too short")]
@@ -187,7 +187,7 @@ impl SnapshotStore {
                 paths.push(path);
             }
         }
-        paths.sort_unstable_by(|a, b| b.cmp(a));
+        paths.sort_unstable_by(|left, right| right.cmp(left));
         Ok(paths)
     }
 }

@@ -17,19 +17,20 @@ pub(super) async fn run(
     done: mpsc::Sender<Result<Link, AcceptError>>,
 ) {
     let slots = Arc::new(Semaphore::new(shared.config.max_handshakes));
-    let mut crowded = false;
+    let mut has_warned = false;
     while let Some(incoming) = quic.accept().await {
         let address = incoming.remote_address();
         let Ok(slot) = slots.clone().try_acquire_owned() else {
             // Logged once each time the limit is reached, so that strangers cannot fill the log.
-            if !std::mem::replace(&mut crowded, true) {
+            if !has_warned {
+                has_warned = true;
                 let limit = shared.config.max_handshakes;
                 tracing::warn!(from = %address, limit, "refusing new peers: too many handshakes are in progress");
             }
             incoming.refuse();
             continue;
         };
-        crowded = false;
+        has_warned = false;
         // Under load, a sender must first prove its address, which costs it one round trip.
         if slots.available_permits() < shared.config.max_handshakes / 2 && incoming.may_retry() {
             if let Err(error) = incoming.retry() {
@@ -45,7 +46,8 @@ pub(super) async fn run(
                 continue;
             }
         };
-        let (shared, done) = (shared.clone(), done.clone());
+        let shared = shared.clone();
+        let done = done.clone();
         tokio::spawn(async move {
             let accepted =
                 handshake(connecting, &shared).await.map_err(|source| AcceptError { address, source });

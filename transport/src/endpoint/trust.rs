@@ -31,7 +31,7 @@ impl Trust {
         identify(chain.as_deref().map_or(&[], Vec::as_slice), &self.authorities())
     }
 
-    /// From now on the link is closed when nothing vouches for its peer any more.
+    /// Registers a link, so that it is closed as soon as its peer is no longer trusted.
     pub(super) fn add(&self, link: &Link) {
         let mut table = self.table();
         if !table.trusts(link) {

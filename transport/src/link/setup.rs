@@ -62,7 +62,8 @@ impl Link {
     ) -> Self {
         let outboxes = send.map(|stream| {
             let outbox = Arc::new(Outbox::new(config.queue));
-            let (writer, connection) = (outbox.clone(), connection.clone());
+            let writer = outbox.clone();
+            let connection = connection.clone();
             tokio::spawn(async move { writer.run(stream, &connection).await });
             outbox
         });
@@ -117,7 +118,8 @@ async fn open_stream(connection: &Connection, class: MessageClass) -> Result<Sen
 }
 
 async fn accept_streams(connection: &Connection) -> Result<[RecvStream; 2], HelloError> {
-    let (first, second) = (accept_stream(connection).await?, accept_stream(connection).await?);
+    let first = accept_stream(connection).await?;
+    let second = accept_stream(connection).await?;
     match (first, second) {
         ((MessageClass::Consensus, consensus), (MessageClass::Control, control))
         | ((MessageClass::Control, control), (MessageClass::Consensus, consensus)) => {

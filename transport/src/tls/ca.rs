@@ -21,7 +21,7 @@ use crate::error::{SealError, TlsError};
 
 /// A copy of the certificate, for people and other programs.
 const CERT_FILE: &str = "ca.pem";
-/// The key, and since the CA can be renewed also its certificates, so that one file is replaced as a whole.
+/// Holds the key together with the CA's certificates, so that a renewal replaces them atomically.
 const KEY_FILE: &str = "ca.key";
 const BEGIN_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
@@ -140,7 +140,7 @@ impl CaCert {
 pub struct ClusterCa {
     pub(super) cert: CaCert,
     pub(super) key: KeyPair,
-    /// Known until the renewal that has made this CA has ended.
+    /// The previous CA, kept until the renewal has ended.
     pub(super) former: Option<Former>,
 }
 
@@ -319,8 +319,8 @@ impl ClusterCa {
         Identity::from_pem(&format!("{cert}{}", key.serialize_pem()))
     }
 
-    /// Makes a certificate in PEM format over a public key. While the CA is renewed, the proof follows that the former
-    /// one has confirmed it.
+    /// Issues a certificate in PEM format for a public key. During a renewal it appends the proof that the former CA has
+    /// confirmed this one.
     pub(super) fn certify(
         &self,
         role: PeerRole,

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn only_those_with_the_former_key_can_read_the_successor() {
-        let (old, stranger) = (ClusterCa::create("sea").unwrap(), ClusterCa::create("sea").unwrap());
+        let old = ClusterCa::create("sea").unwrap();
+        let stranger = ClusterCa::create("sea").unwrap();
         let new = old.successor().unwrap();
         let sealed = old.seal_successor(&new).unwrap();
         assert!(!sealed.windows(8).any(|part| part == b"-----BEG"));

@@ -44,7 +44,7 @@ impl SealingKey {
     ///
     /// # Errors
     ///
-    /// It is no such text.
+    /// When the text is not lowercase hexadecimal of the right length.
     pub fn from_text(text: &str) -> Result<Self, SealError> {
         let bytes = HEXLOWER.decode(text.as_bytes()).ok();
         bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(SealError::Unreadable)
@@ -107,7 +107,9 @@ impl SealingKey {
 
 fn tag(key: &[u8], parts: &[&[u8]]) -> [u8; KEY_BYTES] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
-    parts.iter().for_each(|part| context.update(part));
+    for part in parts {
+        context.update(part);
+    }
     let mut bytes = [0; KEY_BYTES];
     bytes.copy_from_slice(context.sign().as_ref());
     bytes
@@ -147,7 +149,8 @@ mod tests {
 
     #[test]
     fn each_start_of_a_gang_has_its_own_key() {
-        let (ca, other) = (ClusterCa::create("sea").unwrap(), ClusterCa::create("sea").unwrap());
+        let ca = ClusterCa::create("sea").unwrap();
+        let other = ClusterCa::create("sea").unwrap();
         assert_eq!(ca.gang_key(b"1").0, ca.gang_key(b"1").0);
         assert_ne!(ca.gang_key(b"1").0, ca.gang_key(b"2").0);
         assert_ne!(ca.gang_key(b"1").0, other.gang_key(b"1").0);
@@ -155,7 +158,8 @@ mod tests {
 
     #[test]
     fn only_the_clusters_ca_can_read_a_wrapped_key() {
-        let (ca, other) = (ClusterCa::create("sea").unwrap(), ClusterCa::create("sea").unwrap());
+        let ca = ClusterCa::create("sea").unwrap();
+        let other = ClusterCa::create("sea").unwrap();
         let key = SealingKey::generate().unwrap();
         let wrapped = ca.wrap_key(&key).unwrap();
         assert_eq!(ca.unwrap_key(&wrapped).unwrap().0, key.0);

@@ -86,7 +86,8 @@ impl WebClient {
         }
     }
 
-    /// For a server with CAs of its own, or else those of this machine. `identity` is the client's certificate chain and its key.
+    /// A client that trusts `authorities`, or this machine's CAs if there are none. `identity` is the client's certificate
+    /// chain and its key.
     ///
     /// # Errors
     ///
@@ -175,8 +176,8 @@ fn server_name(host: &str) -> Result<ServerName<'static>, WebError> {
     name.map_err(|_| WebError::Name(host.to_owned()))
 }
 
-/// The fingerprint of the CA that a server presents, so that a person can compare it. Nothing is sent to the server,
-/// which can be any.
+/// The fingerprint of the CA that a server presents, so that a person can compare it. The server is not yet trusted, so no
+/// request is sent.
 ///
 /// # Errors
 ///

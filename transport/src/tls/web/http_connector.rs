@@ -26,7 +26,7 @@ impl HttpsConnector {
         HttpsConnector { state: Mutex::new((trust, None)), learn }
     }
 
-    /// For servers that are no controllers. Without a client it trusts what this machine trusts.
+    /// A connector for servers other than controllers. Without a client it trusts this machine's CAs.
     pub fn with_client(client: Option<WebClient>) -> HttpsConnector {
         HttpsConnector { state: Mutex::new((WebTrust::System, client)), learn: Arc::new(|_| {}) }
     }
@@ -40,7 +40,7 @@ impl HttpsConnector {
         }
     }
 
-    /// The known CA has confirmed its successor. The former one will soon be worthless.
+    /// Switches to the successor that the known CA has confirmed. The former CA will soon be retired.
     fn trust_only(&self, successor: Fingerprint) {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) = (WebTrust::Fingerprint(successor), None);
         (self.learn)(successor);
@@ -67,16 +67,18 @@ impl<In: Transport> Connector<In> for HttpsConnector {
         if let Some(successor) = stream.successor() {
             self.trust_only(successor);
         }
-        let (input, output) = (details.config.input_buffer_size(), details.config.output_buffer_size());
+        let input = details.config.input_buffer_size();
+        let output = details.config.output_buffer_size();
         Ok(Some(Either::B(HttpsTransport { stream, buffers: LazyBuffers::new(input, output) })))
     }
 }
 
 fn to_ureq(error: WebError) -> ureq::Error {
     match error {
-        // The time-outs of the HTTP client are inside.
+        // This includes the HTTP client's timeouts.
         WebError::Io(error) => error.into(),
-        // The connection has failed, perhaps because the server is stopping. The others refuse the server.
+        // The connection has failed, perhaps because the server is stopping. All other errors mean that the server is not
+        // trusted.
         error @ WebError::Tls(_) => io::Error::new(io::ErrorKind::InvalidData, error).into(),
         other => ureq::Error::Other(Box::new(other)),
     }
