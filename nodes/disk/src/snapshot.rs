@@ -150,12 +150,12 @@ impl SnapshotStore {
             .and_then(|path| path.file_name()?.to_str()?.split('-').next()?.parse().ok()))
     }
 
+    /// Removes the files that newer snapshots have made useless. Drafts stay, because another thread may be saving one.
     fn prune(&self) -> Result<(), SnapshotError> {
         let kept = self.newest_first(SUFFIX)?;
         for old in kept.iter().skip(MAX_SNAPSHOTS) {
             fs::remove_file(old).map_err(io_error("remove", old))?;
         }
-        self.remove_drafts()?;
         // A partly received snapshot is useful only while it is newer than all stored ones.
         for part in self.newest_first(".part")? {
             if kept.first().is_some_and(|newest| part.file_name() < newest.file_name()) {

@@ -1,8 +1,11 @@
 //! Damaged and incomplete snapshots do not affect the others.
 
-use tidegate_scheduler::consensus::{Members, SnapshotPoint};
+use std::io;
 
-use super::super::SnapshotStore;
+use tidegate_scheduler::consensus::{Members, SnapshotPoint};
+use tidegate_wire::Digest;
+
+use super::super::{IncomingSnapshot, SnapshotStore};
 use super::*;
 
 fn point(index: u64) -> SnapshotPoint {
@@ -82,4 +85,34 @@ fn a_damaged_snapshot_does_not_count_as_one_of_the_two() {
     store.save(&point(4), &image(4)[..]).expect("the snapshot is saved");
     assert_eq!(store.compactable_index().expect("the directory can be listed"), Some(3));
     assert_eq!(files(&folder).len(), 2, "{:?}", files(&folder));
+}
+
+/// An empty image that finishes a received snapshot while it is being saved, as another thread might.
+struct InterruptedImage(Option<IncomingSnapshot>);
+
+impl io::Read for InterruptedImage {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        if let Some(incoming) = self.0.take() {
+            incoming.finish(|_| Ok(())).expect("the received snapshot is stored");
+        }
+        Ok(0)
+    }
+}
+
+#[test]
+fn a_snapshot_that_arrives_during_a_save_does_not_break_it() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (leader_folder, leader) = store(&dir.path().join("leader"));
+    leader.save(&point(9), &image(9)[..]).expect("the snapshot is saved");
+    let sent = fs::read(files(&leader_folder).remove(0)).expect("the file can be read");
+
+    let (folder, follower) = store(&dir.path().join("follower"));
+    let mut incoming =
+        follower.receive(&point(9), Digest::of(&sent), sent.len() as u64).expect("the file is created");
+    incoming.write(&sent).expect("the file can be written");
+    follower.save(&point(5), InterruptedImage(Some(incoming))).expect("the snapshot is saved");
+
+    assert_eq!(files(&folder).len(), 2);
+    let latest = follower.load_latest().expect("the snapshots can be read");
+    assert_eq!(latest.found, Some((point(9), image(9))));
 }
