@@ -1,4 +1,4 @@
-//! Assets: all that a workspace keeps by name and version. What differs between their kinds is in one table.
+//! Assets: everything that a workspace stores by name and version. One table holds the differences between their kinds.
 
 mod kinds;
 
@@ -11,13 +11,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The version that means the one that was added last. No version can have this name.
+/// An alias for the most recently added version. No version can have this name.
 pub const LATEST: &str = "latest";
 
 /// The label of a schedule that submits no runs.
 pub const PAUSED: &str = "paused";
 
-/// The label with the user who added a version, or who created an asset without one.
+/// The label that names the user who added a version, or who created an asset that has no version yet.
 pub const AUTHOR: &str = "user.author";
 
 /// The label that keeps the owner of an asset once a version was deleted. It is empty if the asset has no owner.
@@ -44,7 +44,7 @@ pub enum Ownership {
 /// annotates: setting it leaves the time of the last change as it is.
 pub type Labels = BTreeMap<String, String>;
 
-/// A kind of asset, with its rules. All replicas decide by them, so a released rule changes only with the machine version.
+/// A kind of asset, with its rules. All replicas must apply the same rules, so changing one needs a new machine version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct AssetKind {
@@ -56,7 +56,7 @@ pub struct AssetKind {
     /// The role in the workspace that a change needs.
     pub role: AccessRole,
     pub ownership: Ownership,
-    /// The most versions in a workspace, of all names together.
+    /// The maximum number of versions in a workspace, counted over all assets of the kind.
     pub max_versions: u32,
     pub max_definition_bytes: u32,
     /// The kind follows the rules of MLflow's registry: an asset exists without versions too, its name is nearly any text, and
@@ -65,7 +65,7 @@ pub struct AssetKind {
     position: u8,
 }
 
-/// What only some kinds have. It is no part of [`AssetKind`] because keys and refusals contain that, and must stay small.
+/// What only some kinds have. It is not part of [`AssetKind`] because keys and refusals contain that, and must stay small.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct KindProperties {

@@ -50,7 +50,7 @@ pub enum Refusal {
     UnknownPool(String),
     #[error("the run names no `compute` and this workspace has no pool{hint}", hint = self.ending())]
     NoPool,
-    #[error("no {tier} VM size offers {}{hint}", asked(.need), hint = self.ending())]
+    #[error("no {tier} VM size offers {}{hint}", nonzero_parts(.need), hint = self.ending())]
     NoSize { need: String, tier: Tier },
     #[error("node {0} does not exist or is not ready{hint}", hint = self.ending())]
     UnknownNode(NodeId),
@@ -60,8 +60,8 @@ pub enum Refusal {
     PoolInUse { pool: String, runs: u64 },
     #[error(
         "the run needs {}; nodes of pool {pool} have {}{hint}",
-        lacking(.need, .capacity).0,
-        lacking(.need, .capacity).1,
+        LackingResources::of(.need, .capacity).needed,
+        LackingResources::of(.need, .capacity).offered,
         hint = self.ending()
     )]
     NeverFits { pool: String, size: String, need: String, capacity: String },
@@ -121,7 +121,7 @@ pub enum Refusal {
     NotAMachine(NodeId),
     #[error("node {0} is a machine that joined, and no provider can evict it{hint}", hint = self.ending())]
     NotEvictable(NodeId),
-    #[error("user {user} needs the role `{role}` {}{hint}", place(.workspace.as_deref()), hint = self.ending())]
+    #[error("user {user} needs the role `{role}` {}{hint}", scope_text(.workspace.as_deref()), hint = self.ending())]
     NotAllowed {
         user: String,
         role: AccessRole,
@@ -171,7 +171,7 @@ pub enum Refusal {
     AssetChanged { kind: AssetKind, name: String },
     #[error(
         "the run needs {}, and no machine of pool {pool} has that; the largest: {}{hint}",
-        asked(.need),
+        nonzero_parts(.need),
         .largest.join(", "),
         hint = self.ending()
     )]
@@ -187,7 +187,7 @@ pub enum Refusal {
 pub enum OwnedThing {
     Asset {
         kind: AssetKind,
-        /// With the version, if only that is meant.
+        /// Includes the version if the refusal concerns only one.
         name: String,
     },
     Secret {
@@ -219,7 +219,8 @@ impl Refusal {
     }
 
     pub(crate) fn asset_exists(key: &AssetKey, version: &str) -> Refusal {
-        let (name, version) = (key.name.clone(), version.to_owned());
+        let name = key.name.clone();
+        let version = version.to_owned();
         if key.kind.is_in_version_2() {
             Refusal::EnvironmentExists { name, version }
         } else {
@@ -233,37 +234,48 @@ pub(crate) fn check_limit(what: impl Into<Cow<'static, str>>, is: u64, limit: u6
     if is > limit { Err(Refusal::TooMuch { what: what.into(), is, limit }) } else { Ok(()) }
 }
 
-/// Where a role is needed.
-fn place(workspace: Option<&str>) -> String {
+/// Describes the scope in which a role is needed.
+fn scope_text(workspace: Option<&str>) -> String {
     workspace.map_or_else(|| "for the whole cluster".to_owned(), |name| format!("in workspace {name}"))
 }
 
 /// The parts of an amount such as `0 vCPU, 0 MiB, 1 GPU` that are not 0.
-fn asked(need: &str) -> String {
+fn nonzero_parts(need: &str) -> String {
     let parts: Vec<&str> = need.split(", ").filter(|part| !part.starts_with("0 ")).collect();
     parts.join(", ")
 }
 
-/// What a run needs more of than a node has, and what the node has of it. Both amounts are text, because refusals are
-/// stored as such.
-pub fn lacking(need: &str, capacity: &str) -> (String, String) {
-    let amounts = |text: &str| -> Vec<(u64, String)> {
-        let parts = text.split(", ").filter_map(|part| part.split_once(' '));
-        parts.filter_map(|(number, unit)| Some((thousandths(number)?, unit.to_owned()))).collect()
-    };
-    let offered = amounts(capacity);
-    let (mut needed, mut present) = (Vec::new(), Vec::new());
-    for (part, (number, unit)) in need.split(", ").zip(amounts(need)) {
-        let has = offered.iter().find(|(_, known)| *known == unit).map_or(0, |(has, _)| *has);
-        if number > has {
-            needed.push(part.to_owned());
-            present.push(if has == 0 { format!("no {unit}") } else { format!("{} {unit}", has / 1000) });
+/// The resources of which a run needs more than a node has, as text for a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LackingResources {
+    pub needed: String,
+    pub offered: String,
+}
+
+impl LackingResources {
+    /// Compares two amounts such as `2 vCPU, 8192 MiB`. They are text, because refusals are stored that way.
+    pub fn of(need: &str, capacity: &str) -> LackingResources {
+        let mut needed = Vec::new();
+        let mut offered = Vec::new();
+        for part in need.split(", ") {
+            let Some((number, unit)) = part.split_once(' ') else { continue };
+            let available =
+                capacity.split(", ").find_map(|part| part.strip_suffix(unit)).map_or("0", str::trim_end);
+            if thousandths(number) > thousandths(available) {
+                needed.push(part);
+                offered.push(if available == "0" {
+                    format!("no {unit}")
+                } else {
+                    format!("{available} {unit}")
+                });
+            }
         }
-    }
-    match present.as_slice() {
-        [] => (need.to_owned(), capacity.to_owned()),
-        [only] if only.starts_with("no ") => (needed.join(", "), "none".to_owned()),
-        _ => (needed.join(", "), present.join(", ")),
+        let offered = match offered.as_slice() {
+            [] => return LackingResources { needed: need.to_owned(), offered: capacity.to_owned() },
+            [only] if only.starts_with("no ") => "none".to_owned(),
+            several => several.join(", "),
+        };
+        LackingResources { needed: needed.join(", "), offered }
     }
 }
 
@@ -289,7 +301,8 @@ mod tests {
     #[test]
     fn a_refusal_names_only_what_is_lacking() {
         let text = |need: &str, capacity: &str| {
-            let (need, capacity) = (need.to_owned(), capacity.to_owned());
+            let need = need.to_owned();
+            let capacity = capacity.to_owned();
             Refusal::NeverFits { pool: "default".into(), size: "s".into(), need, capacity }.to_string()
         };
         let no_gpu = text("0 vCPU, 0 MiB, 1 GPU", "2 vCPU, 8192 MiB");

@@ -6,7 +6,7 @@ use tidegate_scheduler::command::QuotaKey;
 use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::message::{End, Report, StopCause};
-use tidegate_scheduler::refusal::{BrokenRule, Refusal, lacking};
+use tidegate_scheduler::refusal::{BrokenRule, LackingResources, Refusal};
 
 fn of_rule(rule: BrokenRule) -> String {
     let words = match rule {
@@ -62,9 +62,9 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> String {
         Refusal::PoolDeleting(_) => "the pool is being deleted, or is gone".into(),
         Refusal::PoolInUse { pool, .. } => format!("pool {pool} has work that has not ended"),
         Refusal::NeverFits { pool, need, capacity, .. } => {
-            let (needed, present) = lacking(need, capacity);
+            let LackingResources { needed, offered } = LackingResources::of(need, capacity);
             format!(
-                "the work needs {needed}; nodes of pool {pool} have {present}; ask for less, or give the `WorkPool` larger nodes"
+                "the work needs {needed}; nodes of pool {pool} have {offered}; ask for less, or give the `WorkPool` larger nodes"
             )
         }
         Refusal::NameConflict { name, .. } => format!(

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssetCommand {
     pub key: AssetKey,
-    /// The change is refused unless the asset is as its sender read it.
+    /// The change is refused if the asset has changed since the sender read it.
     pub expected: Option<ExpectedAsset>,
     pub change: AssetChange,
 }
@@ -26,7 +26,7 @@ pub enum ExpectedAsset {
 pub enum AssetChange {
     /// Adds a version, and the workspace if it is new. The same version with the same definition again changes nothing.
     Put {
-        /// The next number when absent, unless the latest version has this definition.
+        /// `None` picks the next number, unless the latest version already has this definition.
         version: Option<String>,
         /// Opaque to the core.
         #[serde(with = "serde_bytes")]
@@ -36,15 +36,15 @@ pub enum AssetChange {
     },
     /// Sets labels, and removes those without a value. Others stay.
     Label {
-        /// The asset itself when absent.
+        /// `None` labels the asset itself.
         version: Option<String>,
         labels: BTreeMap<String, Option<String>>,
     },
-    /// Gives all versions a name that is not in use.
+    /// Renames the asset. The new name must not be in use.
     Rename { to: String },
-    /// The last version takes the asset with it, except in a [registry](crate::asset::AssetKind::is_registry).
+    /// Deleting the last version also deletes the asset, except in a [registry](crate::asset::AssetKind::is_registry).
     Delete {
-        /// All versions when absent.
+        /// `None` deletes the asset with all its versions.
         version: Option<String>,
     },
     /// Adds an asset without a version to a registry, under a name that is not in use.
@@ -61,13 +61,13 @@ pub enum AssetChange {
         version: String,
         key: String,
         value: String,
-        /// Their new value. They lose the label when absent.
+        /// The new value for the other versions. `None` removes their label.
         others: Option<String>,
     },
 }
 
 impl AssetCommand {
-    /// A change that expects nothing.
+    /// An unconditional change.
     pub fn new(key: AssetKey, change: AssetChange) -> AssetCommand {
         AssetCommand { key, expected: None, change }
     }

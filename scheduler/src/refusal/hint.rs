@@ -18,7 +18,8 @@ impl Refusal {
     /// Hints with an action, about runs and what they need.
     fn hint_about_runs(&self) -> Option<Hint> {
         use UserAction::{Apply, CancelRun, ResumePool, SetSecret};
-        let (around, list) = (Hint::around, |of: &str| UserAction::list(of));
+        let around = Hint::around;
+        let list = |of: &str| UserAction::list(of);
         let shows_and = |of| format!("`{}` shows them, and ", list(of));
         Some(match self {
             Self::UnknownRun(_) => around("", list("run"), " shows the runs"),
@@ -49,7 +50,8 @@ impl Refusal {
     /// Hints with an action, about controllers, machines and users.
     fn hint_about_members(&self) -> Option<Hint> {
         use UserAction::{CreateJoinToken, CreateOwner, DrainNode, RenewToken, RevokeNode, ShowStatus};
-        let (around, list) = (Hint::around, UserAction::list);
+        let around = Hint::around;
+        let list = UserAction::list;
         let token = |admits: Option<&str>, pool: Option<&str>| CreateJoinToken {
             admits: admits.map(str::to_owned),
             pool: pool.map(str::to_owned),

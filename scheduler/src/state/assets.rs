@@ -24,7 +24,7 @@ pub struct Assets {
 pub struct Asset {
     /// In the order in which they were added.
     pub(crate) versions: Vec<AssetVersion>,
-    /// The highest number that a version had, so that no deleted version's number is given again.
+    /// The highest version number so far, kept so that the number of a deleted version is not reused.
     pub(crate) last_number: u64,
     pub(crate) revision: u64,
     pub(crate) labels: Labels,
@@ -48,7 +48,7 @@ pub struct AssetVersion {
 }
 
 impl Asset {
-    /// The versions, the last one that was added last.
+    /// The versions, oldest first.
     pub fn versions(&self) -> &[AssetVersion] {
         &self.versions
     }
@@ -87,26 +87,27 @@ impl Asset {
     fn add(
         &mut self,
         version: Option<String>,
-        (definition, blobs, labels): (&[u8], &[KeptBlob], &Labels),
+        definition: &[u8],
+        blobs: &[KeptBlob],
+        labels: &Labels,
         added: WallMicros,
         changed: WallMicros,
     ) -> Outcome {
         let version = version.unwrap_or_else(|| self.last_number.saturating_add(1).to_string());
         self.last_number = self.last_number.max(version.parse().unwrap_or(0));
         self.changed = changed;
-        let (definition, blobs, labels) = (definition.to_vec(), blobs.to_vec(), labels.clone());
         self.versions.push(AssetVersion {
             version: version.clone(),
-            definition,
+            definition: definition.to_vec(),
             added,
-            blobs,
-            labels,
+            blobs: blobs.to_vec(),
+            labels: labels.clone(),
             changed,
         });
         Outcome::Asset { version, known: false }
     }
 
-    /// Carries out a change that needs no look at other assets.
+    /// Applies a change that does not depend on other assets.
     fn edit(&mut self, asset: &AssetKey, change: &AssetChange, now: WallMicros) -> Result<(), Refusal> {
         let unknown = || Refusal::unknown_asset(asset, change.version());
         let at = change.version().map(|version| self.position(version).ok_or_else(unknown)).transpose()?;
@@ -138,13 +139,13 @@ impl Asset {
                 self.versions.remove(at);
                 self.changed = now;
             }
-            // Only `Create` is left, for a kind that is no registry.
+            // Only `Create` is left, for a kind that is not a registry.
             _ => return Err(Refusal::AssetNameTaken { kind: asset.kind, name: asset.name.clone() }),
         }
         Ok(())
     }
 
-    /// Changes do not know [`LATEST`]: after a change by another user it would be another version.
+    /// Does not resolve [`LATEST`], because another user's change could make it point to a different version.
     fn position(&self, version: &str) -> Option<usize> {
         self.versions.iter().position(|known| known.version == version)
     }
@@ -192,14 +193,12 @@ impl Assets {
     ) -> Result<Outcome, Refusal> {
         let AssetCommand { key, expected, change } = command;
         let known = self.find(key);
-        let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision));
-        if expected.is_some_and(|expected| expected != found) {
-            return Err(Refusal::AssetChanged { kind: key.kind, name: key.name.chars().take(300).collect() });
-        }
+        check_expected(key, known, *expected)?;
         let mut asset = known.cloned().unwrap_or_default();
         // Machine version 2 has no revisions, and stores none of these times.
         let now = if revision == 0 { WallMicros::default() } else { wall };
-        let (mut new_key, mut outcome) = (key.clone(), Outcome::Done);
+        let mut new_key = key.clone();
+        let mut outcome = Outcome::Done;
         match change {
             AssetChange::Put { version, definition, blobs } => {
                 check_put(key, version.as_deref(), definition, blobs)?;
@@ -211,30 +210,33 @@ impl Assets {
                     Some(other) if version.is_some() => {
                         return Err(Refusal::asset_exists(key, &other.version));
                     }
-                    _ => self.check_room(key)?,
+                    _ => self.check_version_count(key)?,
                 }
-                outcome = asset.add(version.clone(), (definition, blobs, &Labels::new()), wall, now);
+                outcome = asset.add(version.clone(), definition, blobs, &Labels::new(), wall, now);
             }
             AssetChange::Create { labels } if key.kind.is_registry => {
                 check_put(key, None, &[], &[])?;
-                self.check_free(key)?;
-                self.check_room(key)?;
+                self.check_name_unused(key)?;
+                self.check_version_count(key)?;
                 check_labels(key.kind, labels)?;
-                (asset.labels, asset.changed) = (labels.clone(), now);
+                asset.labels = labels.clone();
+                asset.changed = now;
             }
             _ if known.is_none() => return Err(Refusal::unknown_asset(key, change.version())),
             AssetChange::Append { definition, blobs, labels } => {
                 check_put(key, None, definition, blobs)?;
-                self.check_room(key)?;
+                self.check_version_count(key)?;
                 check_labels(key.kind, labels)?;
-                outcome = asset.add(None, (definition, blobs, labels), wall, now);
+                outcome = asset.add(None, definition, blobs, labels, wall, now);
             }
             AssetChange::Rename { to } => {
                 new_key.name.clone_from(to);
                 check_asset_name(&new_key)?;
-                self.check_free(&new_key)?;
+                self.check_name_unused(&new_key)?;
                 asset.changed = now;
-                asset.versions.iter_mut().for_each(|version| version.changed = now);
+                for version in &mut asset.versions {
+                    version.changed = now;
+                }
             }
             _ => asset.edit(key, change, now)?,
         }
@@ -253,12 +255,14 @@ impl Assets {
         Ok(outcome)
     }
 
-    fn check_free(&self, key: &AssetKey) -> Result<(), Refusal> {
-        let taken = |_| Err(Refusal::AssetNameTaken { kind: key.kind, name: key.name.clone() });
-        self.find(key).map_or(Ok(()), taken)
+    fn check_name_unused(&self, key: &AssetKey) -> Result<(), Refusal> {
+        match self.find(key) {
+            Some(_) => Err(Refusal::AssetNameTaken { kind: key.kind, name: key.name.clone() }),
+            None => Ok(()),
+        }
     }
 
-    /// Refuses an asset that grows beyond the room of its workspace. It may always shrink.
+    /// Refuses growth beyond the workspace's size limit. An asset may always shrink.
     fn check_bytes(&self, key: &AssetKey, before: usize, after: usize) -> Result<(), Refusal> {
         if after <= before {
             return Ok(());
@@ -269,8 +273,8 @@ impl Assets {
         check_limit(what, (all + after - before) as u64, agreed::REGISTRY_BYTES as u64)
     }
 
-    /// Refuses one more version than the workspace may have.
-    fn check_room(&self, key: &AssetKey) -> Result<(), Refusal> {
+    /// Refuses a new version if the workspace has reached its limit.
+    fn check_version_count(&self, key: &AssetKey) -> Result<(), Refusal> {
         let count: usize =
             self.of_kind(&key.workspace, key.kind).map(|(_, asset)| asset.versions.len().max(1)).sum();
         let what = format!("the number of {} in a workspace, with all versions,", key.kind.plural);
@@ -278,7 +282,20 @@ impl Assets {
     }
 }
 
-/// Refusals are stored with their words, so all replicas must check in this order and say the same.
+/// Refuses a conditional change if the asset has changed since its sender read it.
+fn check_expected(
+    key: &AssetKey,
+    asset: Option<&Asset>,
+    expected: Option<ExpectedAsset>,
+) -> Result<(), Refusal> {
+    let found = asset.map_or(ExpectedAsset::Absent, |asset| ExpectedAsset::Revision(asset.revision));
+    if expected.is_some_and(|expected| expected != found) {
+        return Err(Refusal::AssetChanged { kind: key.kind, name: key.name.chars().take(300).collect() });
+    }
+    Ok(())
+}
+
+/// Checks a new version. Refusals are stored with their text, so the order and wording of these checks must not change.
 fn check_put(
     key: &AssetKey,
     version: Option<&str>,
@@ -314,7 +331,7 @@ fn check_asset_name(AssetKey { kind, name, .. }: &AssetKey) -> Result<(), Refusa
     }
 }
 
-/// Returns whether this is a change of more than annotations.
+/// Applies the changes, and returns whether any of them is more than an [annotation](Labels).
 fn set_labels(
     kind: AssetKind,
     labels: &mut Labels,

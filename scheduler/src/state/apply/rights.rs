@@ -11,10 +11,10 @@ use crate::state::users::expiry;
 use crate::time::Millis;
 use crate::version;
 
-/// What a change needs.
+/// The role that a change needs, and where.
 struct Right<'a> {
     role: AccessRole,
-    /// The whole cluster when absent.
+    /// `None` means the whole cluster.
     workspace: Option<&'a str>,
     /// A run that its owner may change as a contributor.
     own_run: Option<&'a str>,
@@ -30,7 +30,9 @@ impl State {
         if let ClientCommand::Act(Act::EnterRun { workspace, run, .. }) = &request.command {
             return self.may_enter(user, workspace, run);
         }
-        self.right(&request.command).map_or(Ok(()), |right| self.check_role(user, right))?;
+        if let Some(right) = self.required_right(&request.command) {
+            self.check_role(user, right)?;
+        }
         if self.version < version::OWNERS {
             return Ok(());
         }
@@ -40,16 +42,16 @@ impl State {
         {
             return self.secrets.check_owner(user, workspace, name);
         }
-        request
-            .command
-            .asset()
-            .map_or(Ok(()), |command| self.check_asset_owner(user, &command.key, &command.change))
+        match request.command.asset() {
+            Some(command) => self.check_asset_owner(user, &command.key, &command.change),
+            None => Ok(()),
+        }
     }
 
-    /// Refuses a change that the asset's [ownership](crate::asset::Ownership) does not leave to this user.
+    /// Checks that the asset's [ownership](crate::asset::Ownership) allows this user to make a change.
     ///
     /// # Errors
-    /// Who owns the asset, or the version that would change.
+    /// When another user owns the asset, or a version that would change.
     pub fn check_asset_owner(&self, user: &str, key: &AssetKey, change: &AssetChange) -> Result<(), Refusal> {
         if self.is_operator(user, &key.workspace) {
             Ok(())
@@ -67,7 +69,7 @@ impl State {
     /// # Errors
     /// The role that the user lacks.
     pub fn may_enter(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
-        self.check_entry(user, workspace, run)?;
+        self.check_unix_user_access(user, workspace, run)?;
         self.check_role(
             user,
             Right { role: AccessRole::Operator, workspace: Some(workspace), own_run: Some(run) },
@@ -75,18 +77,18 @@ impl State {
     }
 
     fn check_role(&self, user: &str, Right { role, workspace, own_run }: Right<'_>) -> Result<(), Refusal> {
-        let has = self.users.role(user, workspace);
+        let granted = self.users.role(user, workspace);
         let owner = own_run.and_then(|name| self.find_run(workspace?, name)).map(|(id, _)| self.owner(id));
         match owner {
-            _ if has >= Some(role) => Ok(()),
-            Some(owner) if has >= Some(AccessRole::Contributor) && owner == user => Ok(()),
-            Some(owner) if has >= Some(AccessRole::Contributor) => Err(Refusal::NotYours {
+            _ if granted >= Some(role) => Ok(()),
+            Some(owner) if granted >= Some(AccessRole::Contributor) && owner == user => Ok(()),
+            Some(owner) if granted >= Some(AccessRole::Contributor) => Err(Refusal::NotYours {
                 run: own_run.unwrap_or_default().to_owned(),
                 owner: owner.to_owned(),
                 workspace: workspace.unwrap_or_default().to_owned(),
             }),
-            // Of a run that does not exist, a contributor is told just that.
-            None if own_run.is_some() && has >= Some(AccessRole::Contributor) => Ok(()),
+            // The run does not exist. The command itself reports that.
+            None if own_run.is_some() && granted >= Some(AccessRole::Contributor) => Ok(()),
             Some(_) | None => {
                 let role = if own_run.is_some() { AccessRole::Contributor } else { role };
                 Err(not_allowed(user, role, workspace))
@@ -99,33 +101,34 @@ impl State {
         self.settings(run).and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER)
     }
 
-    /// What enters a run has all rights of its Unix user on the machine, and not only those in the workspace.
-    fn check_entry(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
+    /// A command inside a run gets all rights of the run's Unix user on that machine. These reach beyond the workspace, so
+    /// entering another user's run then needs an operator of the whole cluster.
+    fn check_unix_user_access(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
         let found = self.find_run(workspace, run).map(|(id, _)| (id, self.owner(id)));
         let others = found.filter(|(id, owner)| *owner != user && self.has_unix_user(owner, Some(*id)));
         let others = others.map(|(_, owner)| owner);
-        // A user who may enter no run here is told that instead.
-        let enters_own = self.users.role(user, Some(workspace)) >= Some(AccessRole::Contributor);
+        // A user who may not enter any run here gets the refusal about the missing role instead.
+        let may_enter_own_runs = self.users.role(user, Some(workspace)) >= Some(AccessRole::Contributor);
         match others {
-            Some(owner) if enters_own && self.users.role(user, None) < Some(AccessRole::Operator) => {
+            Some(owner) if may_enter_own_runs && self.users.role(user, None) < Some(AccessRole::Operator) => {
                 Err(Refusal::NotYoursToEnter { run: run.to_owned(), owner: owner.to_owned() })
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether attempts of a user, in one run or in any, execute as a Unix user of their own. An attempt keeps the one with
-    /// which it started.
+    /// Whether a user's attempts execute as a separate Unix user; `run` limits the question to one run. An attempt keeps
+    /// the Unix user with which it started, even after the mapping is removed.
     pub(super) fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
-        let goes_on = |last: &Fence| {
+        let has_attempt_up_to = |last: &Fence| {
             let earlier =
                 self.attempts().take_while(|(fence, _)| fence <= last).map(|(_, attempt)| attempt.slot.run);
             earlier.filter(|id| run.is_none_or(|run| run == *id)).any(|id| self.owner(id) == owner)
         };
-        self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(goes_on)
+        self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(has_attempt_up_to)
     }
 
-    /// Refuses a change of another user, unless the requester owns the workspaces that the change concerns.
+    /// Refuses a change to another user's account, unless the requester owns all workspaces that it affects.
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
         let owns = |scope: Option<&str>| self.users.check_owns(user, scope);
         match change {
@@ -139,7 +142,7 @@ impl State {
             UserChange::Add { roles, .. } if roles.highest().is_some() => roles.scopes().try_for_each(owns),
             UserChange::SetRole { workspace, .. } => owns(workspace.as_deref()),
             UserChange::SetToken { name, token, lifetime }
-                if name == user && !self.prolongs(name, token, *lifetime) =>
+                if name == user && !self.extends_expiry(name, token, *lifetime) =>
             {
                 Ok(())
             }
@@ -153,16 +156,17 @@ impl State {
         }
     }
 
-    /// Whether a new token would outlast the user's present one. If users could do that themselves, no expiry would hold.
-    fn prolongs(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
-        // A request that is repeated has the present token.
+    /// Whether a new token would outlast the user's current one. Users may not do that themselves, or they could avoid
+    /// expiry forever.
+    fn extends_expiry(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
+        // A repeated request carries the current token, and extends nothing.
         let present = self.users.get(name).filter(|user| user.token != *token).and_then(|user| user.expires);
         lifetime.is_some()
             && present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))
     }
 
-    /// The right that a change needs; `None` if the change proves itself, as with a join token.
-    fn right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
+    /// The right that a change needs; `None` if it carries its own credential, such as a join token.
+    fn required_right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
@@ -228,7 +232,7 @@ impl State {
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })
             | ClientCommand::Act(Act::CreateBackup) => cluster(AccessRole::Owner),
             ClientCommand::JoinMachine(_) | ClientCommand::JoinController { .. } => return None,
-            ClientCommand::Requested(request) => return self.right(&request.command),
+            ClientCommand::Requested(request) => return self.required_right(&request.command),
         })
     }
 

@@ -9,7 +9,7 @@ use crate::time::WallMicros;
 use std::sync::Arc;
 
 impl AssetVersion {
-    /// The user who added this version, unless an earlier release has not noted one.
+    /// The user who added this version; `None` if an earlier release stored it without an author.
     pub fn author(&self, kind: AssetKind) -> Option<&str> {
         self.labels.get(AUTHOR).map(String::as_str).or_else(|| owner_in_definition(kind, &self.definition))
     }
@@ -22,7 +22,7 @@ impl AssetVersion {
 }
 
 impl Asset {
-    /// The owner of an asset that is no part of another. [`Assets::owner`] knows that of any asset.
+    /// The owner of a standalone asset. [`Assets::owner`] also handles assets that are part of another.
     pub fn owner(&self, kind: AssetKind) -> Option<&str> {
         if kind.ownership == Ownership::LatestAuthor {
             return self.versions.last()?.author(kind);
@@ -43,7 +43,7 @@ impl Asset {
 }
 
 impl Assets {
-    /// The owner of an asset. What an earlier release has stored without an author has none.
+    /// The owner of an asset; `None` if an earlier release stored it without an author.
     pub fn owner(&self, key: &AssetKey) -> Option<&str> {
         if let Ownership::PartOf(kind) = key.kind.ownership {
             let (whole, _) = key.name.split_once('.')?;
@@ -55,7 +55,7 @@ impl Assets {
         self.find(key)?.owner(key.kind)
     }
 
-    /// Refuses a contributor's change of what belongs to another user.
+    /// Refuses a contributor's change to an asset or version that belongs to another user.
     pub(crate) fn check_owner(
         &self,
         user: &str,
@@ -63,7 +63,7 @@ impl Assets {
         change: &AssetChange,
     ) -> Result<(), Refusal> {
         let asset = self.find(key);
-        // What has no owner stays as open as earlier releases had it: to all contributors, except in a registry.
+        // As in earlier releases, all contributors may change an asset without an owner, except in a registry.
         let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
         if owner == Some(user) || asset.is_some_and(|asset| asset.already_has(change)) {
             return Ok(());
@@ -113,7 +113,7 @@ impl Assets {
         Ok(outcome)
     }
 
-    /// Gives another name to an owner or author. The assets that change get `revision`.
+    /// Renames a user wherever that user is an owner or author. The assets that change get `revision`.
     pub(crate) fn rename_owner(&mut self, from: &str, to: &str, revision: u64) {
         let names_user = |labels: &Labels, label: &str| labels.get(label).is_some_and(|user| user == from);
         let concerned = self.iter().filter(|(key, asset)| {
