@@ -151,6 +151,9 @@ pub const JOINS_CHECK_POOL: u32 = 4;
 /// From this version on the health reports of a revoked machine are ignored.
 pub const FINAL_REVOCATIONS: u32 = 4;
 
+/// From this version on an asset that has used the highest version number gets no more automatic numbers.
+pub const UNIQUE_ASSET_NUMBERS: u32 = 4;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 4;
 

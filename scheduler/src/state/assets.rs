@@ -255,6 +255,18 @@ impl Assets {
         Ok(outcome)
     }
 
+    /// Refuses a change that needs the next version number when none is left.
+    pub(super) fn check_next_number(&self, command: &AssetCommand) -> Result<(), Refusal> {
+        let needs_number =
+            matches!(command.change, AssetChange::Put { version: None, .. } | AssetChange::Append { .. });
+        match self.find(&command.key) {
+            Some(asset) if needs_number => {
+                check_limit("the highest version number so far", asset.last_number, u64::MAX - 1)
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check_name_unused(&self, key: &AssetKey) -> Result<(), Refusal> {
         match self.find(key) {
             Some(_) => Err(Refusal::AssetNameTaken { kind: key.kind, name: key.name.clone() }),

@@ -81,6 +81,14 @@ fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
 }
 
 #[test]
+fn the_highest_version_number_is_not_given_twice() {
+    let state = &mut State::new();
+    add(state, Some(&u64::MAX.to_string()), "a");
+    assert!(matches!(ask(state, put(None, "b")), Err(Refusal::TooMuch { .. })));
+    assert_eq!(add(state, Some("next"), "b"), "next");
+}
+
+#[test]
 fn a_version_never_gets_another_definition() {
     let state = &mut State::new();
     add(state, Some("1"), "a");

@@ -117,6 +117,9 @@ impl State {
     }
 
     fn change_asset(&mut self, command: &AssetCommand, revision: u64, user: Option<&str>) -> CommandReply {
+        if self.version >= version::UNIQUE_ASSET_NUMBERS {
+            self.assets.check_next_number(command)?;
+        }
         let outcome = if self.version >= version::OWNERS {
             self.assets.apply_as(user, command, revision, self.wall)?
         } else {
