@@ -12,6 +12,8 @@ pub(crate) fn log_to_stderr() {
     let filter = filter.add_directive("ureq=warn".parse().expect("it is a directive"));
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // A failed write would be reported by `eprintln!`, which panics on a full disk and so ends the task that logs.
+    let log = log.log_internal_errors(false);
     match std::env::var(env_vars::TIDEGATE_LOG_FORMAT).unwrap_or_default().as_str() {
         "json" => log.json().flatten_event(true).with_current_span(false).init(),
         "" | "text" => log.with_ansi(colour).init(),

@@ -201,3 +201,14 @@ fn a_folder_or_port_in_use_is_refused() {
     let config = home.run("up --config bad.toml --data other --http 127.0.0.1:0");
     assert!(config.code == 2 && config.err.contains("nmaes") && config.err.contains("line 2"), "{config:?}");
 }
+
+#[test]
+fn a_log_line_that_cannot_be_written_causes_no_panic() {
+    let home = StoryHome::new();
+    // The unknown format is logged before the command fails for its missing file.
+    let mut up = home.command("up --http 127.0.0.1:0 --config missing.toml");
+    let logged = up.env("TIDEGATE_LOG_FORMAT", "unknown").output().unwrap();
+    assert!(String::from_utf8_lossy(&logged.stderr).contains("WARN"), "{logged:?}");
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
+    assert_eq!(up.stderr(full).status().unwrap(), logged.status);
+}
