@@ -18,7 +18,6 @@ use tidegate_wire::artifacts::Artifacts;
 
 /// The pause before results are stored again after the disk was full.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-const MAX_TRIES: u32 = 30;
 
 /// Stores the blobs that came with the report, checks that all blobs it names are there, and then gives the report
 /// to the core.
@@ -33,7 +32,7 @@ pub(crate) fn store(
         return handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) });
     }
     actix_rt::spawn(async move {
-        match store_with_retries(&report, blobs, &link, &handles.blobs).await {
+        match store_with_retries(&report, blobs, &link, &handles).await {
             Ok(()) => match checked(report, &handles).await {
                 Some(report) => {
                     handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) })
@@ -55,15 +54,17 @@ async fn store_with_retries(
     report: &Report,
     blobs: Vec<Vec<u8>>,
     link: &Link,
-    store: &ReplicatedBlobs,
+    handles: &Handles,
 ) -> Result<(), TransferError> {
-    let mut tries = 1;
     loop {
-        match store_once(report, blobs.clone(), store).await {
-            Err(reason) if reason.is_disk_full() && tries < MAX_TRIES && link.close_reason().is_none() => {
-                store.not_stored(&reason, 0);
-                tries += 1;
+        match store_once(report, blobs.clone(), &handles.blobs).await {
+            Err(reason) if reason.is_disk_full() => {
+                handles.blobs.not_stored(&reason, 0);
                 tokio::time::sleep(RETRY_AFTER).await;
+                // The node sends the report again on a new link, and to a new leader.
+                if link.close_reason().is_some() || !handles.leadership.borrow().leading {
+                    return Err(reason);
+                }
             }
             stored => return stored,
         }
