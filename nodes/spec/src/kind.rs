@@ -230,6 +230,15 @@ pub(crate) fn is_told(root: &Field<'_>) -> bool {
     matches!(&root.node.value, Value::Map(entries) if entries.iter().any(|entry| tells(&entry.key)))
 }
 
+/// The key that would tell a document's kind, if `written` is one typo away from it.
+///
+/// This is stricter than other suggestions, because it also sees the files of other programs, with keys such as `mode`.
+pub fn intended_kind_key(written: &str) -> Option<&'static str> {
+    let lower = written.to_lowercase();
+    let is_near = |key: &&str| lower.get(..1) == key.get(..1) && strsim::osa_distance(&lower, key) <= 1;
+    KEYS.iter().map(|(key, _)| *key).chain(["type"]).find(is_near).filter(|key| *key != written)
+}
+
 /// Whether the kind from `type` is more specific than the kind from `$schema`.
 fn is_more_specific(schema: &str, kind: &str) -> bool {
     (schema.starts_with("job.") && kind.starts_with("job."))

@@ -84,6 +84,7 @@ pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 pub use keys::{JOB_KEYS, JobKey, KeyEffect, KeyMap, KeyShape};
+pub use kind::intended_kind_key;
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};

@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_spec::{FileKind, file_kind, read_keys};
+use tidegate_spec::{FileKind, file_kind, intended_kind_key, read_keys};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
@@ -27,7 +27,7 @@ pub(super) struct PathToApply {
 #[derive(Serialize)]
 pub(super) struct Skipped {
     pub(super) file: String,
-    pub(super) reason: &'static str,
+    pub(super) reason: String,
 }
 
 /// Each file once, those of a folder in the order of their names.
@@ -102,11 +102,11 @@ pub(super) fn read(
     PathToApply { path, is_named, is_code, is_scheduled }: &PathToApply,
 ) -> Result<Result<ApplyItem, Skipped>, CliError> {
     let file = path.display().to_string();
-    let skip = |reason: &'static str, advice: &str| {
+    let skip = |reason: &str, advice: &str| {
         if *is_named {
             return Err(CliError::Usage(format!("{file}: {reason}; {advice}")));
         }
-        Ok(Err(Skipped { file: file.clone(), reason }))
+        Ok(Err(Skipped { file: file.clone(), reason: reason.to_owned() }))
     };
     if *is_code {
         return skip("it is in the `code` directory of a job", "");
@@ -118,7 +118,7 @@ pub(super) fn read(
     let content = match (kind.as_ref().and_then(kind_of_file), &kind) {
         (_, None) => {
             return skip(
-                "no `$schema`, `type` or key tells its kind",
+                &format!("no `$schema`, `type` or key tells its kind{}", typo_hint(path).unwrap_or_default()),
                 "add `type: command` for a job or `type: amlcompute` for a pool, or register a conda file with \
                  `tidegate environment apply FILE`",
             );
@@ -140,4 +140,33 @@ pub(super) fn read(
         }
     };
     Ok(Ok(ApplyItem { path: path.clone(), content }))
+}
+
+fn typo_hint(path: &Path) -> Option<String> {
+    let hint =
+        |key: &String| Some(format!(" (did you mean `{}` instead of `{key}`?)", intended_kind_key(key)?));
+    read_keys(path).ok()?.keys().find_map(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reason_to_skip(text: &str) -> String {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("file.yml"), text).unwrap();
+        let found = find([folder.path().to_owned()].iter(), false).unwrap();
+        let Ok(Err(skipped)) = read(&found[0]) else { panic!("{text} was not skipped") };
+        skipped.reason
+    }
+
+    #[test]
+    fn a_typo_that_hides_the_kind_of_a_file_is_named() {
+        assert!(
+            reason_to_skip("{name: x, comand: echo}")
+                .ends_with("(did you mean `command` instead of `comand`?)")
+        );
+        assert!(reason_to_skip("{name: x, tpye: amlcompute}").contains("`type` instead of `tpye`"));
+        assert!(reason_to_skip("{mode: fast, train: true, dependencies: []}").ends_with("tells its kind"));
+    }
 }
