@@ -17,8 +17,8 @@ pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String,
     let mut resolved = String::new();
     let mut rest = text;
     while let Some(colon) = rest.find("://") {
-        let is_scheme = |one: char| one.is_ascii_alphanumeric() || matches!(one, '.' | '-');
-        let start = rest[..colon].rfind(|one: char| !is_scheme(one)).map_or(0, |before| before + 1);
+        let is_scheme = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
+        let start = rest[..colon].trim_end_matches(is_scheme).len();
         // pip takes a short option without a space: `-ihttps://...`.
         let start = if rest[start..].starts_with('-') { colon.min(start + "-i".len()) } else { start };
         let address = &rest[start..];
@@ -51,6 +51,12 @@ mod tests {
         assert_eq!(resolve_all("-ihttps://g/x", &outside).as_deref(), Ok("-ihttp://local/g/x"));
         let refused = resolve_all("url = \"https://elsewhere/y\"", &outside).unwrap_err();
         assert_eq!(refused, OutsideForbidden("https://elsewhere/y".to_owned()));
+        assert_eq!(resolve_all(text, &OutsideAccess::default()).as_deref(), Ok(text));
+    }
+
+    #[test]
+    fn a_url_may_follow_a_character_that_is_not_ascii() {
+        let text = "numpy  # \u{53c2}\u{89c1}https://h/x or\u{a0}https://h/y";
         assert_eq!(resolve_all(text, &OutsideAccess::default()).as_deref(), Ok(text));
     }
 }
