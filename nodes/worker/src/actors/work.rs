@@ -8,6 +8,7 @@ use std::{
 };
 
 use actix::Addr;
+use futures_util::FutureExt;
 use tidegate_scheduler::{
     ids::Fence,
     message::{Assignment, End},
@@ -51,9 +52,7 @@ impl AgentActor {
                 let made = catch_panic(|| preparer.make_folder(&assignment, &gathered));
                 let result = match made {
                     Ok(made) => made.unwrap_or_else(|| Err(cache_too_small())),
-                    Err(fault) => {
-                        Err(system(format!("the worker failed while it prepared the run: {fault}")))
-                    }
+                    Err(panic) => Err(panicked(&panic)),
                 };
                 agent.do_send(AgentEvent::Prepared { fence, result });
             });
@@ -68,9 +67,9 @@ impl AgentActor {
             }
             if let Some(check) = check { check.await } else { Ok(()) }
         };
-        let preparing = prepare_unless(canceled, check, preparer, assignment).in_current_span();
+        let preparing = Box::pin(prepare_unless(canceled, check, preparer, assignment)).in_current_span();
         actix::spawn(async move {
-            let result = preparing.await;
+            let result = fail_on_panic(preparing).await;
             agent.do_send(AgentEvent::Prepared { fence, result });
         });
     }
@@ -206,12 +205,22 @@ async fn prepare_unless(
                 return result;
             }
             Ok(None) => {}
-            Err(panicked) => {
-                return Err(system(format!("the worker failed while it prepared the run: {panicked}")));
-            }
+            Err(panic) => return Err(panicked(&panic)),
         }
     }
     Err(cache_too_small())
+}
+
+/// Every preparation must report a result. Otherwise its attempt could not even be canceled, and would hold a slot forever.
+async fn fail_on_panic(
+    preparing: impl Future<Output = Result<Prepared, PreparationFailure>>,
+) -> Result<Prepared, PreparationFailure> {
+    let result = AssertUnwindSafe(preparing).catch_unwind().await;
+    result.unwrap_or_else(|payload| Err(panicked(&CaughtPanic(payload))))
+}
+
+fn panicked(panic: &dyn fmt::Display) -> PreparationFailure {
+    system(format!("the worker failed while it prepared the run: {panic}"))
 }
 
 fn cache_too_small() -> PreparationFailure {
@@ -298,5 +307,17 @@ impl fmt::Display for CaughtPanic {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.downcast_ref::<String>().map(String::as_str);
         out.write_str(text.or(self.0.downcast_ref::<&str>().copied()).unwrap_or("the worker panicked"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_preparation_that_panics_fails_its_attempt() {
+        let failure = fail_on_panic(async { panic!("on purpose") }).await.unwrap_err();
+        let reason = "the worker failed while it prepared the run: on purpose".to_owned();
+        assert_eq!(failure.end, End::System { reason });
     }
 }
