@@ -180,9 +180,19 @@ async fn until_ended(
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        ended = exited => ended.unwrap_or(Ok(ExitReason::Terminated)),
+        ended = agent_result(exited) => ended,
         () = signaled => Ok(ExitReason::Terminated),
     }
+}
+
+/// The actor drops its sender without a result only if it panics. That must be an error, so that the agent is restarted.
+async fn agent_result(
+    exited: oneshot::Receiver<Result<ExitReason, WorkerError>>,
+) -> Result<ExitReason, WorkerError> {
+    exited.await.unwrap_or_else(|_dropped| {
+        let error = std::io::Error::other("its agent has panicked; see the log");
+        Err(WorkerError::Io { what: "continue".to_owned(), error })
+    })
 }
 
 fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api: Arc<RunApi>) -> Preparer {
@@ -281,4 +291,17 @@ pub(crate) fn endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint
 
 fn millis(span: Duration) -> Millis {
     Millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_agent_that_ends_without_a_result_has_failed() {
+        let (exit, exited) = oneshot::channel();
+        drop(exit);
+        let error = agent_result(exited).await.unwrap_err();
+        assert!(error.to_string().contains("panicked"), "{error}");
+    }
 }
