@@ -434,6 +434,10 @@ impl Attempts {
     }
 
     fn prepare_next(&mut self) {
+        // The node's directory is about to be deleted.
+        if self.leaving {
+            return;
+        }
         let has_lease = self.has_lease();
         let may_begin = |known: &BTreeMap<Fence, AgentAttempt>, fence: &Fence| {
             has_lease || known.get(fence).is_none_or(|attempt| !attempt.assignment.is_leased)

@@ -85,3 +85,13 @@ fn each_leader_is_told_of_a_checkpoint_until_it_is_acknowledged() {
     bench.says(ToWorker::CheckpointKept { fence: Fence(1), content: second });
     assert_eq!(bench.attach(), "attach [1 Finalizing]; deliver 1 0");
 }
+
+#[test]
+fn a_node_that_leaves_does_not_prepare_its_waiting_attempts() {
+    let mut bench = AttemptsBench::new();
+    for fence in [1, 2, 3] {
+        bench.start(fence);
+    }
+    assert_eq!(bench.says(ToWorker::Leave), "cancel 1; cancel 2; leave keeping=false");
+    assert_eq!(bench.refused(1, End::Stopped), "finish 1 stopped");
+}
