@@ -44,6 +44,7 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
     };
     let mut log: Option<AttemptLog> = None;
     let mut offset = request.offset;
+    let mut reader_left = std::pin::pin!(stream.send.left());
     loop {
         // Ask before reading: so everything that was written before the end is read.
         let over = is_over(request.fence).await;
@@ -79,7 +80,10 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
             let len = len.map_or(offset, |len| offset.min(len));
             return end(stream, BulkReply::LogEnd { len, complete: over }).await;
         }
-        tokio::time::sleep(POLL).await;
+        // Nothing is sent for a silent command, so no failed write would show that the reader has left.
+        if tokio::time::timeout(POLL, &mut reader_left).await.is_ok() {
+            return Err(BulkError::Abandoned);
+        }
     }
 }
 

@@ -60,3 +60,13 @@ async fn a_log_past_its_limit_keeps_its_start_and_end_with_a_note() {
     assert!(text.contains("bytes are left out here"));
     assert!(ended.notes().contains("standard output grew to"), "{}", ended.notes());
 }
+
+#[actix_rt::test]
+async fn the_agent_stops_following_a_silent_log_when_its_reader_leaves() {
+    let node = AgentNode::new().await;
+    node.run(1, "echo first; sleep 600").await;
+    let mut log = node.controller.log(1, LogStream::Stdout, 0, true).await;
+    log.until("first\n").await;
+    drop(log);
+    until("the request has ended", || node.log().contains("a log was read")).await;
+}
