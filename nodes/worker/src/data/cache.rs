@@ -232,7 +232,7 @@ pub(super) fn view(
 }
 
 fn overlay(files: &Path, own: &Path, point: &Path) -> io::Result<()> {
-    let work = own.with_extension("work");
+    let work = own.with_added_extension("work");
     fs::create_dir_all(&work).and_then(|()| fs::create_dir_all(point))?;
     let options =
         format!("lowerdir={},upperdir={},workdir={}", files.display(), own.display(), work.display());

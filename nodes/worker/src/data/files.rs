@@ -188,7 +188,8 @@ impl TransferFolder {
 
     /// The cache of the item's mount.
     pub(super) fn cache(&self, item: &TransferItem) -> PathBuf {
-        self.place(item).with_extension("cache")
+        // The name of a mount may contain dots.
+        self.place(item).with_added_extension("cache")
     }
 
     pub(super) fn plan(&self) -> io::Result<TransferPlan> {
@@ -217,4 +218,32 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 
 pub(super) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     atomic_file::write(path, serde_json::to_vec(value)?, PRIVATE, Durability::Unsynced)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_whose_names_differ_after_a_dot_have_separate_caches() {
+        let cache = |name: &str| {
+            let source = RemotePath {
+                store: tidegate_spec::RemoteStore::Folder { root: "/srv".to_owned() },
+                path: String::new(),
+                address: "/srv".to_owned(),
+                listing: None,
+            };
+            TransferFolder("/transfer".into()).cache(&TransferItem {
+                role: ItemRole::Mount,
+                name: name.to_owned(),
+                source,
+                mode: ItemMode::Mount,
+                is_written: false,
+                is_file: Some(false),
+                is_evaluated: false,
+            })
+        };
+        assert_ne!(cache("data.v1"), cache("data.v2"));
+        assert_eq!(cache("data"), Path::new("/transfer/inputs/Mount-data.cache"));
+    }
 }
