@@ -182,14 +182,19 @@ pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
         let path = entry?.path();
         let Ok(found) = fs::symlink_metadata(mark(&path)) else { continue };
         let used = found.modified()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let bytes = match fs::read_to_string(mark(&path))?.trim().parse() {
-            Ok(bytes) => bytes,
-            // An earlier release has made it.
-            Err(_) => bytes(&path, false)?,
-        };
-        made.push(MadeFolder { path, used, bytes });
+        match recorded_bytes(&path) {
+            Ok(bytes) => made.push(MadeFolder { path, used, bytes }),
+            // Another process of the machine is deleting it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
     }
     Ok(made)
+}
+
+/// The size that the folder's mark records. Earlier releases recorded none, so their folders are measured.
+fn recorded_bytes(folder: &Path) -> io::Result<u64> {
+    fs::read_to_string(mark(folder))?.trim().parse().or_else(|_| bytes(folder, false))
 }
 
 /// Marks a folder as complete.
@@ -317,5 +322,15 @@ mod tests {
         })
         .await
         .unwrap();
+    }
+
+    #[test]
+    fn a_folder_whose_mark_vanishes_during_the_listing_is_skipped() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = temp.path().join("made");
+        fs::create_dir(&folder).unwrap();
+        // A dangling link is found and then cannot be read, like a file that was deleted in between.
+        std::os::unix::fs::symlink("gone", mark(&folder)).unwrap();
+        assert_eq!(made_folders(temp.path()).unwrap(), []);
     }
 }
