@@ -39,7 +39,7 @@ use crate::{
 
 pub(crate) use chosen::ChosenEnvironment;
 pub use chosen::HOST_PROGRAMS;
-pub(crate) use log::PreparationLog;
+pub(crate) use log::{LINE_BYTES, PreparationLog, last_lines};
 pub(crate) use makers::make_private;
 pub(crate) use once::{MadeFolder, made_folders, make_once};
 pub(crate) use project::OwnPackage;

@@ -1,7 +1,6 @@
 //! podman or docker: fetches, builds and unpacks images.
 
 use std::{
-    collections::VecDeque,
     io::{self, Write},
     path::{Path, PathBuf},
     process::{Output, Stdio},
@@ -15,12 +14,12 @@ use tidegate_os::{
 use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
+    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     process::{Child, Command},
 };
 
 use super::{cancel::RunningBuild, login::LoginFile, short_digest};
-use crate::environments::PreparationLog;
+use crate::environments::{LINE_BYTES, PreparationLog, last_lines};
 
 /// How much of the end of its output an error shows.
 const SHOWN_LINES: usize = 6;
@@ -198,28 +197,24 @@ impl ImageEngine {
     async fn attend(child: &mut Child, log: &PreparationLog) -> Result<(), ImageEngineError> {
         let unwritable = |error| ImageEngineError::Step("write the run's log", error);
         let mut file = log.open().map_err(unwritable)?;
-        let mut last = VecDeque::new();
+        let mut last = String::new();
         if let (Some(stdout), Some(stderr)) = (&mut child.stdout, &mut child.stderr) {
             let errors = async {
-                let mut lines = BufReader::new(stderr).split(b'\n');
-                while let Ok(Some(line)) = lines.next_segment().await {
-                    let line = hide_passwords(String::from_utf8_lossy(&line).trim_end()).into_owned();
+                let mut stderr = BufReader::new(stderr);
+                let mut bytes = Vec::new();
+                // A progress bar never ends its line.
+                while let Ok(1..) = (&mut stderr).take(LINE_BYTES).read_until(b'\n', &mut bytes).await {
+                    let line = hide_passwords(String::from_utf8_lossy(&bytes).trim_end()).into_owned();
                     writeln!(file, "{line}")?;
-                    last.push_back(line);
-                    if last.len() > SHOWN_LINES {
-                        last.pop_front();
-                    }
+                    last = last_lines(&format!("{last}\n{line}"), SHOWN_LINES);
+                    bytes.clear();
                 }
                 Ok(())
             };
             tokio::try_join!(log.copy(stdout), errors).map_err(unwritable)?;
         }
         let status = child.wait().await?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(ImageEngineError::Failed { last_lines: Vec::from(last).join("\n") })
-        }
+        if status.success() { Ok(()) } else { Err(ImageEngineError::Failed { last_lines: last }) }
     }
 
     /// Deletes a name of an image, and the image with its last name. Blocks.
@@ -282,9 +277,7 @@ impl ImageEngine {
 
 /// The last lines of a program's errors.
 fn end_of(output: &Output) -> String {
-    let text = String::from_utf8_lossy(&output.stderr);
-    let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
-    lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
+    last_lines(&String::from_utf8_lossy(&output.stderr), SHOWN_LINES)
 }
 
 #[cfg(test)]
@@ -305,7 +298,18 @@ mod tests {
     }
 
     #[test]
-    fn the_programs_that_are_missing_are_named() {
+    fn an_engine_is_named_after_its_program() {
         assert!(ImageEngine::find(Some(Path::new("/opt/podman"))).unwrap().name() == "podman");
+    }
+
+    #[tokio::test]
+    async fn the_error_of_a_step_stays_short_however_long_its_lines_are() {
+        let temp = tempfile::tempdir().unwrap();
+        let log = PreparationLog::new(temp.path().join("log"));
+        let engine = ImageEngine { program: "sh".into() };
+        let script = "exec >&2; seq -s ' ' 50000; echo the cause; exit 1";
+        let error = engine.execute(&["-c", script], None, &log).await.unwrap_err().to_string();
+        assert!(error.len() <= 2000, "{} bytes", error.len());
+        assert!(error.ends_with("50000\nthe cause"), "{error}");
     }
 }

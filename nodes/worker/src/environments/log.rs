@@ -13,7 +13,9 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use crate::folder::make;
 
 /// A longer line of a program is copied in pieces.
-const LINE_BYTES: u64 = 64 << 10;
+pub(crate) const LINE_BYTES: u64 = 64 << 10;
+/// The most bytes of a program's output that an error quotes.
+const SHOWN_BYTES: usize = 2000;
 
 /// A file to which preparations append what they do, and what their programs print. It is made when something is written, so a run
 /// that finds everything prepared has none.
@@ -72,4 +74,12 @@ impl PreparationLog {
         file.take(most).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
+}
+
+/// The last `count` lines of a program's output that are not empty, shortened to fit into an error.
+pub(crate) fn last_lines(text: &str, count: usize) -> String {
+    let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
+    let lines = lines[lines.len().saturating_sub(count)..].join("\n");
+    let from = lines.ceil_char_boundary(lines.len().saturating_sub(SHOWN_BYTES));
+    lines[from..].to_owned()
 }

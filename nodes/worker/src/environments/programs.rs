@@ -13,11 +13,10 @@ use tidegate_os::unix_user::RunUser;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use super::{BuildError, PreparationLog};
+use super::{BuildError, PreparationLog, last_lines};
 
 /// How much of the end of a program's output an error shows.
 const SHOWN_LINES: usize = 12;
-const SHOWN_BYTES: usize = 2000;
 const READ_BYTES: u64 = 64 << 10;
 /// How long output is read after a program has ended. A process that it left behind may never close the pipe.
 const LAST_OUTPUT: Duration = Duration::from_secs(2);
@@ -114,7 +113,7 @@ impl Programs<'_> {
             return Ok(());
         }
         let printed = self.log.end_since(before, READ_BYTES).map_err(in_log)?;
-        let mut last_lines = last_lines(&printed);
+        let mut last_lines = last_lines(&printed, SHOWN_LINES);
         if last_lines.is_empty() {
             last_lines = status.to_string();
         }
@@ -151,13 +150,6 @@ impl BuildError {
         let printed = last_lines.to_lowercase();
         NETWORK_ERRORS.iter().any(|error| printed.contains(error))
     }
-}
-
-fn last_lines(text: &str) -> String {
-    let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
-    let lines = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
-    let from = lines.ceil_char_boundary(lines.len().saturating_sub(SHOWN_BYTES));
-    lines[from..].to_owned()
 }
 
 #[cfg(test)]
