@@ -110,7 +110,7 @@ pub(crate) struct Finish {
     pub(crate) ending: AttemptEnding,
     /// Whether its last checkpoint is stored.
     pub(crate) keeps_checkpoint: bool,
-    /// The disk was full while it ran, which `notes` says already.
+    /// Whether a check found the node's disk full during the attempt. If so, `notes` says that already.
     pub(crate) disk_was_full: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<String>,

@@ -193,3 +193,12 @@ async fn many_runs_at_once_all_end() {
         .await;
     assert!(!node.config.folder.join("cache").exists(), "nothing was fetched");
 }
+
+#[actix_rt::test]
+async fn the_words_of_a_note_do_not_mark_the_disk_as_full() {
+    let mut node = AgentNode::new().await;
+    node.run(1, "echo x > 'disk was full'").await;
+    let ended = node.controller.ended(1).await;
+    assert!(ended.notes().contains("disk was full"), "{}", ended.notes());
+    assert!(!ended.artifacts.disk_was_full);
+}
