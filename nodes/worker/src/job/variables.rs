@@ -70,7 +70,8 @@ impl NodeVariables {
     }
 }
 
-/// All variables of an attempt's command. `paths` has the paths of its inputs, `environment` what its environment adds.
+/// All variables of an attempt's command. `paths` has the paths of its inputs, `environment` the variables that its
+/// environment adds, and `job_variables` those of the job, with their expressions expanded.
 pub(crate) fn variables(
     base: &NodeVariables,
     assignment: &Assignment,
@@ -78,6 +79,7 @@ pub(crate) fn variables(
     folder: &AttemptFolder,
     paths: &[(String, String)],
     environment: &[(String, String)],
+    job_variables: &[(String, String)],
 ) -> CommandVariables {
     let mut all = CommandVariables::from_iter(base.variables.iter());
     for (name, value) in environment {
@@ -113,10 +115,11 @@ pub(crate) fn variables(
         }
     }
     data_paths(&mut all, job, folder, paths);
-    for (name, value) in &job.spec.environment_variables {
-        set_with_former(&mut all, name, &value.to_text());
+    for (name, value) in job_variables {
+        set_with_former(&mut all, name, value);
     }
-    let of_job = |name: &str| job.spec.environment_variables.get(name).map(|value| value.to_text());
+    let of_job =
+        |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
     for (name, value) in base.gpus.variables(visible, of_job) {
         all.set(name, value);
     }
@@ -220,7 +223,13 @@ mod tests {
         change(&mut assignment);
         let environment = [("PATH".to_owned(), "/venv/bin:/bin".to_owned())];
         let base = NodeVariables::read(3, Vec::new(), Path::new("/node/bin"), NodeGpus::default());
-        variables(&base, &assignment, &job, &node.attempt(Fence(1)), &[], &environment)
+        let of_job: Vec<_> = job
+            .spec
+            .environment_variables
+            .iter()
+            .map(|(name, value)| (name.clone(), value.to_text()))
+            .collect();
+        variables(&base, &assignment, &job, &node.attempt(Fence(1)), &[], &environment, &of_job)
             .iter()
             .map(|(name, value)| (name.into(), value.into()))
             .collect()

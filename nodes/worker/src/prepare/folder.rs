@@ -18,7 +18,7 @@ use tidegate_spec::{ContainerOptions, UnknownContainerOption};
 use tidegate_wire::bulk::SecretText;
 
 use super::{
-    AttemptInputs, FetchedContents, Preparer,
+    AttemptInputs, FetchedContents, Preparer, SecretValues,
     contents::{FolderFailure, folder_failure},
     own_packages::add_own_package,
     record,
@@ -34,6 +34,17 @@ use crate::{
 
 /// The system accepts up to 128 KiB for each argument and variable, with its final NUL.
 const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
+
+/// What the command line and the variables of an attempt are made from.
+#[derive(Clone, Copy)]
+struct CommandSources<'a> {
+    assignment: &'a Assignment,
+    job: &'a JobPlan,
+    chosen: &'a ChosenEnvironment,
+    folder: &'a AttemptFolder,
+    /// The paths of the inputs, the outputs in datastores, the mounts and the checkpoint directory.
+    paths: &'a [(String, String)],
+}
 
 impl Preparer {
     /// Makes an attempt's folder, with the record that a later agent needs. Blocks.
@@ -72,9 +83,8 @@ impl Preparer {
         let chosen = layered.as_ref().unwrap_or(chosen);
         let widened = self.with_whole_machine(assignment, job);
         let usable = widened.as_ref().unwrap_or(assignment);
-        let mut start = self.start_request(usable, job, chosen, &folder, &paths, account.as_deref())?;
-        let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, &folder, &paths);
-        secrets.fill(&job.spec, expand, &mut start.env)?;
+        let sources = CommandSources { assignment: usable, job, chosen, folder: &folder, paths: &paths };
+        let mut start = self.start_request(sources, secrets, account.as_deref())?;
         self.api.add_variables(&mut start.env, assignment, &job.spec.command, &start.cwd);
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
@@ -82,7 +92,7 @@ impl Preparer {
             let launched = self.launcher(&folder, &plan, chosen.image.is_some());
             start.argv = launched.map_err(in_folder)?;
         }
-        add_preparation(&mut start, assignment, job, chosen, &folder, &paths)?;
+        add_preparation(&mut start, sources)?;
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => {
@@ -150,13 +160,11 @@ impl Preparer {
 
     fn start_request(
         &self,
-        assignment: &Assignment,
-        job: &JobPlan,
-        chosen: &ChosenEnvironment,
-        folder: &AttemptFolder,
-        paths: &[(String, String)],
+        sources: CommandSources<'_>,
+        secrets: &SecretValues,
         account: Option<&UnixAccount>,
     ) -> Result<StartRequest, End> {
+        let CommandSources { assignment, job, chosen, folder, paths } = sources;
         let command = job
             .command(&assignment.run, folder, paths)
             .map_err(|error| End::CannotStart { reason: error.to_string() })?;
@@ -168,7 +176,9 @@ impl Preparer {
             Some(image) => image.variables(|path| chosen.variables(path), account),
         };
         environment.extend(container_options(job)?.variables);
-        let env = variables(&self.base, assignment, job, folder, paths, &environment);
+        let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, folder, paths);
+        let job_variables = secrets.fill(&job.spec, expand)?;
+        let env = variables(&self.base, assignment, job, folder, paths, &environment, &job_variables);
         let cwd = folder.work();
         let argv = match (&chosen.image, account) {
             (Some(image), _) => image.command_line(&command)?,
@@ -198,14 +208,8 @@ fn timeout_ms(assignment: &Assignment, job: &JobPlan) -> Option<u64> {
 }
 
 /// Puts the job's preparation in front of its command.
-fn add_preparation(
-    start: &mut StartRequest,
-    assignment: &Assignment,
-    job: &JobPlan,
-    chosen: &ChosenEnvironment,
-    folder: &AttemptFolder,
-    paths: &[(String, String)],
-) -> Result<(), FolderFailure> {
+fn add_preparation(start: &mut StartRequest, sources: CommandSources<'_>) -> Result<(), FolderFailure> {
+    let CommandSources { assignment, job, chosen, folder, paths } = sources;
     let script = job.preparation(&assignment.run, folder, paths);
     let Some(script) = script.map_err(|error| End::CannotStart { reason: error.to_string() })? else {
         return Ok(());

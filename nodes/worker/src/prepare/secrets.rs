@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use tidegate_keeper::{masking::mask_values, protocol::ToKeeper, variables::CommandVariables};
+use tidegate_keeper::{masking::mask_values, protocol::ToKeeper};
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{
-    CommandJob, Literal, MissingSecret, SpecError, fill_secrets, passwords_of, split_at_secrets,
-};
+use tidegate_spec::{CommandJob, MissingSecret, SpecError, fill_secrets, passwords_of, split_at_secrets};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;
@@ -52,15 +50,16 @@ impl SecretValues {
         }
     }
 
-    /// Sets the variables of the job that refer to secrets or have other expressions. `expand` fills those in a part of a variable.
+    /// The job's own variables, with their secrets and other expressions filled in. `expand` gets the name of a variable and
+    /// a part of its value, and expands the other expressions in that part.
     pub(super) fn fill(
         &self,
         job: &CommandJob,
         expand: impl Fn(&str, &str) -> Result<Option<String>, SpecError>,
-        variables: &mut CommandVariables,
-    ) -> Result<(), End> {
+    ) -> Result<Vec<(String, String)>, End> {
+        let mut variables = Vec::new();
         for (name, literal) in &job.environment_variables {
-            let Literal::Text(text) = literal else { continue };
+            let text = literal.to_text();
             let value = |name: &str| self.0.get(name).map(|SecretText(text)| text.clone());
             let fill = |part: &str| match expand(name, part) {
                 Ok(Some(expanded)) => Ok(expanded),
@@ -69,12 +68,10 @@ impl SecretValues {
                 }),
                 Err(error) => Err(End::CannotStart { reason: error.to_string() }),
             };
-            let filled = split_at_secrets(text).map(fill).collect::<Result<String, End>>()?;
-            if filled != *text {
-                variables.set(name, filled);
-            }
+            let filled = split_at_secrets(&text).map(fill).collect::<Result<String, End>>()?;
+            variables.push((name.clone(), filled));
         }
-        Ok(())
+        Ok(variables)
     }
 }
 
@@ -105,16 +102,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_variables_of_the_job_are_filled() {
+    fn secrets_are_filled_in_but_not_where_an_input_names_one() {
         let secrets = SecretValues([("token".to_owned(), SecretText("hunter2".to_owned()))].into());
         assert!(!format!("{secrets:?}").contains("hunter2"));
         let job = serde_json::json!({"command": "x", "environment_variables":
             {"TOKEN": "t-${{secrets.token}}", "PLAIN": "${{inputs.x}}"}});
         let job = CommandJob::from_json(&job).unwrap();
-        let input = ("AZURE_ML_INPUT_x", "${{secrets.token}}");
-        let mut variables = CommandVariables::from_iter([input, ("TOKEN", "t-${{secrets.token}}")]);
-        secrets.fill(&job, |_, _| Ok(None), &mut variables).unwrap();
-        assert_eq!(Vec::from_iter(variables.iter()), [input, ("TOKEN", "t-hunter2")]);
-        assert!(SecretValues::default().fill(&job, |_, _| Ok(None), &mut variables).is_err());
+        let expand = |name: &str, _: &str| Ok((name == "PLAIN").then(|| "${{secrets.token}}".to_owned()));
+        let filled = BTreeMap::from_iter(secrets.fill(&job, expand).unwrap());
+        assert_eq!(filled["TOKEN"], "t-hunter2");
+        assert_eq!(filled["PLAIN"], "${{secrets.token}}");
+        assert!(SecretValues::default().fill(&job, expand).is_err());
     }
 }

@@ -202,3 +202,14 @@ async fn the_words_of_a_note_do_not_mark_the_disk_as_full() {
     assert!(ended.notes().contains("disk was full"), "{}", ended.notes());
     assert!(!ended.artifacts.disk_was_full);
 }
+
+#[actix_rt::test]
+async fn a_search_path_with_an_expression_keeps_its_former_value() {
+    let mut node = AgentNode::new().await;
+    let keys =
+        r#""inputs":{"tools":"/opt/x"},"environment_variables":{"PATH":"${{inputs.tools}}/bin:$PATH"}"#;
+    node.run_job(1, &job("echo $PATH", keys)).await;
+    let ended = node.controller.ended(1).await;
+    let path = node.controller.stdout(&ended);
+    assert!(path.starts_with(&format!("/opt/x/bin:{}", std::env::var("PATH").unwrap())), "{path}");
+}
