@@ -40,6 +40,7 @@ mod tests;
 pub(crate) use action::{Action, AttemptEnding, AttemptRecord, Finish, Parcel, PreparationFailure, Prepared};
 pub(crate) use leader::LinkId;
 pub(crate) use recover::RecoveredAttempt;
+pub(crate) use stage::attempt_span;
 
 use leader::{AgentsLeader, LeaderClaim};
 use stage::{AgentAttempt, AttemptStage, ReportLocation, StopReason};
@@ -219,7 +220,7 @@ impl Attempts {
             None => self.begin(Arc::from(assignment)),
             // An earlier agent had prepared it and not started it: it starts anew, once its old folder is deleted.
             Some(attempt) if matches!(attempt.stage, AttemptStage::Removing(_)) => {
-                attempt.stage = AttemptStage::Removing(Some(Arc::from(assignment)));
+                attempt.set_stage(AttemptStage::Removing(Some(Arc::from(assignment))));
                 attempt.stopping = None;
             }
             Some(_) => self.report_phase(fence),
@@ -231,7 +232,16 @@ impl Attempts {
         if assignment.is_leased {
             self.ask_for_first_lease();
         }
-        self.known.insert(fence, AgentAttempt::new(assignment, AttemptStage::Waiting, self.now.wall));
+        let attempt = AgentAttempt::new(assignment, AttemptStage::Waiting, self.now.wall);
+        tracing::debug!(
+            parent: &attempt.span,
+            workspace = %attempt.assignment.workspace,
+            number = attempt.assignment.attempt,
+            others_preparing = self.preparing,
+            awaits_lease = attempt.assignment.is_leased && !self.has_lease(),
+            "the attempt is assigned to this node"
+        );
+        self.known.insert(fence, attempt);
         self.waiting.push_back(fence);
         self.prepare_next();
     }
@@ -251,6 +261,7 @@ impl Attempts {
             return;
         }
         attempt.stopping = Some(stopping);
+        tracing::debug!(parent: &attempt.span, reason = ?stopping, "stopping the attempt");
         match &attempt.stage {
             AttemptStage::Waiting => {
                 self.waiting.retain(|waiting| *waiting != fence);
@@ -272,11 +283,13 @@ impl Attempts {
         let Some(attempt) = self.known.get_mut(&fence) else { return };
         match attempt.stage {
             AttemptStage::Ended(_) => {
-                attempt.stage = AttemptStage::Removing(None);
+                attempt.set_stage(AttemptStage::Removing(None));
                 self.actions.push(Action::Remove(fence));
             }
             AttemptStage::Removing(_) => {}
-            _ => tracing::warn!(%fence, "ignoring the acknowledgement of an attempt that has not ended"),
+            _ => {
+                tracing::warn!(parent: &attempt.span, "ignoring the acknowledgement of an attempt that has not ended")
+            }
         }
     }
 
@@ -312,6 +325,7 @@ impl Attempts {
             Ok(prepared) => {
                 attempt.record = Some(prepared.record);
                 if attempt.assignment.is_leased && !has_lease {
+                    tracing::debug!(parent: &attempt.span, "not starting the command: the lease is ending");
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
                 if attempt.stopping.is_some() {
@@ -336,12 +350,15 @@ impl Attempts {
         self.now = now;
         let fence = parcel.report.fence;
         let Some(attempt) = self.known.get_mut(&fence) else { return };
-        attempt.stage = AttemptStage::Ended(if on_disk && !parcel.blobs.is_empty() {
+        let location = if on_disk && !parcel.blobs.is_empty() {
             ReportLocation::File
         } else {
             ReportLocation::Memory(parcel.clone())
-        });
-        if self.leader.current().is_some() {
+        };
+        attempt.set_stage(AttemptStage::Ended(location));
+        let has_leader = self.leader.current().is_some();
+        tracing::debug!(parent: &attempt.span, end = %parcel.report.end, has_leader, "the report is ready");
+        if has_leader {
             self.deliver(parcel);
         }
     }
@@ -447,7 +464,7 @@ impl Attempts {
             && let Some(fence) = self.waiting.remove(first)
         {
             let Some(attempt) = self.known.get_mut(&fence) else { continue };
-            attempt.stage = AttemptStage::Preparing;
+            attempt.set_stage(AttemptStage::Preparing);
             self.preparing += 1;
             self.actions.push(Action::Prepare(attempt.assignment.clone()));
             self.report_phase(fence);
@@ -468,6 +485,7 @@ impl Attempts {
         let Some(attempt) = self.known.get_mut(&fence) else { return };
         attempt.enter(AttemptStage::Finalizing, self.now.wall);
         let keeps_checkpoint = attempt.keeps_checkpoint(&ending.end);
+        tracing::debug!(parent: &attempt.span, end = %ending.end, keeps_checkpoint, "collecting the results");
         let finish = Finish {
             keeps_checkpoint,
             assignment: attempt.assignment.clone(),

@@ -114,26 +114,16 @@ impl Preparer {
         let parsed = self.body(assignment).await?;
         let job =
             parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.to_string() })?;
+        tracing::debug!("finding or building the environment");
         let chosen = self.choose_environment(assignment, &job.spec).await?;
-        let fetch = async {
-            let contents = contents::fetch(self, job, assignment).await?;
-            let checkpoint = FetchedCheckpoint::fetch(self, job, assignment).await?;
-            let data = data::stage(self, assignment, &job.spec).await?;
-            let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await?;
-            Ok::<_, End>((
-                contents,
-                secrets,
-                secrets::gang_key(&self.remote, assignment).await?,
-                data,
-                checkpoint,
-            ))
-        };
-        match fetch.await {
-            Ok((contents, secrets, gang_key, data, checkpoint)) => {
-                Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data, checkpoint })
-            }
-            Err(end) => Err(GatherFailure { end, chosen: Some(chosen) }),
-        }
+        let failed = |end: End| GatherFailure { end, chosen: Some(chosen.clone()) };
+        tracing::debug!("fetching code and inputs");
+        let contents = contents::fetch(self, job, assignment).await.map_err(failed)?;
+        let checkpoint = FetchedCheckpoint::fetch(self, job, assignment).await.map_err(failed)?;
+        let data = data::stage(self, assignment, &job.spec).await.map_err(failed)?;
+        let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
+        let gang_key = secrets::gang_key(&self.remote, assignment).await.map_err(failed)?;
+        Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data, checkpoint })
     }
 
     /// Makes the folder of an attempt from what was gathered; `None` if the cache has dropped some of it since. Blocks.

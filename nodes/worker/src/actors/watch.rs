@@ -66,6 +66,7 @@ pub(super) async fn watch(
     };
     let has_lost_data = async {
         crate::data::watch(&preparer, fence).await;
+        tracing::debug!("a mount has failed: stopping the command");
         // The order is lost while there is no keeper.
         loop {
             agent.do_send(AgentEvent::LostData(fence));

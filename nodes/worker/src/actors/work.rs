@@ -63,6 +63,7 @@ impl AgentActor {
             self.operator_check.clone().map(|check| check_before(check, assignment.clone(), agent.clone()));
         let check = async move {
             if let Some(setup) = setup {
+                tracing::debug!("waiting for the pool's setup command");
                 setup.await?;
             }
             if let Some(check) = check { check.await } else { Ok(()) }
@@ -165,12 +166,14 @@ impl AgentActor {
 
     pub(super) fn remove(&self, fences: Vec<Fence>, agent: Addr<AgentActor>) {
         let preparer = self.preparer.clone();
+        let spans: Vec<_> = fences.iter().map(|fence| self.attempts.span(*fence)).collect();
         self.threads.run(move || {
             let Preparer { node, api, .. } = &*preparer;
-            for fence in &fences {
+            for (fence, span) in fences.iter().zip(spans) {
+                let _span = span.entered();
                 data::release(&preparer, *fence);
                 if let Err(error) = node.release(&node.attempt(*fence)) {
-                    tracing::warn!(%fence, %error, "cannot delete the whole directory of an attempt");
+                    tracing::warn!(%error, "cannot delete the whole directory of an attempt");
                 }
                 api.forget(*fence);
                 preparer.checkpoints.forget(*fence);
@@ -204,7 +207,9 @@ async fn prepare_unless(
                 preparer.shrink().await;
                 return result;
             }
-            Ok(None) => {}
+            Ok(None) => {
+                tracing::debug!("the cache has dropped something that was fetched: fetching it again")
+            }
             Err(panic) => return Err(panicked(&panic)),
         }
     }
@@ -271,6 +276,7 @@ impl AttemptFinisher {
         // Before the report: once the attempt has ended, controllers take nothing from it.
         found.notes.extend(finisher.preparer.api.finish(fence).await);
         if !found.is_small() {
+            tracing::debug!(bytes = found.contents.bytes(), "uploading the results before the report");
             // The semaphore is never closed.
             let _permit = UPLOADS.acquire().await;
             let preparer = &finisher.preparer;

@@ -72,11 +72,12 @@ impl Attempts {
         match phase {
             KeeperPhase::Starting => {
                 if matches!(attempt.stage, AttemptStage::Recovered) {
-                    attempt.stage = AttemptStage::Running;
+                    attempt.set_stage(AttemptStage::Running);
                 }
             }
             KeeperPhase::Running { pid, started_unix_us } => {
                 attempt.pid = Some(pid);
+                tracing::debug!(parent: &attempt.span, pid, "the command is running");
                 if !matches!(attempt.stage, AttemptStage::Running) {
                     attempt.enter(AttemptStage::Running, WallMicros(started_unix_us));
                     self.report_phase(fence);
@@ -91,6 +92,7 @@ impl Attempts {
                 );
             }
             KeeperPhase::Exited(exit) => {
+                tracing::debug!(parent: &attempt.span, ?exit, "the command has exited");
                 if exit.cause == Cause::LeaseEnded {
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
@@ -112,7 +114,7 @@ impl Attempts {
             // An earlier agent prepared it and never started it. The controller does not find it among the attempts that we
             // list, and sends it again if it is still wanted.
             AttemptStage::Recovered => {
-                attempt.stage = AttemptStage::Removing(None);
+                attempt.set_stage(AttemptStage::Removing(None));
                 self.actions.push(Action::Remove(fence));
             }
             AttemptStage::Running => {

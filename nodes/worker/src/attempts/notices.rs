@@ -61,6 +61,7 @@ impl Attempts {
             return;
         }
         let notice = Notice { why, left: self.grace(attempt) };
+        tracing::debug!(parent: &attempt.span, ?why, left = %notice.left, "giving the command notice");
         self.actions.push(Action::Notify(fence, notice));
         let wall = self.now.wall;
         if let Some(attempt) = self.known.get_mut(&fence) {
@@ -73,6 +74,7 @@ impl Attempts {
         let runs =
             self.known.get(&fence).is_some_and(|attempt| matches!(attempt.stage, AttemptStage::Running));
         if runs && self.keeper_ready {
+            tracing::debug!(parent: &self.span(fence), %limit, "changing the time limit");
             let order =
                 ToKeeper::Timeout { fence: fence.0, timeout_ms: Some(limit.0).filter(|limit| *limit > 0) };
             self.actions.push(Action::Order(Arc::new(order)));
@@ -87,6 +89,7 @@ impl Attempts {
             Some(StopReason::LeaseEnds) => Cause::LeaseEnded,
             Some(StopReason::Asked(_) | StopReason::Unheard) | None => Cause::Stopped,
         };
+        tracing::debug!(parent: &attempt.span, grace_ms, ?cause, "ordering the keeper to stop the command");
         let order = ToKeeper::Stop { fence: fence.0, grace_ms, cause };
         self.actions.push(Action::Order(Arc::new(order)));
     }

@@ -33,6 +33,7 @@ impl Attempts {
                     now.wall,
                 ),
             };
+            tracing::debug!(parent: &attempt.span, stage = attempt.stage.name(), "taking over from an earlier agent");
             self.known.insert(fence, attempt);
         }
     }

@@ -35,6 +35,7 @@ impl Attempts {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence) {
             attempt.saved = Some(content);
+            tracing::debug!(parent: &attempt.span, %content, "a checkpoint is stored");
             self.say(FromWorker::Checkpoint { fence, content });
         }
     }

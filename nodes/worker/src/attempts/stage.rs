@@ -81,11 +81,16 @@ pub(super) struct AgentAttempt {
     pub(super) span: Span,
 }
 
+/// A span that puts the run's name and the fence on each log line about an attempt.
+pub(crate) fn attempt_span(assignment: &Assignment) -> Span {
+    // A span of a lower level would be filtered out of warnings and errors.
+    tracing::error_span!(parent: None, "attempt", run = %assignment.run, fence = %assignment.fence)
+}
+
 impl AgentAttempt {
     pub(super) fn new(assignment: Arc<Assignment>, stage: AttemptStage, now: WallMicros) -> Self {
         Self {
-            // At this level no filter drops the span but keeps a line.
-            span: tracing::error_span!(parent: None, "attempt", run = %assignment.run, fence = %assignment.fence),
+            span: attempt_span(&assignment),
             assignment,
             stage,
             since: now,
@@ -101,9 +106,15 @@ impl AgentAttempt {
         }
     }
 
+    /// Moves on to a stage that begins a new phase, whose start the controllers record.
     pub(super) fn enter(&mut self, stage: AttemptStage, now: WallMicros) {
-        self.stage = stage;
+        self.set_stage(stage);
         self.since = now;
+    }
+
+    pub(super) fn set_stage(&mut self, stage: AttemptStage) {
+        tracing::debug!(parent: &self.span, "stage {} -> {}", self.stage.name(), stage.name());
+        self.stage = stage;
     }
 
     /// Whether its last checkpoint is stored: for a later attempt, a retry, or as a result.
@@ -160,6 +171,21 @@ impl AgentAttempt {
 }
 
 impl AttemptStage {
+    /// The name for logs. `Debug` would also print the command's variables, which may be secrets.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            AttemptStage::Waiting => "waiting",
+            AttemptStage::Preparing => "preparing",
+            AttemptStage::Starting(_) => "starting",
+            AttemptStage::Recovered => "recovered",
+            AttemptStage::Running => "running",
+            AttemptStage::Finalizing => "finalizing",
+            AttemptStage::Ended(_) => "ended",
+            AttemptStage::Removing(None) => "removing",
+            AttemptStage::Removing(Some(_)) => "removing before a restart",
+        }
+    }
+
     /// The phase that controllers are told; `None` once they have acknowledged the end.
     pub(super) fn phase(&self) -> Option<Phase> {
         match self {

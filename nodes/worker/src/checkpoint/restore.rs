@@ -122,6 +122,10 @@ impl FetchedCheckpoint {
         assignment: &Assignment,
     ) -> Result<(), CheckpointError> {
         let Some(save) = self.ledger.record.earlier.first() else { return Ok(()) };
+        tracing::debug!(
+            entries = save.entries.len(),
+            "fetching the checkpoint from which the attempt resumes"
+        );
         let stored = save.entries.iter().filter(|entry| entry.object.is_none());
         let mut contents: Vec<Digest> = stored.filter_map(|entry| Some(entry.content()?.0)).collect();
         contents.sort_unstable();

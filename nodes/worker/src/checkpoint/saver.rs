@@ -277,6 +277,9 @@ impl CheckpointSaver {
         {
             let marks_step = path.ends_with(INCOMPLETE_MARK).then_some(FileDoubt::Partial);
             if let Some(doubt) = marks_step.or_else(|| doubt(self, path, stamp)) {
+                if !self.unfinished.contains_key(path) {
+                    tracing::debug!(?path, ?doubt, "a file of the checkpoint is still being written");
+                }
                 let since = self.unfinished.get(path).map_or_else(Instant::now, |file| file.since);
                 found.insert(path.clone(), UnfinishedFile { doubt, stamp: stamp.clone(), since });
             }
@@ -327,6 +330,7 @@ impl CheckpointSaver {
         drop(acting);
         let is_final = end == Some(&End::Succeeded);
         if !is_final && self.ledger.record.would_lose_state(&save) {
+            tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
             self.mark_handled(new.ledger.stamps);
             return Ok(None);
         }

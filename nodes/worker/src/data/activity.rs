@@ -49,7 +49,7 @@ impl TransferActivity {
             change(&mut status);
             if let Err(error) = self.folder.write_status(&status) {
                 // The agent would wait for ever, but it notices an end.
-                tracing::error!(%error, "cannot write the status of a transfer");
+                tracing::error!(run = %self.plan.run, %error, "cannot write the status of a transfer");
                 std::process::exit(1);
             }
         }

@@ -108,6 +108,7 @@ pub(crate) async fn stage(
         reason: format!("cannot get the secrets of its datastores: {error}"),
     })?;
     tell(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
+    tracing::debug!(directory = %folder.0.display(), "waiting for downloads and mounts");
     let status = wait(&folder, |status| status.is_ready || status.failure.is_some()).await.map_err(system)?;
     match status.failure.clone() {
         None => Ok(status),
@@ -327,6 +328,7 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
                 Err(BlobTransferError::Refused(_)) => None,
                 Err(error) => return Err(io::Error::other(error)),
             };
+            tracing::debug!(is_superseded = secrets.is_none(), "waiting for the uploads to datastores");
             tell(preparer, &folder, TransferOrder::Finish(secrets)).await?;
         }
         wait(&folder, |status| status.is_done).await
@@ -362,7 +364,7 @@ pub(crate) fn release(preparer: &Preparer, fence: Fence) {
     let (program, folder) = (preparer.node.programs().join("tidegate"), folder_of(preparer, fence));
     match File::create(folder.released()).and_then(|_| send(program, &folder, &TransferOrder::Release)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%fence, %error, "cannot release the data of an attempt")
+            tracing::warn!(%error, "cannot release the data of an attempt")
         }
         _ => {}
     }

@@ -49,6 +49,7 @@ impl PreparationLog {
     /// Appends a line for people, marked as one that no program has printed.
     pub(crate) fn line(&self, text: &str) {
         let text = hide_passwords(text);
+        tracing::debug!("{text}");
         let written = self.open().and_then(|mut file| writeln!(file, "[tidegate: {text}]"));
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot write the log of a preparation");

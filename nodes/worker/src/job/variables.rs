@@ -104,6 +104,7 @@ pub(crate) fn variables(
     }
     let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
     let visible = base.gpus.visible(assignment.devices, names_gpus, folder.root());
+    tracing::debug!(?visible, "chose the GPUs that the command sees");
     let distribution = job.spec.distribution.as_ref();
     if let Some(gang) = &assignment.gang {
         for (name, value) in gang::variables(gang, assignment.slot.element, distribution) {

@@ -109,6 +109,7 @@ impl Preparer {
         record.notes.extend_from_slice(checkpoint.notes());
         record.checkpoint_caveat = place.caveat;
         folder.write_record(&record).map_err(in_folder)?;
+        tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
     }
 

@@ -18,7 +18,7 @@ use super::{
     relay::{ApiRelay, JsonAnswer},
     spool::{self, LoggingCall, Spool},
 };
-use crate::folder::AttemptFolder;
+use crate::{attempts::attempt_span, folder::AttemptFolder};
 
 /// How long a run waits for a controller before its node answers.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(5);
@@ -40,6 +40,7 @@ pub(super) enum SpoolState {
 
 pub(super) struct AttemptCalls {
     pub(super) fence: Fence,
+    span: tracing::Span,
     pub(super) relay: ApiRelay,
     pub(super) runs: Mutex<KnownRuns>,
     pub(super) sources: Mutex<MetricSources>,
@@ -62,6 +63,7 @@ impl AttemptCalls {
         let is_empty = spool.is_empty();
         let log = Arc::new(Self {
             fence: assignment.fence,
+            span: attempt_span(&assignment),
             relay,
             runs: Mutex::new(KnownRuns::new(&assignment, &folder)),
             sources: Mutex::new(MetricSources::open(folder.root().join("metric-sources"))),
@@ -89,7 +91,7 @@ impl AttemptCalls {
             let was_empty = spool.is_empty();
             spool.append(call)?;
             if was_empty {
-                tracing::info!(fence = %self.fence, "no controller answers: keeping what a run logs on disk");
+                tracing::info!(parent: &self.span, "no controller answers: keeping what a run logs on disk");
                 self.state.send_replace(SpoolState::Stalled);
                 tokio::spawn(self.clone().deliver());
             }
@@ -120,7 +122,7 @@ impl AttemptCalls {
     pub(super) fn note_refusal(&self, reason: String) {
         let mut refused = locked(&self.refused);
         if refused.is_none() {
-            tracing::warn!(fence = %self.fence, reason, "something that a run has logged is lost");
+            tracing::warn!(parent: &self.span, reason, "something that a run has logged is lost");
         }
         refused.get_or_insert((0, reason)).0 += 1;
     }
@@ -129,7 +131,7 @@ impl AttemptCalls {
         let sending = self.relay.call((self.fence, turn), &call.route, Some(&call.body));
         let sent = time::timeout(wait, sending).await.ok()?;
         sent.inspect_err(
-            |error| tracing::debug!(fence = %self.fence, %error, "a run's call is not delivered yet"),
+            |error| tracing::debug!(parent: &self.span, %error, "a run's call is not delivered yet"),
         )
         .ok()
     }

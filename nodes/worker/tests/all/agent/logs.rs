@@ -70,3 +70,21 @@ async fn the_agent_stops_following_a_silent_log_when_its_reader_leaves() {
     drop(log);
     until("the request has ended", || node.log().contains("a log was read")).await;
 }
+
+#[actix_rt::test]
+async fn the_agents_log_shows_each_step_of_an_attempt_under_the_name_of_its_run() {
+    let mut node = AgentNode::new().await;
+    let body = crate::agent::node::job("exit 3", r#""environment_variables":{"KEY":"hunter2"}"#);
+    let mut assignment = crate::agent::node::assignment(1, &body);
+    assignment.run = "bold-owl".to_owned();
+    node.run_assignment(assignment, Some(&body)).await;
+    node.controller.ended(1).await;
+    let log = node.log();
+    let mut lines = log.lines().filter(|line| line.contains("run=bold-owl"));
+    for step in
+        ["is assigned", "-> preparing", "is prepared", "-> starting", "has exited", "the report is ready"]
+    {
+        assert!(lines.any(|line| line.contains(step)), "{step}");
+    }
+    assert!(!log.contains("hunter2"));
+}
