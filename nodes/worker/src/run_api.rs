@@ -11,7 +11,6 @@
 
 mod attempt_log;
 mod event_reader;
-mod exact_json;
 mod known_runs;
 mod metric_sources;
 mod port;

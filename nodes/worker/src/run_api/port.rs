@@ -18,7 +18,7 @@ use tokio::{net::TcpListener, time};
 use super::{
     RunApi,
     attempt_log::{ANSWER_WAIT, AttemptCalls, RETRY_PAUSE, SpoolState},
-    exact_json, locked,
+    locked,
     relay::{JsonAnswer, RUN_ROUTES, RelayedAnswer, Unanswered},
     spool::LoggingCall,
 };
@@ -90,7 +90,7 @@ async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>,
 }
 
 async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<JsonAnswer, JsonAnswer> {
-    let body = exact_json::read(&read(body, LOGGING_BYTES).await?).and_then(serde_json::from_value);
+    let body = serde_json::from_slice(&read(body, LOGGING_BYTES).await?);
     let body = body.map_err(|error| invalid(format_args!("the body is no JSON object: {error}")))?;
     let mut call = LoggingCall { route: route.to_owned(), body: Value::Object(body) };
     locked(&log.runs).complete(&mut call);

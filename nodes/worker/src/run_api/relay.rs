@@ -150,7 +150,7 @@ impl RelayedAnswer {
     async fn json(self) -> Result<JsonAnswer, Unanswered> {
         let status = self.head.status;
         let bytes: Vec<u8> = self.body().map_ok(Vec::from).try_concat().await?;
-        Ok(JsonAnswer { status, body: super::exact_json::read(&bytes).map_err(io::Error::from)? })
+        Ok(JsonAnswer { status, body: serde_json::from_slice(&bytes).map_err(io::Error::from)? })
     }
 }
 

@@ -108,7 +108,7 @@ impl Spool {
                 length => end += length as u64,
             }
             // A part of a line was never acknowledged.
-            if let Ok(call) = super::exact_json::read(&line).and_then(serde_json::from_value::<LoggingCall>) {
+            if let Ok(call) = serde_json::from_slice::<LoggingCall>(&line) {
                 return Ok(Some((call, end)));
             }
         };
@@ -137,5 +137,21 @@ impl Spool {
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(%error, file = %self.path.display(), "cannot delete calls that were delivered");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_come_back_from_the_spool_exact_to_the_last_bit() {
+        let temp = tempfile::tempdir().unwrap();
+        let mut spool = Spool::open(temp.path().join("spool"));
+        let metrics: Vec<Value> = (1..1000).map(|step| json!({"value": 1.0 / f64::from(step)})).collect();
+        let call = LoggingCall::of_metrics("run", &metrics);
+        spool.append(&call).unwrap();
+        let (read, _end) = spool.next(false).unwrap().unwrap();
+        assert_eq!(read, call);
     }
 }
