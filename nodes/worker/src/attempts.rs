@@ -60,7 +60,7 @@ pub(crate) struct Settings {
     pub(crate) lease: Millis,
     /// After this time without a leader and without a live attempt, the node leaves the cluster.
     pub(crate) leave_after: Millis,
-    /// After this time without a leader, it does so with live attempts too.
+    /// After this time without a leader, the node leaves the cluster even if attempts are live.
     pub(crate) give_up_after: Millis,
 }
 
@@ -79,20 +79,20 @@ pub(crate) struct Attempts {
     last_heard: Millis,
     /// Whether the keeper is connected and has listed its attempts.
     keeper_ready: bool,
-    /// The last one that a leader has granted, on the clock of `now`.
+    /// The latest lease that a leader has granted, on the clock of `now`.
     lease: Option<Lease>,
-    /// The attempts that the leader has named, and the time of the request that it has answered.
+    /// The leader's latest list of valid attempts, with the time of the lease request that it answers.
     valid: (Millis, Vec<Fence>),
     /// The attempts that the keeper freezes at the end of `lease`.
-    named: Vec<Fence>,
+    freezable: Vec<Fence>,
     keeper_freezes: bool,
     was_frozen: bool,
     /// When the driver will call `on_lease_check`.
     next_lease_check: Option<Millis>,
     /// When the provider takes the node away, if it has announced that.
     evicted_at: Option<Millis>,
-    /// The notice came from the cloud, so the leader may not know of it.
-    has_own_notice: bool,
+    /// Whether the eviction notice came directly from the cloud, so that the leader may not know of it.
+    must_report_eviction: bool,
     leaving: bool,
     /// Attempts whose phase is still to be reported to the leader.
     unreported: BTreeSet<Fence>,
@@ -114,12 +114,12 @@ impl Attempts {
             keeper_ready: false,
             lease: None,
             valid: (Millis(0), Vec::new()),
-            named: Vec::new(),
+            freezable: Vec::new(),
             keeper_freezes: false,
             was_frozen: false,
             next_lease_check: None,
             evicted_at: None,
-            has_own_notice: false,
+            must_report_eviction: false,
             leaving: false,
             unreported: BTreeSet::new(),
             held_ends: Vec::new(),
@@ -411,7 +411,7 @@ impl Attempts {
         self.known.iter().filter_map(printing).collect()
     }
 
-    /// The span for work on an attempt. Of an unknown attempt it names only the fence.
+    /// The tracing span of an attempt. For an unknown attempt, it has only the fence.
     pub(crate) fn span(&self, fence: Fence) -> Span {
         let unknown = || tracing::error_span!(parent: None, "attempt", %fence);
         self.known.get(&fence).map_or_else(unknown, |attempt| attempt.span.clone())
@@ -421,7 +421,7 @@ impl Attempts {
     ///
     /// # Errors
     ///
-    /// Why there is no such process now, for people.
+    /// The command has not started yet, or has ended.
     pub(crate) fn command_pid(&self, fence: Fence) -> Result<u32, EnterRefusal> {
         let attempt = self.known.get(&fence).ok_or(EnterRefusal::Ended)?;
         match (&attempt.stage, attempt.pid) {
@@ -433,7 +433,8 @@ impl Attempts {
         }
     }
 
-    /// Number of ends that no controller has acknowledged, with those whose results wait for a controller.
+    /// The number of ended attempts that no controller has acknowledged, including those whose results are still being
+    /// stored.
     pub(crate) fn undelivered(&self) -> usize {
         let stages = self.known.values().map(|attempt| &attempt.stage);
         stages.filter(|stage| matches!(stage, AttemptStage::Finalizing | AttemptStage::Ended(_))).count()
@@ -506,7 +507,7 @@ impl Attempts {
         }
     }
 
-    /// This machine is no longer a member of the cluster. That is never taken back, so any controller may say it.
+    /// Handles the removal of this machine from the cluster. A removal is final, so it is accepted from followers too.
     pub(crate) fn on_removed_from_cluster(&mut self) {
         if !self.leaving {
             self.leave(false);

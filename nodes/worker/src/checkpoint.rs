@@ -111,13 +111,13 @@ impl Preparer {
     }
 }
 
-/// The elements of an array have nothing in common, so each has rank 0.
+/// The attempt's rank in its gang. The elements of an array share no checkpoint, so each has rank 0.
 fn rank(assignment: &Assignment) -> u32 {
     if assignment.gang.is_some() { assignment.slot.element } else { 0 }
 }
 
-/// The same in all attempts and instances of a run, and different for all others, also of other clusters.
-fn lasting_name(cluster: &str, assignment: &Assignment) -> String {
+/// A directory name that is the same for all attempts and instances of a run, and unique across runs and clusters.
+fn stable_name(cluster: &str, assignment: &Assignment) -> String {
     let Assignment { workspace, run, slot, body, .. } = assignment;
     let identity = format!("{cluster} {workspace} {run} {} {}", slot.run.0, slot.element - rank(assignment));
     let digest = tidegate_store::Digest::of(&[identity.as_bytes(), &body.0].concat());

@@ -37,7 +37,7 @@ pub struct WorkerConfig {
     pub identity: PathBuf,
     /// The certificate of the cluster's CA, in PEM.
     pub ca: PathBuf,
-    /// The machine joined the cluster by itself. It is then told from copies of it, and its health is checked.
+    /// Whether the machine joined the cluster by itself. If so, its health is checked, and controllers refuse clones of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
     /// The address at which other nodes reach this one, for distributed runs. Default: the one that it shows the leader.
@@ -54,7 +54,8 @@ pub struct WorkerConfig {
     /// What counts as a GPU, as the pool names it. Default: NVIDIA's GPUs and their slices, or else those of AMD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<tidegate_spec::Accelerator>,
-    /// The files or UUIDs of those devices when the machine joined. The scheduler's numbers stand for them.
+    /// The device files or UUIDs of the accelerators, as found when the machine joined. The scheduler's device numbers index
+    /// this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
     /// The node leaves the cluster after this many seconds without a leader and without a live run.

@@ -1,4 +1,4 @@
-//! The agent's side of an entered command: passes bytes and signals between a controller and the command.
+//! Runs a user's command inside a running attempt, and relays its input, output and signals to and from a controller.
 
 use std::{
     cell::Cell,
@@ -177,7 +177,8 @@ async fn pass(
         }
         Ok(())
     };
-    // Kept until the end: a command whose input merely ended would take a part of it for the whole.
+    // Keep the command's input open until it is killed. Otherwise it would mistake a broken connection for the end of its
+    // input.
     tokio::pin!(listening, working);
     let passed = tokio::select! {
         passed = sending => passed,
@@ -208,7 +209,9 @@ async fn listen(
                     return BulkError::Local(io::Error::new(io::ErrorKind::InvalidData, what));
                 }
                 // After the end of input nothing more is taken.
-                drop(pieces.as_ref().map(|pieces| pieces.send(piece)));
+                if let Some(pieces) = &pieces {
+                    let _command_ended = pieces.send(piece);
+                }
                 Ok(())
             }
             Ok(ToCommand::EndOfInput) => {

@@ -52,7 +52,7 @@ use recipe::{Described, Recipe};
 pub(crate) struct NodeEnvironments {
     live: watch::Sender<Arc<LiveConfig>>,
     settings: PreparationSettings,
-    /// One for all nodes of the machine. An environment is never moved.
+    /// Where environments are built. All nodes of the machine share it, and an environment is never moved.
     folder: PathBuf,
     images: Images,
     uv: Option<PathBuf>,
@@ -66,6 +66,7 @@ pub(crate) struct NodeEnvironments {
     node: PathBuf,
     /// Whether runs without an image can have an overlay, once that was tried.
     can_overlay: OnceLock<bool>,
+    /// The pauses before the retries after a network error.
     pauses: Vec<Duration>,
 }
 
@@ -126,8 +127,8 @@ impl NodeEnvironments {
         }
     }
 
-    /// The environment, which is made first if necessary. Dropping the future cancels that. `again` is the name of a run for which
-    /// its packages are installed anew.
+    /// Finds the environment, or builds it. Dropping the future cancels the build. `again` names a run that asks for a fresh
+    /// build.
     ///
     /// # Errors
     ///

@@ -48,9 +48,9 @@ mod spare;
 mod temporary;
 mod untouched;
 
-pub(crate) use access::{closed_folder, give, let_pass};
+pub(crate) use access::{closed_folder, give, make_traversable};
 pub(crate) use disk_space::DiskSpace;
-pub(crate) use links::{relative_target, way_to};
+pub(crate) use links::{relative_path, relative_target};
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};
 pub(crate) use remove::ignore_absent;
@@ -138,15 +138,16 @@ impl WorkerFolder {
         }
     }
 
-    /// The folder of an attempt that is to be made. `of_other`: it executes as another user.
-    pub(crate) fn new_attempt(&self, fence: Fence, of_other: bool) -> AttemptFolder {
+    /// The folder of an attempt that is not prepared yet. `has_other_user` says whether it runs as another user than the
+    /// agent.
+    pub(crate) fn new_attempt(&self, fence: Fence, has_other_user: bool) -> AttemptFolder {
         let folder = AttemptFolder::new(self.runs().join(fence.0.to_string()), self.spares.clone());
-        if of_other { AttemptFolder { files: folder.root.join(OWN), ..folder } } else { folder }
+        if has_other_user { AttemptFolder { files: folder.root.join(OWN), ..folder } } else { folder }
     }
 
     /// Makes an attempt's folder, with all that a command without code needs. Uses a spare folder if there is one.
     pub(crate) fn make(&self, folder: &AttemptFolder) -> io::Result<()> {
-        if !folder.is_of_other() && self.spares.take(&self.spare(), folder) {
+        if !folder.has_other_user() && self.spares.take(&self.spare(), folder) {
             return Ok(());
         }
         folder.make()?;
@@ -220,7 +221,7 @@ impl AttemptFolder {
     }
 
     /// Whether the run executes as another user.
-    fn is_of_other(&self) -> bool {
+    fn has_other_user(&self) -> bool {
         self.files != self.root
     }
 
@@ -232,7 +233,7 @@ impl AttemptFolder {
     /// Lets the calling thread use the files of the run with the rights of the run's user, if that is another one: it may have
     /// put links there that lead to files of root.
     pub(crate) fn act_as_owner(&self) -> io::Result<Option<ActingThread>> {
-        self.is_of_other().then(|| FileUser::owner_of(&self.files)?.act()).transpose()
+        self.has_other_user().then(|| FileUser::owner_of(&self.files)?.act()).transpose()
     }
 
     pub(crate) fn work(&self) -> PathBuf {
@@ -298,10 +299,10 @@ impl AttemptFolder {
     /// preparation that failed has left, but for the log of the preparation.
     pub(crate) fn make(&self) -> io::Result<()> {
         match make(&self.root) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.make_again()?,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.clear_except_logs()?,
             made => made?,
         }
-        if self.is_of_other() {
+        if self.has_other_user() {
             make(&self.files)?;
         }
         make(&self.temporary())?;
@@ -311,7 +312,7 @@ impl AttemptFolder {
 
     /// Empties the folder but for the logs: what the command prints follows what its preparation has printed, in the files that
     /// readers may have open.
-    fn make_again(&self) -> io::Result<()> {
+    fn clear_except_logs(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
@@ -344,14 +345,14 @@ impl AttemptFolder {
     /// `NotADirectory` if it is no folder, or a link to one.
     pub(crate) fn is_empty(&self, kept: &str) -> io::Result<bool> {
         let path = self.work().join(kept);
-        Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for(kept, &path))
+        Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged(kept, &path))
             || untouched::lists(&path, &[])?)
     }
 
     /// Whether the working folder has nothing but `outputs` and `logs`.
     pub(crate) fn has_only_kept(&self) -> bool {
         let work = self.work();
-        self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for("wd", &work))
+        self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged("wd", &work))
             || untouched::lists(&work, &KEPT_FOLDERS).unwrap_or(false)
     }
 

@@ -47,10 +47,10 @@ pub(crate) struct NodeGpus {
     listed: Arc<OnceLock<GpuList>>,
 }
 
-/// What leaves only some devices of the machine to its nodes.
+/// The settings that restrict a node to some of the machine's devices.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GpuLimits {
-    /// Such as `CUDA_VISIBLE_DEVICES`.
+    /// Variables such as `CUDA_VISIBLE_DEVICES`, with their values.
     variables: Vec<(&'static str, String)>,
     pub(crate) accelerator: Option<Accelerator>,
     devices: Vec<String>,
@@ -111,7 +111,7 @@ impl NodeGpus {
         limits: GpuLimits,
     ) -> NodeGpus {
         let present = machine.map_or_else(|| gpu_devices(Path::new("/")) as usize, |machine| machine.count);
-        let kind = limits.accelerator.as_ref().map_or("gpus", |it| &it.kind);
+        let kind = limits.accelerator.as_ref().map_or("gpus", |accelerator| &accelerator.kind);
         let register = PathBuf::from(format!("/var/tmp/tidegate-{}-{kind}", geteuid().as_raw()));
         let numbers = match offered.min(present) {
             0 => Vec::new(),
@@ -151,7 +151,8 @@ impl NodeGpus {
             .filter(|list| !list.is_nvidia())
     }
 
-    /// The variables that show these GPUs to a run. `of_job` gives the job's own values, whose numbers count within them. May block.
+    /// The variables that make these GPUs visible to a run. `of_job` looks up the job's own variables, whose device numbers
+    /// select among the visible GPUs. May block.
     pub(crate) fn variables(
         &self,
         visible: VisibleGpus,
@@ -167,8 +168,8 @@ impl NodeGpus {
         let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
         let Some(seen) = seen.map(|seen| seen.limited(&of_job)) else { return order.into_iter().collect() };
         let mut all: Vec<(&str, String)> = seen.variables().into_iter().chain(order).collect();
-        let of_pool = self.limits.accelerator.iter().flat_map(|it| &it.variables);
-        all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.spelled(text))));
+        let of_pool = self.limits.accelerator.iter().flat_map(|accelerator| &accelerator.variables);
+        all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.format_each(text))));
         all
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct HealthChecks {
     gpu: GpuCheck,
     /// Emptied before the disk counts as full.
     cache: Cache,
-    /// Made for each run, and not with the others.
+    /// The operator's check, which runs before and after each attempt instead of at intervals.
     pub(crate) operator: Option<Arc<OperatorCheck>>,
 }
 
@@ -30,19 +30,20 @@ impl HealthChecks {
     pub(crate) fn new(
         folder: PathBuf,
         keep_free: u64,
-        gpus: (usize, crate::gpus::GpuLimits),
+        gpus: usize,
+        limits: crate::gpus::GpuLimits,
         cache: Cache,
         operator: Option<OperatorCheck>,
     ) -> Self {
         let operator = operator.map(Arc::new);
-        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus.0, gpus.1), cache, operator }
+        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus, limits), cache, operator }
     }
 
     /// Makes all checks. Returns why no run can start here.
     pub(crate) async fn run(&mut self) -> Option<String> {
         let was_full = self.disk.is_full();
         let mut problem = self.disk.problem();
-        // Only once: runs that are being prepared fetch their contents again.
+        // Empty the cache only when the disk becomes full: each time makes runs in preparation fetch their contents again.
         if problem.is_some() && !was_full {
             if let Err(error) = self.cache.clear().await {
                 tracing::warn!(%error, "the disk is nearly full, and the cache cannot be emptied");

@@ -10,7 +10,7 @@ pub(crate) fn hello(node: u64) -> MachineHello {
     MachineHello { node, boot: boot(), host: uname().nodename().to_string_lossy().into_owned() }
 }
 
-/// The kernel's number of its boot. Containers on one host share it, but each has a network of its own.
+/// Identifies this boot by the kernel's boot id and the network namespace, which tells containers on one host apart.
 pub fn boot() -> String {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").unwrap_or_default();

@@ -54,9 +54,10 @@ impl Machine {
         let model = listed
             .as_deref()
             .and_then(gpu_model)
-            .or(accelerator.map(|it| it.kind.clone()))
+            .or(accelerator.map(|accelerator| accelerator.kind.clone()))
             .filter(|_| all.count() > 0);
-        let (present, gpus) = (all.count(), all.limited(|name| std::env::var(name).ok()).count());
+        let present = all.count();
+        let gpus = all.limited(|name| std::env::var(name).ok()).count();
         if gpus < present {
             tracing::info!(
                 "{} leaves {gpus} of the machine's {present} GPUs to runs",

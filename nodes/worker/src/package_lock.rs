@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path, thread, time::Duration};
 const LOCKED_FILES: [&str; 3] =
     ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/apt/lists/lock"];
 const POLL: Duration = Duration::from_secs(1);
-/// Then the command itself reports the lock.
+/// After this many polls the setup command starts anyway, and reports the lock itself.
 const POLLS_MAX: u32 = 1800;
 
 /// Makes `apt` wait too, if another program takes the lock between two commands.
@@ -32,7 +32,8 @@ fn holder(files: &[&Path]) -> Option<String> {
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     let process = locks.lines().find_map(|line| {
         let mut words = line.split_whitespace().skip_while(|word| *word != "WRITE").skip(1);
-        let (process, file) = (words.next()?, words.next()?);
+        let process = words.next()?;
+        let file = words.next()?;
         files.iter().any(|known| file.ends_with(known)).then(|| process.to_owned())
     })?;
     let name = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();

@@ -9,7 +9,7 @@ mod own_packages;
 mod secrets;
 mod user;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_launch::{container::NOT_STARTED, ranks::RanksFiles};
@@ -92,7 +92,8 @@ impl Preparer {
             return None;
         }
         let chosen = self.environments.available(&job.spec.environment)?.ok()?;
-        let (contents, secrets) = (FetchedContents::default(), SecretValues::default());
+        let contents = FetchedContents::default();
+        let secrets = SecretValues::default();
         Some(AttemptInputs {
             parsed,
             chosen,
@@ -192,7 +193,7 @@ impl Preparer {
         }
     }
 
-    /// Tells a preparation that has run out of time from a command that has.
+    /// Corrects the end of an attempt that timed out in `tidegate.prepare`, before its command.
     pub(crate) fn explain_timeout(&self, finish: &mut Finish) {
         if finish.ending.end == End::TimedOut && self.failed_preparation(finish).is_some() {
             // The exit code of `timeout`.
@@ -230,7 +231,7 @@ impl Preparer {
     }
 
     pub(crate) fn bodies(&self) -> MutexGuard<'_, JobCache> {
-        self.bodies.lock().unwrap_or_else(PoisonError::into_inner)
+        tidegate_os::locked(&self.bodies)
     }
 }
 

@@ -76,7 +76,7 @@ pub fn run(config: WorkerConfig) -> Result<ExitReason, WorkerError> {
 pub struct RentedAgent {
     /// Without a leader for this long, an agent that has no run ends with [`ExitReason::NoController`].
     pub idle_after: Duration,
-    /// The same for one that has.
+    /// Without a leader for this long, the agent ends even if it has runs.
     pub busy_after: Duration,
     /// When the cloud evicts the VM, once it has said so.
     pub eviction: watch::Receiver<Option<Instant>>,
@@ -154,7 +154,9 @@ async fn run_agent(
         let link = ControllerLinksActor::new(dialing, ctx.address()).start();
         AgentActor::new(AgentParts { attempts, clock, preparer, threads, keeper, link, checks, renew, exit })
     });
-    vm.into_iter().for_each(|vm| drop(actix::spawn(pass_on_eviction(vm, agent.clone()))));
+    if let Some(vm) = vm {
+        actix::spawn(pass_on_eviction(vm, agent.clone()));
+    }
     until_ended(&agent, exited).await
 }
 
@@ -225,13 +227,14 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     // A machine can be several nodes, which share its GPUs.
     let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
-    let gpus = (if offered > 0 { all } else { 0 }, GpuLimits::of_node(config));
+    let gpus = if offered > 0 { all } else { 0 };
+    let limits = GpuLimits::of_node(config);
     let folder = preparer.node.root().to_owned();
     let operator = config
         .health_check
         .clone()
         .map(|check| OperatorCheck::new(check, NodeId(config.node), folder.clone()));
-    HealthChecks::new(folder, config.keep_free_mib << 20, gpus, preparer.cache.clone(), operator)
+    HealthChecks::new(folder, config.keep_free_mib << 20, gpus, limits, preparer.cache.clone(), operator)
 }
 
 fn own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {

@@ -78,7 +78,8 @@ impl RunApi {
             tracing::error!(%error, "cannot open a port on 127.0.0.1: runs on this node cannot log metrics");
         });
         let (listener, access) = opened.ok().unzip();
-        let (logs, readers) = (Mutex::default(), Mutex::default());
+        let logs = Mutex::default();
+        let readers = Mutex::default();
         let api = Arc::new(Self { node: node.clone(), relay: ApiRelay(links), access, logs, readers });
         for fence in recovered.filter(|fence| spool::path(&node.attempt(*fence)).exists()) {
             if let Err(error) = api.log(fence) {

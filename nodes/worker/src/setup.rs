@@ -87,7 +87,7 @@ fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), SetupError> {
     let outcome = ScriptOutcome::new(folder.join("setup.outcome"));
     let status = start(command, folder, log, &outcome)?;
     let state = outcome.state();
-    // What stays of it has no effect.
+    // A leftover file does no harm.
     let _gone = outcome.remove();
     match state {
         ScriptState::Incomplete { failed: Some(line) } if !status.success() => {

@@ -39,7 +39,8 @@ impl RunSegments {
 
     /// Looks for new segments while the run goes on. Blocks.
     pub(crate) fn look(&mut self) -> io::Result<()> {
-        let (mut looks, mut wanted) = (BTreeMap::new(), BTreeSet::new());
+        let mut looks = BTreeMap::new();
+        let mut wanted = BTreeSet::new();
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
             // Linux before 5.18 does not tell when such a file was made, so none is removed there.

@@ -83,7 +83,8 @@ impl FileThreads {
 
     /// Queues a job. Jobs start in the order of the calls.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
-        let (shared, span) = (&self.0.0, Span::current());
+        let shared = &self.0.0;
+        let span = Span::current();
         let job = Box::new(move || span.in_scope(job));
         let mut queue = locked(&shared.queue);
         queue.jobs.push_back(job);

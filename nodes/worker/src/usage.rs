@@ -17,7 +17,7 @@ use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeS
 pub(crate) use gpu_query::{GpuQueryError, QueriedGpu, query_gpus};
 use machine_load::MachineLoad;
 
-/// No reading stands for more than this: what happened while no agent ran is unknown.
+/// The longest time that one reading counts for in a mean, since the usage while no agent ran is unknown.
 const LONGEST_READING_MS: u64 = 60_000;
 
 /// A command that is measured.
@@ -71,7 +71,8 @@ impl NodeMeter {
     /// Reads the machine and these commands, and forgets all others. Blocks.
     pub(crate) fn read(&mut self, commands: Vec<MeasuredCommand>) {
         self.sample.machine = self.machine.read();
-        let (mut known, table) = (std::mem::take(&mut self.attempts), MachineProcesses::default());
+        let mut known = std::mem::take(&mut self.attempts);
+        let table = MachineProcesses::default();
         for command in commands.into_iter().take(MAX_ATTEMPTS) {
             let fence = command.fence;
             let mut meter = known.remove(&fence).unwrap_or_else(|| AttemptMeter {
@@ -81,11 +82,12 @@ impl NodeMeter {
                 command,
             });
             if let Some(reading) = meter.counters.read(&table) {
-                let (usage, millis) =
-                    (self.sample.attempts.entry(fence).or_default(), reading.millis.min(LONGEST_READING_MS));
+                let usage = self.sample.attempts.entry(fence).or_default();
+                let millis = reading.millis.min(LONGEST_READING_MS);
                 usage.cpu_milli.add(Some(reading.cpu_milli), millis);
                 usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
-                (meter.pids, meter.gpu_millis) = (reading.pids, meter.gpu_millis + millis);
+                meter.pids = reading.pids;
+                meter.gpu_millis = meter.gpu_millis + millis;
             }
             self.attempts.insert(fence, meter);
         }
@@ -117,11 +119,12 @@ impl AttemptMeter {
     fn add_gpus(&mut self, gpus: &[QueriedGpu], all: &mut Vec<GpuUsage>) {
         let millis = std::mem::take(&mut self.gpu_millis).min(LONGEST_READING_MS);
         for usage in all.iter_mut() {
-            (usage.load_percent.latest, usage.memory_mib.latest) = (None, None);
+            usage.load_percent.latest = None;
+            usage.memory_mib.latest = None;
         }
         for gpu in gpus {
-            let (index, is_held) =
-                (gpu.reading.index, gpu.number.is_some_and(|number| self.command.gpus.contains(&number)));
+            let index = gpu.reading.index;
+            let is_held = gpu.number.is_some_and(|number| self.command.gpus.contains(&number));
             let own_mib = gpu.memory_of(&self.pids);
             if !is_held && own_mib.is_none() {
                 continue;

@@ -45,7 +45,7 @@ pub(crate) struct AgentParts {
     pub(crate) threads: FileThreads,
     pub(crate) keeper: KeeperLocation,
     pub(crate) link: Addr<ControllerLinksActor>,
-    /// Only for a machine that joined.
+    /// The health checks; `None` if a provider made the node and the operator has configured no check.
     pub(crate) checks: Option<HealthChecks>,
     pub(crate) renew: RenewCertificates,
     /// Receives the result when this process must end.
@@ -60,7 +60,7 @@ pub(crate) struct AgentActor {
     pub(super) keeper: KeeperLocation,
     pub(super) link: Addr<ControllerLinksActor>,
     exit: Option<oneshot::Sender<Result<ExitReason, WorkerError>>>,
-    /// Taken when the agent starts.
+    /// The health checks, until the actor starts and moves them into a task of their own.
     checks: Option<HealthChecks>,
     renew: RenewCertificates,
     pub(super) health: MachineHealth,
@@ -77,9 +77,9 @@ pub(crate) struct AgentActor {
     /// Which limits are enforced, as a sentence for display.
     pub(super) confinement: String,
     pub(super) limits_memory: bool,
-    /// Cancel preparations in progress.
+    /// A sender for each preparation in progress, which cancels it.
     pub(super) preparing: HashMap<Fence, oneshot::Sender<()>>,
-    /// Attempts that are watched while they run. To drop a sender ends the watching.
+    /// The running attempts that are being watched. Dropping a sender ends the watch.
     pub(super) watched: HashMap<Fence, oneshot::Sender<()>>,
     /// What the node and its attempts use. Set when the agent starts.
     pub(super) sample: Option<LatestSample>,
@@ -92,7 +92,7 @@ impl Actor for AgentActor {
 
     fn started(&mut self, ctx: &mut Context<AgentActor>) {
         ctx.set_mailbox_capacity(usize::MAX >> 3);
-        super::keeper::keep(self.keeper.clone(), ctx.address());
+        super::keeper::stay_connected(self.keeper.clone(), ctx.address());
         self.start_sampling(ctx.address());
         if let Some(checks) = self.checks.take() {
             health::watch(checks, ctx.address());
@@ -256,7 +256,7 @@ pub(super) enum AgentEvent {
         /// Why no run can start here.
         problem: Option<String>,
     },
-    /// The operator's check may have another result.
+    /// The result of the operator's health check may have changed.
     OperatorChecked {
         /// The attempt that does not start because of it, with what is wrong.
         refused: Option<(Fence, String)>,
@@ -336,8 +336,8 @@ impl AgentActor {
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),
             ToNode::SetUp { command } => self.set_up(command, ctx.address()),
             ToNode::RenewCertificates => (self.renew)(),
-            ToNode::Configure(told) => {
-                match crate::config::live::LiveConfig::told(&self.preparer.config, &told) {
+            ToNode::Configure(from_leader) => {
+                match crate::config::live::LiveConfig::merged(&self.preparer.config, &from_leader) {
                     Ok(live) => self.preparer.environments.configure(live),
                     Err(error) => {
                         tracing::error!(%error, "the cluster's environments cannot be read; upgrade this agent")
@@ -348,7 +348,8 @@ impl AgentActor {
     }
 
     fn keeper_up(&mut self, now: Moment, orders: KeeperOrders, list: Vec<AttemptStatus>) {
-        (self.confinement, self.limits_memory) = (orders.confinement, orders.limits_memory);
+        self.confinement = orders.confinement;
+        self.limits_memory = orders.limits_memory;
         self.keeper_pid = Some(orders.pid);
         self.keeper_is_outdated = orders.is_outdated;
         self.orders = Some(orders.sender);
@@ -424,7 +425,7 @@ impl Handler<FindCommand> for AgentActor {
     }
 }
 
-/// The cloud evicts this VM after this time.
+/// The cloud has announced that it will evict this VM after the given time.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloudNotice(pub(crate) Millis);

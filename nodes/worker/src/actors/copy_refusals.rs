@@ -1,10 +1,10 @@
-//! How often a machine dials that a controller takes for a copy of another one.
+//! Back-off for a machine that a controller refuses because it looks like a clone of a connected one.
 
 use std::time::{Duration, Instant};
 
-/// A machine that was started anew is refused until its earlier link has timed out, and must be back soon after that.
+/// After a reboot, a machine is refused until its old link has timed out. So it retries quickly for this long.
 const REBOOT: Duration = Duration::from_secs(10);
-/// The pause during that time.
+/// The pause between attempts during [`REBOOT`].
 const REBOOT_PAUSE: Duration = Duration::from_secs(1);
 /// A copy dials rarely, so that the first machine is connected again before it, whichever controller restarts.
 const PAUSE: Duration = Duration::from_secs(60);

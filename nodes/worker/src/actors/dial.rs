@@ -133,7 +133,9 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
     loop {
         match link.accept_bulk::<BulkRequest>().await {
             Ok((BulkRequest::CopyLogs, stream)) => {
-                let (link, node, agent) = (link.clone(), node.clone(), agent.clone());
+                let link = link.clone();
+                let node = node.clone();
+                let agent = agent.clone();
                 actix::spawn(async move {
                     // A node without attempts sends nothing, and would never notice the end of the link.
                     let printing = || async {
@@ -153,7 +155,8 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
                 });
             }
             Ok((request, stream)) => {
-                let (node, agent) = (node.clone(), agent.clone());
+                let node = node.clone();
+                let agent = agent.clone();
                 actix::spawn(async move {
                     if let Err(error) = answer(request, stream, &node, &agent).await {
                         tracing::debug!(%error, "a request from a controller was not completed");

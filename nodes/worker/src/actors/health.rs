@@ -68,7 +68,7 @@ async fn repeat_failed(check: Arc<OperatorCheck>, agent: Addr<AgentActor>) {
     }
 }
 
-/// Makes the operator's check before an attempt. One that still fails is not made again.
+/// Runs the operator's check before an attempt. If an earlier failure persists, the attempt is refused without a new check.
 pub(super) async fn check_before(
     check: Arc<OperatorCheck>,
     assignment: Arc<Assignment>,
@@ -86,11 +86,12 @@ pub(super) async fn check_before(
 }
 
 impl AgentActor {
-    /// Waits for the setup command, if that has not succeeded. The leader does not wait for it on a node that a provider made.
+    /// A future that waits for the setup command; `None` if there is no need. The leader assigns runs to a node that a
+    /// provider made without waiting for its setup.
     pub(super) fn await_setup(&self) -> Option<impl Future<Output = Result<(), PreparationFailure>> + use<>> {
-        let is_open =
+        let must_wait =
             matches!(self.health, MachineHealth::Unchecked) && self.setup.borrow().problem().is_some();
-        let mut setup = is_open.then(|| self.setup.subscribe())?;
+        let mut setup = must_wait.then(|| self.setup.subscribe())?;
         Some(async move {
             let ended = setup.wait_for(|setup| *setup != Setup::Running).await;
             let problem = ended.ok().and_then(|setup| setup.problem());
@@ -125,12 +126,13 @@ impl AgentActor {
         }
     }
 
-    /// Tells the leader, which also compares the clocks.
+    /// Reports the node's health to the leader, with the wall clock, from which the leader detects clock skew.
     pub(super) fn report_health(&self, clock: WallMicros) {
-        // A refused attempt loses no try only if the leader knows of the problem when it gets the attempt's end.
+        // A refused attempt costs no retry, provided that the leader knows of the problem when it gets the attempt's end.
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
-        let operators = self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
-        let problem = match (self.setup.borrow().problem().or(operators), &self.health) {
+        let operator_problem =
+            self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
+        let problem = match (self.setup.borrow().problem().or(operator_problem), &self.health) {
             (Some(problem), _) => Some(problem),
             (None, MachineHealth::Checked { problem }) => problem.clone(),
             (None, MachineHealth::Unchecked | MachineHealth::Unknown) => return,

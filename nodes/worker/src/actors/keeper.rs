@@ -40,19 +40,22 @@ pub(super) struct KeeperOrders {
 }
 
 /// Keeps the node connected to a keeper until the agent ends.
-pub(super) fn keep(place: KeeperLocation, agent: Addr<AgentActor>) {
+pub(super) fn stay_connected(location: KeeperLocation, agent: Addr<AgentActor>) {
     actix::spawn(async move {
         let mut pause = FIRST_PAUSE;
-        let mut had_one = false;
-        while agent.connected() && !place.leaving.get() {
-            match KeeperHandle::connect_or_start(&place.folder, &place.launch).await {
+        let mut was_connected = false;
+        while agent.connected() && !location.leaving.get() {
+            match KeeperHandle::connect_or_start(&location.folder, &location.launch).await {
                 Ok(handle) => {
-                    (pause, had_one) = (FIRST_PAUSE, true);
-                    talk(handle, &agent).await;
+                    pause = FIRST_PAUSE;
+                    was_connected = true;
+                    relay_messages(handle, &agent).await;
                     tell(&agent, AgentEvent::KeeperDown).await;
                 }
                 // Without a first keeper this process ends, so that the user who started it sees the error.
-                Err(error) if !had_one => return tell(&agent, AgentEvent::NoKeeper(error.into())).await,
+                Err(error) if !was_connected => {
+                    return tell(&agent, AgentEvent::NoKeeper(error.into())).await;
+                }
                 Err(error) => log_retry(&error, pause),
             }
             time::sleep(pause).await;
@@ -71,15 +74,18 @@ async fn tell(agent: &Addr<AgentActor>, event: AgentEvent) {
     }
 }
 
-async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
-    let (confinement, limits_memory) = (sentence(&handle.confinement), handle.confinement.memory);
-    let (pid, knows_users) = (handle.pid, handle.version >= START_AS && handle.has_our_user);
+async fn relay_messages(handle: KeeperHandle, agent: &Addr<AgentActor>) {
+    let confinement = describe_limits(&handle.confinement);
+    let limits_memory = handle.confinement.memory;
+    let pid = handle.pid;
+    let can_switch_user = handle.version >= START_AS && handle.has_our_user;
     let is_outdated = handle.version < VERSION || !handle.has_our_user;
-    let (version, freezes) = (handle.version, handle.confinement.freezer);
+    let version = handle.version;
+    let freezes = handle.confinement.freezer;
     let (orders, mut messages) = handle.split();
     let Some((list, rest)) = list(&orders, &mut messages).await else { return };
     let (sender, waiting) = mpsc::unbounded_channel();
-    actix::spawn(forward(orders, waiting, agent.clone(), knows_users, version));
+    actix::spawn(forward(orders, waiting, agent.clone(), can_switch_user, version));
     let orders = KeeperOrders { sender, pid, confinement, limits_memory, freezes, is_outdated };
     tell(agent, AgentEvent::KeeperUp { orders, list }).await;
     tell(agent, AgentEvent::KeeperMessages(rest)).await;
@@ -98,7 +104,8 @@ async fn list(
         tracing::warn!(%error, "cannot ask the keeper for its attempts");
         return None;
     }
-    let (mut all, mut rest) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut rest = Vec::new();
     loop {
         match messages.recv().await? {
             FromKeeper::Attempts { attempts, last } => {
@@ -112,12 +119,12 @@ async fn list(
     }
 }
 
-/// Sends orders as fast as the keeper takes them. `knows_users`: it can start commands as other users.
+/// Sends orders as fast as the keeper accepts them, except for those that this keeper is too old to understand.
 async fn forward(
     orders: KeeperSender,
     mut waiting: mpsc::UnboundedReceiver<Arc<ToKeeper>>,
     agent: Addr<AgentActor>,
-    knows_users: bool,
+    can_switch_user: bool,
     version: u32,
 ) {
     let refuse = |start: &StartRequest, error: String| {
@@ -125,7 +132,9 @@ async fn forward(
             .do_send(AgentEvent::KeeperMessages(vec![FromKeeper::StartFailed { fence: start.fence, error }]));
     };
     while let Some(order) = waiting.recv().await {
-        if let (ToKeeper::StartAs(_, start), false) = (&*order, knows_users) {
+        if let ToKeeper::StartAs(_, start) = &*order
+            && !can_switch_user
+        {
             let why = "it is older than the agent, and cannot start runs as other users; when its runs have ended, it is replaced";
             refuse(start, why.to_owned());
             continue;
@@ -151,7 +160,7 @@ async fn forward(
 }
 
 /// Describes in one sentence which limits are enforced. No run has a limit on its number of processes.
-fn sentence(confinement: &Confinement) -> String {
+fn describe_limits(confinement: &Confinement) -> String {
     let parts = [(confinement.cpu, "CPU"), (confinement.memory, "memory")];
     let enforced: Vec<&str> = parts.iter().filter(|(on, _)| *on).map(|(_, name)| *name).collect();
     let what = if enforced.is_empty() {
@@ -174,12 +183,12 @@ mod tests {
     fn enforced_limits_are_described_in_a_sentence() {
         let all =
             Confinement { mechanism: "cgroup v2".into(), memory: true, cpu: true, ..Confinement::default() };
-        assert_eq!(sentence(&all), "limits of CPU and memory are enforced (cgroup v2)");
+        assert_eq!(describe_limits(&all), "limits of CPU and memory are enforced (cgroup v2)");
         let none = Confinement {
             mechanism: "none".into(),
             notes: vec!["a".into(), "b".into()],
             ..Confinement::default()
         };
-        assert_eq!(sentence(&none), "no limit is enforced (none): a; b");
+        assert_eq!(describe_limits(&none), "no limit is enforced (none): a; b");
     }
 }

@@ -13,23 +13,25 @@ use crate::{
 };
 
 /// How long the keeper may take to exit, beyond the longest grace period of its runs.
-const KEEPER: Duration = Duration::from_secs(30);
+const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check whether the keeper has exited.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Leaves the cluster. With `keep_results`, ends that no controller has acknowledged stay on disk.
 pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mut Context<AgentActor>) {
     let keep_runs = keep_results && agent.attempts.undelivered() > 0;
-    let patience = Duration::from_millis(agent.attempts.longest_grace().0) + KEEPER;
+    let patience = Duration::from_millis(agent.attempts.longest_grace().0) + KEEPER_EXIT_TIMEOUT;
     let reason = if keep_results { ExitReason::NoController } else { ExitReason::Left };
     tracing::info!(?reason, "leaving the cluster: stopping all runs");
     agent.keeper.leaving.set(true);
     agent.order(Arc::new(ToKeeper::Shutdown));
     let stopping_pid = agent.keeper_pid.filter(|_| agent.orders.is_some());
-    let place = agent.keeper.clone();
-    let (threads, node, link) = (agent.threads.clone(), agent.preparer.node.clone(), agent.link.clone());
+    let location = agent.keeper.clone();
+    let threads = agent.threads.clone();
+    let node = agent.preparer.node.clone();
+    let link = agent.link.clone();
     let leaving = async move {
-        wait_for_keeper(stopping_pid, &place, patience).await;
+        wait_for_keeper(stopping_pid, &location, patience).await;
         if link.send(CloseLinks).await.is_err() {
             tracing::debug!("there is no link to close");
         }
@@ -40,10 +42,10 @@ pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mu
 
 /// Waits until the keeper's process has ended: it removes its socket and its cgroups last. `stopping_pid` is the process id
 /// of a keeper that already has the order to shut down. Without it, a keeper that is running gets the order now.
-async fn wait_for_keeper(stopping_pid: Option<u32>, place: &KeeperLocation, patience: Duration) {
+async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, patience: Duration) {
     let mut connected = None;
     if stopping_pid.is_none() {
-        connected = KeeperHandle::connect(&place.folder).await.unwrap_or_else(|error| {
+        connected = KeeperHandle::connect(&location.folder).await.unwrap_or_else(|error| {
             tracing::error!(%error, "cannot tell the keeper to shut down");
             None
         });
@@ -71,7 +73,7 @@ pub(crate) async fn wait_for_end(keeper: u32, patience: Duration) {
     }
 }
 
-/// A keeper that this process has started stays in the list of processes until its end is read.
+/// Reaps the keeper first: if it is our child, it stays a zombie until then, and would look alive.
 fn is_running(pid: Pid) -> bool {
     let has_ended = waitpid(Some(pid), WaitOptions::NOHANG).is_ok_and(|ended| ended.is_some());
     !has_ended && test_kill_process(pid).is_ok()

@@ -34,7 +34,7 @@ const GPU_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_GPU_INTERVAL: Duration = Duration::from_secs(10);
 const VITALS_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
-/// A slow reading is followed by a pause that is so many times as long, up to `LONGEST_PAUSE`.
+/// The pause after a reading is this many times as long as the reading took, up to `LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
@@ -43,6 +43,20 @@ pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
 
 /// How long a call of `nvidia-smi` took, and its answer.
 type TimedGpuAnswer = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
+
+/// The paths from which the node's vitals are read.
+#[derive(Clone)]
+struct VitalsFiles {
+    folder: PathBuf,
+    identity: PathBuf,
+}
+
+/// What the agent knows that the sampler needs.
+struct SamplingTargets {
+    commands: Vec<MeasuredCommand>,
+    /// Why the memory of runs is not limited, if it is not.
+    unlimited: Option<String>,
+}
 
 /// Calls `nvidia-smi` in the background, because a broken driver lets it hang.
 struct GpuPoller {
@@ -75,9 +89,10 @@ impl GpuPoller {
         {
             return;
         }
-        let (began, with_processes) =
-            (Instant::now(), commands.iter().any(|command| !command.has_whole_gpus));
-        let (node, offered) = (self.node.clone(), self.offered);
+        let began = Instant::now();
+        let with_processes = commands.iter().any(|command| !command.has_whole_gpus);
+        let node = self.node.clone();
+        let offered = self.offered;
         let call = actix::spawn(async move {
             let answer = detached(move || query_gpus(&node, offered, with_processes)).await;
             (began.elapsed(), answer.unwrap_or_else(|error| Err(error.into())))
@@ -105,7 +120,7 @@ impl AgentActor {
         let meter = NodeMeter::open(self.preparer.node.usage());
         let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
         self.sample = Some(latest);
-        let files = [config.folder.clone(), config.identity.clone()];
+        let files = VitalsFiles { folder: config.folder.clone(), identity: config.identity.clone() };
         actix::spawn(async move {
             if let Err(error) = sample(meter, gpus, files, &samples, agent).await {
                 tracing::error!(%error, "what runs use is no longer measured; restart the agent");
@@ -117,7 +132,8 @@ impl AgentActor {
     /// What an attempt that has just ended has used; `None` if it was too short.
     pub(super) fn final_usage(&self, finish: &Finish) -> Option<AttemptUsage> {
         let mut usage = self.sample.as_ref()?.borrow().attempts.get(&finish.assignment.fence.0)?.clone();
-        // The kernel has also seen the peaks between two readings. But its figure is never below the keeper's own memory.
+        // The kernel's peak includes spikes between two readings. Small values are ignored, because a command inherits the
+        // peak of the keeper that started it.
         let seen = Some(finish.ending.max_rss_kib.div_ceil(1024)).filter(|mib| *mib > 64);
         usage.memory_mib.peak = usage.memory_mib.peak.max(seen.unwrap_or(0));
         Some(usage)
@@ -127,22 +143,25 @@ impl AgentActor {
 async fn sample(
     mut meter: NodeMeter,
     mut gpus: GpuPoller,
-    files: [PathBuf; 2],
+    files: VitalsFiles,
     samples: &watch::Sender<Arc<NodeSample>>,
     agent: Addr<AgentActor>,
 ) -> io::Result<()> {
-    let (mut next_reading, mut next_idle_reading, mut next_save) =
-        (Instant::now(), Instant::now(), Instant::now());
+    let mut next_reading = Instant::now();
+    let mut next_idle_reading = Instant::now();
+    let mut next_save = Instant::now();
     let mut next_vitals = Instant::now();
     loop {
         sleep(INTERVAL).await;
         let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
-        let Some((commands, unlimited)) = listed else { continue };
-        let (began, is_busy) = (Instant::now(), !commands.is_empty());
+        let Some(SamplingTargets { commands, unlimited }) = listed else { continue };
+        let began = Instant::now();
+        let is_busy = !commands.is_empty();
         if began >= next_reading
             && (is_busy || began >= next_idle_reading || !meter.sample.attempts.is_empty())
         {
-            let (commands, saves) = (commands.clone(), is_busy && began >= next_save);
+            let commands = commands.clone();
+            let saves = is_busy && began >= next_save;
             let read = move || {
                 meter.read(commands);
                 let took = began.elapsed();
@@ -152,9 +171,12 @@ async fn sample(
                 (meter, took)
             };
             let (read, took) = detached(read).await?;
-            (meter, next_reading, next_idle_reading) =
-                (read, began + pause(INTERVAL, took), began + IDLE_INTERVAL);
-            next_save = if saves { began + SAVE_INTERVAL } else { next_save };
+            meter = read;
+            next_reading = began + pause(INTERVAL, took);
+            next_idle_reading = began + IDLE_INTERVAL;
+            if saves {
+                next_save = began + SAVE_INTERVAL;
+            }
         }
         if began >= next_vitals {
             let files = files.clone();
@@ -168,10 +190,10 @@ async fn sample(
     }
 }
 
-/// What cannot be read is left out: the health check and the links report such failures.
-fn read_vitals([folder, identity]: &[PathBuf; 2], unlimited: Option<String>) -> NodeVitals {
+/// Reads the disk space and the certificate's expiry. Failures are left to the health check and the links to report.
+fn read_vitals(VitalsFiles { folder, identity }: &VitalsFiles, unlimited: Option<String>) -> NodeVitals {
     NodeVitals {
-        // It changes, so that an idle node sends a sample too.
+        // The clock makes each reading differ from the last, so that an idle node sends samples too.
         clock: unix_seconds(SystemTime::now()),
         disk: DiskSpace::of(folder).ok().map(|disk| (disk.free_bytes(), disk.total_bytes())),
         certificate_expires: Identity::load(identity).ok().map(|identity| unix_seconds(identity.not_after())),
@@ -188,7 +210,9 @@ pub(super) async fn send_samples(
     let Ok(Some(mut latest)) = agent.send(WatchSamples).await else { return Ok(()) };
     loop {
         let mut sample = NodeSample::clone(&latest.borrow_and_update());
-        sample.vitals.iter_mut().for_each(|vitals| vitals.clock = unix_seconds(SystemTime::now()));
+        if let Some(vitals) = &mut sample.vitals {
+            vitals.clock = unix_seconds(SystemTime::now());
+        }
         stream.send.message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
@@ -199,7 +223,7 @@ pub(super) async fn send_samples(
 
 /// Asks for the commands to measure, and why their memory is not limited; `None` until the keeper has said which ones run.
 #[derive(Message)]
-#[rtype(result = "Option<(Vec<MeasuredCommand>, Option<String>)>")]
+#[rtype(result = "Option<SamplingTargets>")]
 struct ListMeasured;
 
 impl Handler<ListMeasured> for AgentActor {
@@ -209,7 +233,7 @@ impl Handler<ListMeasured> for AgentActor {
         let Some(keeper) = self.keeper_pid else { return MessageResult(None) };
         let now = AgentClock.now().wall;
         // The clock may have been set back.
-        let old =
+        let old_enough =
             self.attempts.commands().filter(|(_, _, since)| since.0.abs_diff(now.0) >= FIRST_READING_MICROS);
         let measured = |assignment: &Assignment, pid: u32| MeasuredCommand {
             fence: assignment.fence.0,
@@ -219,7 +243,8 @@ impl Handler<ListMeasured> for AgentActor {
             has_whole_gpus: assignment.resources.gpu_milli >= 1000,
         };
         let unlimited = (!self.limits_memory).then(|| self.confinement.clone());
-        MessageResult(Some((old.map(|(assignment, pid, _)| measured(assignment, pid)).collect(), unlimited)))
+        let commands = old_enough.map(|(assignment, pid, _)| measured(assignment, pid)).collect();
+        MessageResult(Some(SamplingTargets { commands, unlimited }))
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn watch(
     let segments = Arc::new(Mutex::new(command.and_then(RunSegments::of)));
     let announcer = agent.clone();
     let announce = move |content| announcer.do_send(AgentEvent::Saved { fence, content });
-    // A task of its own, so that the end of the command does not waste an upload.
+    // Checkpoints are stored in a separate task, so that an upload under way survives the end of the command.
     let (_is_running, ended) = oneshot::channel();
     let saving = checkpoint::store_while_running(preparer.clone(), fence, command, Box::new(announce), ended);
     actix::spawn(saving.in_current_span());
@@ -64,17 +64,17 @@ pub(super) async fn watch(
             time::sleep(CHECK_INTERVAL).await;
         }
     };
-    let has_lost_data = async {
+    let stop_on_lost_mount = async {
         crate::data::watch(&preparer, fence).await;
         tracing::debug!("a mount has failed: stopping the command");
-        // The order is lost while there is no keeper.
+        // Repeat the order, because it is dropped while no keeper is connected.
         loop {
             agent.do_send(AgentEvent::LostData(fence));
             time::sleep(CHECK_INTERVAL * 10).await;
         }
     };
     tokio::select! {
-        () = has_lost_data => {}
+        () = stop_on_lost_mount => {}
         _dropped = over => {}
         () = watching => return,
         never = preparer.api.follow_event_files(fence) => match never {},

@@ -41,7 +41,8 @@ static UPLOADS: Semaphore = Semaphore::const_new(4);
 
 impl AgentActor {
     pub(super) fn prepare(&mut self, assignment: Arc<Assignment>, agent: Addr<AgentActor>) {
-        let (fence, preparer) = (assignment.fence, self.preparer.clone());
+        let fence = assignment.fence;
+        let preparer = self.preparer.clone();
         let _span = self.attempts.span(fence).entered();
         let setup = self.await_setup();
         if self.operator_check.is_none()
@@ -68,7 +69,8 @@ impl AgentActor {
             }
             if let Some(check) = check { check.await } else { Ok(()) }
         };
-        let preparing = Box::pin(prepare_unless(canceled, check, preparer, assignment)).in_current_span();
+        let preparing =
+            Box::pin(prepare_unless_canceled(canceled, check, preparer, assignment)).in_current_span();
         actix::spawn(async move {
             let result = fail_on_panic(preparing).await;
             agent.do_send(AgentEvent::Prepared { fence, result });
@@ -87,7 +89,7 @@ impl AgentActor {
     pub(super) fn watch_running(&mut self, agent: &Addr<AgentActor>) {
         for (assignment, ..) in self.attempts.commands() {
             if !self.watched.contains_key(&assignment.fence) {
-                // Not on another thread, where it could come after the end of the attempt.
+                // Done on this thread: on another one, it could happen after the attempt has ended.
                 self.preparer
                     .checkpoint_paths()
                     .link_back(assignment, &self.preparer.node.attempt(assignment.fence));
@@ -106,7 +108,8 @@ impl AgentActor {
         }
     }
 
-    /// Writes the notice file that tells a command to stop. Not on another thread: the signal follows at once.
+    /// Writes the notice file that tells a command to stop. This blocks, because the file must exist before the signal is
+    /// sent.
     pub(super) fn notify(&self, fence: Fence, notice: Notice) {
         let _span = self.attempts.span(fence).entered();
         let folder = self.preparer.node.attempt(fence);
@@ -120,7 +123,7 @@ impl AgentActor {
         let _span = self.attempts.span(finish.assignment.fence).entered();
         self.watched.remove(&finish.assignment.fence);
         let runtime = tokio::runtime::Handle::current();
-        let check = self.operator_check.clone().filter(|_| finish.ending.started.0 > 0);
+        let check = self.operator_check.clone().filter(|_| finish.ending.has_started());
         let finisher = AttemptFinisher {
             check: check.map(|check| (check, runtime.clone())),
             preparer: self.preparer.clone(),
@@ -137,13 +140,15 @@ impl AgentActor {
             let has_checkpoint = checkpoint::take_back(&finisher.preparer, &mut finish);
             let has_logged = finisher.preparer.api.has_logged(finish.assignment.fence);
             let has_data = data::is_staged(&finisher.preparer, &finish);
-            match if has_logged || has_data || has_checkpoint {
+            let collected = if has_logged || has_data || has_checkpoint {
                 Err(finish)
             } else {
                 finisher.collect(finish, Effort::Light)
-            } {
+            };
+            match collected {
                 Ok(found) => finisher.make_report(found),
-                // Large, or waits for a controller: in a task of its own, so that short runs need not wait for it.
+                // The results are large or need a controller. Store them in a task, to keep the file threads free for short
+                // runs.
                 Err(finish) => drop(runtime.spawn(finisher.store(finish, has_checkpoint).in_current_span())),
             }
         });
@@ -154,7 +159,8 @@ impl AgentActor {
         // Without a leader there is nothing to do: the next one asks for the report.
         let Some(leader) = self.attempts.leaders_link() else { return };
         let _span = self.attempts.span(fence).entered();
-        let (folder, link) = (self.preparer.node.attempt(fence), self.link.clone());
+        let folder = self.preparer.node.attempt(fence);
+        let link = self.link.clone();
         self.threads.run(move || match read_report(&folder) {
             Ok(reported) => link.do_send(super::link::SendToLeader::parcel(leader, reported.parcel)),
             // The report was sent once already, and is sent again to the next leader.
@@ -183,7 +189,7 @@ impl AgentActor {
     }
 }
 
-async fn prepare_unless(
+async fn prepare_unless_canceled(
     mut canceled: oneshot::Receiver<()>,
     check: impl Future<Output = Result<(), PreparationFailure>>,
     preparer: Arc<Preparer>,
@@ -200,8 +206,12 @@ async fn prepare_unless(
             gathered = preparer.gather(&assignment) => gathered?,
             Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
         };
-        let (maker, of) = (preparer.clone(), assignment.clone());
-        let made = spawn_blocking(move || maker.make_folder(&of, &gathered)).await;
+        let make_folder = {
+            let preparer = preparer.clone();
+            let assignment = assignment.clone();
+            move || preparer.make_folder(&assignment, &gathered)
+        };
+        let made = spawn_blocking(make_folder).await;
         match made {
             Ok(Some(result)) => {
                 preparer.shrink().await;
@@ -252,9 +262,10 @@ struct AttemptFinisher {
 impl AttemptFinisher {
     fn collect(&self, finish: Box<Finish>, effort: Effort) -> Result<CollectedResults, Box<Finish>> {
         let limit = self.preparer.environments.live().log_limit_bytes;
-        let spare = finish.clone();
+        let for_failure = finish.clone();
         let collect = || finish::collect(&self.preparer.node, finish, &self.confinement, limit, effort);
-        catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault.to_string())))
+        catch_panic(collect)
+            .unwrap_or_else(|fault| Ok(finish::without_results(for_failure, &fault.to_string())))
     }
 
     async fn store(self, mut finish: Box<Finish>, has_checkpoint: bool) {
@@ -290,7 +301,8 @@ impl AttemptFinisher {
         found.artifacts.usage.clone_from(&self.usage);
         let assignment = found.assignment();
         let FinishedReport { parcel, on_disk } = finish::make_report(&self.preparer.node, found);
-        let (agent, finished) = (self.agent.clone(), AgentEvent::Finished { parcel, on_disk });
+        let agent = self.agent.clone();
+        let finished = AgentEvent::Finished { parcel, on_disk };
         let Some((check, runtime)) = self.check.clone() else { return agent.do_send(finished) };
         // The attempt keeps its resources meanwhile, so the leader hears of a failure before it can place the next one.
         runtime.spawn(async move {

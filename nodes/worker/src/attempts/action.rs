@@ -32,7 +32,7 @@ pub(crate) enum Action {
     Say(FromWorker),
     /// Send a report with its small contents to the leader.
     Deliver(Parcel),
-    /// The same, from the file in the attempt's folder.
+    /// Send the report that is stored in the attempt's folder to the leader.
     DeliverFile(Fence),
     /// Call `on_report_phases` in a moment.
     ReportPhasesSoon,
@@ -85,6 +85,10 @@ pub(crate) struct AttemptEnding {
 }
 
 impl AttemptEnding {
+    pub(crate) fn has_started(&self) -> bool {
+        self.started.0 > 0
+    }
+
     /// The end of an attempt whose command never ran.
     pub(super) fn early(end: End, now: WallMicros) -> Self {
         Self {
@@ -114,7 +118,7 @@ pub(crate) struct Finish {
     pub(crate) disk_was_full: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<String>,
-    /// What has not arrived in its datastores. Finishing the attempt finds it.
+    /// The outputs that could not be uploaded to their datastores. Filled in while the attempt is finished.
     pub(crate) unsent: Vec<crate::data::UnsentOutput>,
 }
 

@@ -1,15 +1,15 @@
-//! Sends the ends of attempts together while the node has more to start than its processors can do.
+//! Batches the reports of ended attempts while the node's processors are busy starting others.
 //!
 //! Each message of ends costs the controllers two synced log entries, however many ends it has. A slot stays unused while its end is
 //! held, which costs nothing as long as other attempts wait for a processor.
 
 use super::{Action, AttemptStage, Attempts, Parcel};
 
-/// So many attempts for each processor keep it busy until the next ones arrive.
+/// This many starting attempts per processor keep the node busy until the leader sends more.
 const STARTING_PER_CORE: usize = 4;
 
 impl Attempts {
-    /// Sends an end to the leader, at the latest with the next phases.
+    /// Sends a report to the leader now, or holds it until the next report of phases.
     pub(super) fn deliver(&mut self, parcel: Parcel) {
         self.held_ends.push(parcel);
         let enough = self.held_ends.len().max(STARTING_PER_CORE * self.settings.cores);
@@ -19,9 +19,11 @@ impl Attempts {
                 AttemptStage::Waiting | AttemptStage::Preparing | AttemptStage::Starting(_)
             )
         });
-        match starting.nth(enough) {
-            Some(_) => self.actions.push(Action::ReportPhasesSoon),
-            None => self.deliver_held_ends(),
+        let has_more_than_enough = starting.nth(enough).is_some();
+        if has_more_than_enough {
+            self.actions.push(Action::ReportPhasesSoon);
+        } else {
+            self.deliver_held_ends();
         }
     }
 

@@ -1,9 +1,9 @@
 //! The lease of this machine, without which leased attempts must not run.
 //!
-//! They start elsewhere once the leader has not heard this machine for `lost_after`. Its messages prove nothing about that,
-//! because a network may fail in one direction. So the lease counts from when the last request was sent that the leader has
-//! answered. The keeper gets each new lease. It freezes the attempts that the lease names, and ends the others if this agent
-//! does not.
+//! Leased attempts start elsewhere once the leader has not heard this machine for `lost_after`. Hearing the leader proves
+//! nothing, because a network can fail in one direction. So the lease starts when the agent sent the last request that the
+//! leader has answered. The keeper gets each new lease too. At its end, the keeper freezes the attempts that it names, and
+//! stops the others unless this agent has done so.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use super::{
     Action, AttemptStage, Attempts, Fence, FromWorker, Millis, Moment, OnDisconnect, StopReason, ToKeeper,
 };
 
-/// The part of `lost_after` that is left at the end: killed processes take a moment to die, and clocks differ a little.
-const MARGIN: u64 = 20;
-/// The part of `lost_after` that a grace period takes at most.
-const GRACE: u64 = 4;
-/// A first attempt begins under an earlier lease if that has room for so many grace periods.
-const FRESH: u64 = 3;
+/// The lease ends a twentieth of `lost_after` early: killed processes take a moment to die, and clocks drift.
+const MARGIN_DIVISOR: u64 = 20;
+/// At the end of a lease, a grace period takes at most a quarter of `lost_after`.
+const GRACE_DIVISOR: u64 = 4;
+/// An idle node reuses its old lease only if this many grace periods still fit into it.
+const MIN_GRACE_PERIODS_LEFT: u64 = 3;
 
 impl Attempts {
     fn needs_lease(&self) -> bool {
         self.known.values().any(|attempt| attempt.assignment.is_leased && attempt.stage.is_live())
     }
 
-    /// Whether leased attempts may begin. That leaves time for the longest grace period.
+    /// Whether leased attempts may start: the lease must still have room for the longest grace period.
     pub(super) fn has_lease(&self) -> bool {
         self.lease.is_some_and(|lease| self.now.elapsed.0 < lease.stop_ms(u64::MAX))
     }
@@ -37,23 +37,24 @@ impl Attempts {
         }
     }
 
-    /// A leased attempt was assigned. If others were there before, a request is on its way or follows with the next tick.
+    /// Asks for a lease when the first leased attempt is assigned. While others are live, each tick renews the lease anyway.
     pub(super) fn ask_for_first_lease(&mut self) {
         if self.needs_lease() {
             return;
         }
         // Nothing has renewed the lease since the last attempt. The rest of an old one may end before the next answer.
-        self.lease =
-            self.lease.filter(|lease| self.now.elapsed.0 + FRESH * lease.grace_max_ms < lease.end_ms);
+        self.lease = self
+            .lease
+            .filter(|lease| self.now.elapsed.0 + MIN_GRACE_PERIODS_LEFT * lease.grace_max_ms < lease.end_ms);
         if self.lease.is_none() {
             self.say(FromWorker::Renew { sent: self.now.elapsed });
         }
     }
 
     pub(super) fn on_renewed(&mut self, sent: Millis, lost_after: Millis) {
-        let end = sent.after(Millis(lost_after.0 - lost_after.0 / MARGIN));
-        self.lease = Some(Lease { end_ms: end.0, grace_max_ms: lost_after.0 / GRACE });
-        // A leader of an earlier release names none.
+        let end = sent.after(Millis(lost_after.0 - lost_after.0 / MARGIN_DIVISOR));
+        self.lease = Some(Lease { end_ms: end.0, grace_max_ms: lost_after.0 / GRACE_DIVISOR });
+        // A leader of an earlier release sends no list of valid attempts, so none is frozen.
         let (asked, mut named) = std::mem::take(&mut self.valid);
         let may_freeze = |fence: &Fence| {
             self.known
@@ -61,7 +62,7 @@ impl Attempts {
                 .is_some_and(|attempt| attempt.assignment.on_disconnect != OnDisconnect::Stop)
         };
         named.retain(|fence| asked == sent && may_freeze(fence));
-        self.named = named;
+        self.freezable = named;
         self.order_lease();
         self.prepare_next();
         self.check_lease();
@@ -71,7 +72,7 @@ impl Attempts {
     pub(super) fn order_lease(&mut self) {
         if let Some(lease) = self.lease.filter(|_| self.keeper_ready) {
             let order = if self.keeper_freezes {
-                ToKeeper::NamingLease { lease, fences: self.named.iter().map(|fence| fence.0).collect() }
+                ToKeeper::NamingLease { lease, fences: self.freezable.iter().map(|fence| fence.0).collect() }
             } else {
                 ToKeeper::Lease(lease)
             };
@@ -100,7 +101,7 @@ impl Attempts {
             // An attempt that waits has no process, and may begin once the lease is renewed.
             let may_run = attempt.stage.is_live() && !matches!(attempt.stage, AttemptStage::Waiting);
             let has_command = !matches!(attempt.stage, AttemptStage::Preparing | AttemptStage::Removing(_));
-            let freezes = self.keeper_freezes && has_command && self.named.contains(fence);
+            let freezes = self.keeper_freezes && has_command && self.freezable.contains(fence);
             if !attempt.assignment.is_leased || !may_run || freezes || attempt.stopping.is_some() {
                 continue;
             }
@@ -119,16 +120,18 @@ impl Attempts {
         }
     }
 
-    /// The keeper has a log of its own, but operators read this one.
+    /// Logs when the keeper freezes or thaws runs, since operators read the agent's log and rarely the keeper's.
     fn log_freeze(&mut self, lease: Lease) {
         let is_live = |fence: &Fence| self.known.get(fence).is_some_and(|attempt| attempt.stage.is_live());
-        let is_frozen =
-            self.keeper_freezes && lease.freeze_ms() <= self.now.elapsed.0 && self.named.iter().any(is_live);
-        match (std::mem::replace(&mut self.was_frozen, is_frozen), is_frozen) {
-            (false, true) => tracing::warn!("no controller is heard, and the lease ends: runs are frozen"),
-            (true, false) => tracing::info!("the freeze is over: runs resume, unless they were replaced"),
-            _ => {}
+        let is_frozen = self.keeper_freezes
+            && lease.freeze_ms() <= self.now.elapsed.0
+            && self.freezable.iter().any(is_live);
+        if is_frozen && !self.was_frozen {
+            tracing::warn!("no controller is heard, and the lease ends: runs are frozen");
+        } else if self.was_frozen && !is_frozen {
+            tracing::info!("the freeze is over: runs resume, unless they were replaced");
         }
+        self.was_frozen = is_frozen;
     }
 
     fn stop_at_end_of_lease(&mut self, fences: Vec<Fence>) {

@@ -1,4 +1,4 @@
-//! Stops attempts. Each command first gets a notice with the reason and its remaining time, at most that of its node.
+//! Stops attempts. Each command first gets a notice with the reason and the time it has left, which an eviction may shorten.
 
 use std::sync::Arc;
 
@@ -31,21 +31,26 @@ impl Attempts {
 
     /// The cloud has told this VM that it is evicted. The runs learn it first, whether or not a leader is heard.
     pub(crate) fn on_cloud_notice(&mut self, now: Moment, notice: Millis) {
-        (self.now, self.has_own_notice) = (now, true);
+        self.now = now;
+        self.must_report_eviction = true;
         self.on_evicted(notice);
         self.report_eviction();
     }
 
     pub(super) fn report_eviction(&mut self) {
-        let left = self.evicted_at.filter(|_| self.has_own_notice).map(|at| at.since(self.now.elapsed));
-        self.actions.extend(left.map(|notice| Action::Say(FromWorker::Evicted { notice })));
+        if self.must_report_eviction
+            && let Some(evicted_at) = self.evicted_at
+        {
+            let notice = evicted_at.since(self.now.elapsed);
+            self.actions.push(Action::Say(FromWorker::Evicted { notice }));
+        }
     }
 
     /// The time between SIGTERM and SIGKILL for an attempt. If the node is taken away, a quarter of its remaining time is kept
     /// for storing what the command saves until then.
     fn grace(&self, attempt: &AgentAttempt) -> Millis {
         let evicted = self.evicted_at.map(|at| Millis(at.since(self.now.elapsed).0 / 4 * 3));
-        // The time may not be renewed once no leader is heard.
+        // Without a leader the lease may never be renewed, so the grace period must end with it.
         let is_unheard = matches!(attempt.stopping, Some(StopReason::Unheard | StopReason::LeaseEnds));
         let lease = self.lease.filter(|_| is_unheard && attempt.assignment.is_leased);
         let lease = lease.map(|lease| Millis(lease.end_ms).since(self.now.elapsed));

@@ -18,8 +18,8 @@ impl Attempts {
         if silence >= self.settings.lease {
             self.stop_disconnected();
         }
-        let is_busy = self.known.values().any(|attempt| attempt.stage.is_live());
-        if silence >= if is_busy { self.settings.give_up_after } else { self.settings.leave_after } {
+        let limit = if self.has_live() { self.settings.give_up_after } else { self.settings.leave_after };
+        if silence >= limit {
             tracing::warn!("no leader for {silence}: leaving the cluster");
             self.leave(true);
         }

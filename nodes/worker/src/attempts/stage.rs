@@ -73,7 +73,7 @@ pub(super) struct AgentAttempt {
     pub(super) is_superseded: bool,
     pub(super) record: Option<Arc<AttemptRecord>>,
     pub(super) disk_full: bool,
-    /// Known once its command has ended.
+    /// How long it was frozen, which the keeper reports when the command has ended.
     pub(super) frozen: Option<FrozenTime>,
     /// Process id of its command, once that was started.
     pub(super) pid: Option<u32>,
@@ -123,7 +123,8 @@ impl AgentAttempt {
             && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
     }
 
-    /// Makes the failure of a gang's member after a thaw one of the system, which costs no retry: ranks take a freeze for a timeout.
+    /// Treats the failure of a gang member soon after a thaw as a system failure, which costs no retry: the freeze has
+    /// probably made its ranks time out.
     pub(super) fn excuse_after_thaw(&self, end: &mut End) {
         let is_recent =
             self.frozen.and_then(|frozen| frozen.thawed_for_ms).is_some_and(|ms| ms < THAW_BLAME_MS);

@@ -24,7 +24,7 @@ use tidegate_store::{
     checkpoint::{CheckpointRecord, CheckpointSave},
 };
 
-use super::{CheckpointError, lasting_name, rank, snapshot::ScratchDirectory};
+use super::{CheckpointError, rank, snapshot::ScratchDirectory, stable_name};
 use crate::{
     data,
     environments::PreparationLog,
@@ -62,7 +62,7 @@ impl CheckpointDatastore {
         let found = found.map_err(|error| End::System { reason: error.to_string() })?;
         let account = found.map_err(|error| End::CannotStart { reason: error.to_string() })?;
         Ok(Some(Self {
-            directory: format!("{}/{}", lasting_name(&preparer.config.cluster, assignment), rank(assignment)),
+            directory: format!("{}/{}", stable_name(&preparer.config.cluster, assignment), rank(assignment)),
             attempt: assignment.attempt,
             allowed: data.allowed.clone(),
             rclone: if root.store.needs_rclone() { Some(data::rclone(preparer, log).await?) } else { None },
@@ -87,7 +87,8 @@ impl CheckpointDatastore {
         object.split('/').next() != self.directory.split('/').next()
     }
 
-    /// Asks for the secrets each time, also if there are none: the leader refuses an attempt that it has given up.
+    /// The credentials for the datastore. The leader is asked every time, even if no secret is needed: its refusal keeps a
+    /// superseded attempt from writing.
     async fn access(&self, preparer: &Preparer, fence: Fence) -> Result<RemoteAccess, CheckpointError> {
         let names = self.root.store.secrets();
         let values = preparer.remote.secrets(fence, &names).await?;
@@ -97,7 +98,7 @@ impl CheckpointDatastore {
         Ok(RemoteAccess { allowed, secrets, rclone, patience, user })
     }
 
-    /// Finds a wrong key before the command has worked for hours.
+    /// Checks that the datastore is writable, so that a wrong key shows before the command has worked for hours.
     pub(super) async fn check(
         &self,
         preparer: &Preparer,
@@ -116,7 +117,7 @@ impl CheckpointDatastore {
     ) -> Result<(), CheckpointError> {
         let access = self.access(preparer, fence).await?;
         let own = self.root.join(&self.directory);
-        // Its notes are about execute bits, which the record has.
+        // Ignore the upload's notes: they are about lost execute bits, which the checkpoint's record preserves.
         Ok(detached(move || Remote::open(&own, &access)?.upload(&objects, &mut |_| ()).map(drop)).await??)
     }
 
@@ -127,7 +128,8 @@ impl CheckpointDatastore {
         fence: Fence,
         record: &CheckpointRecord,
     ) -> Result<(), CheckpointError> {
-        // The record of a superseded attempt is acknowledged too. An attempt that is still valid now was valid then.
+        // The controllers also acknowledge the record of a superseded attempt, without using it. Getting access proves that
+        // this attempt was not superseded.
         let access = self.access(preparer, fence).await?;
         let this = self.clone();
         let used: BTreeSet<String> = record.entries().filter_map(|entry| entry.object.clone()).collect();
@@ -158,8 +160,9 @@ impl CheckpointDatastore {
         fence: Fence,
         save: &CheckpointSave,
     ) -> Result<ScratchDirectory, CheckpointError> {
-        let (access, root, all) =
-            (self.access(preparer, fence).await?, self.root.clone(), preparer.node.restoring());
+        let access = self.access(preparer, fence).await?;
+        let root = self.root.clone();
+        let all = preparer.node.restoring();
         let mut directories: BTreeMap<String, Vec<(String, Digest)>> = BTreeMap::new();
         for (digest, object) in save.objects() {
             let (directory, name) = object.rsplit_once('/').unwrap_or(("", &object));
@@ -175,8 +178,8 @@ impl CheckpointDatastore {
                     .iter()
                     .map(|(name, _)| ListedFile { path: name.clone(), ..ListedFile::default() })
                     .collect();
-                let (listing, from) =
-                    (RemoteListing { is_file: false, is_part: true, entries }, root.join(&directory));
+                let listing = RemoteListing { is_file: false, is_part: true, entries };
+                let from = root.join(&directory);
                 Remote::open(&from, &access)?.download(&listing, &arrived, &mut |_| ())?;
                 for (name, expected) in files {
                     let mut digest = DigestWriter::new();

@@ -22,9 +22,9 @@ use tidegate_launch::container::{CheckpointMount, ContainerFiles, ContainerPlan}
 use tidegate_os::{closed_folders::remove_folder, search_path::shell_program, unix_user::UnixAccount};
 use tidegate_scheduler::message::Assignment;
 
-use super::{lasting_name, rank};
+use super::{rank, stable_name};
 use crate::{
-    folder::{AttemptFolder, WorkerFolder, give, ignore_absent, let_pass, make},
+    folder::{AttemptFolder, WorkerFolder, give, ignore_absent, make, make_traversable},
     link::open_log,
 };
 
@@ -39,7 +39,7 @@ pub(crate) struct CheckpointPlace {
     pub(crate) path: PathBuf,
     /// What the launcher must mount for that.
     pub(crate) mount: Option<CheckpointMount>,
-    /// Why the path is less than a real and lasting one.
+    /// A warning for the user if the path is only a link, or may differ in the next attempt.
     pub(crate) caveat: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct CheckpointPaths {
     shown: PathBuf,
     /// Where directories are moved to: `shown`, unless that is on another file system.
     home: PathBuf,
-    /// systemd-tmpfiles deletes no old files below a locked directory.
+    /// A lock on `shown`, which keeps systemd-tmpfiles from deleting old files below it.
     _lock: Option<File>,
     can_mount: OnceLock<bool>,
 }
@@ -82,12 +82,13 @@ impl CheckpointPaths {
 
     /// The paths by which a command may know its checkpoint directory.
     pub(super) fn aliases(&self, assignment: &Assignment) -> Vec<PathBuf> {
-        let name = lasting_name(&self.cluster, assignment);
+        let name = stable_name(&self.cluster, assignment);
         let real = self.home.canonicalize().ok();
         [&self.shown, &self.home].into_iter().chain(&real).map(|above| above.join(&name)).collect()
     }
 
-    /// Finds the best way to the lasting path for an attempt whose directory is filled. Blocks.
+    /// Makes an attempt's restored checkpoint directory appear at the run's stable path, by a move, a mount or a link.
+    /// Blocks.
     pub(crate) fn claim(
         &self,
         assignment: &Assignment,
@@ -95,7 +96,7 @@ impl CheckpointPaths {
         has_image: bool,
         account: Option<&UnixAccount>,
     ) -> CheckpointPlace {
-        let name = lasting_name(&self.cluster, assignment);
+        let name = stable_name(&self.cluster, assignment);
         let path = self.shown.join(&name);
         let mounted = || CheckpointPlace {
             path: path.clone(),
@@ -106,7 +107,7 @@ impl CheckpointPaths {
         if has_image || is_linked && geteuid().is_root() && self.can_mount() {
             return mounted();
         }
-        let moved = if follows_on_machine(assignment) {
+        let moved = if shares_machine_with_lower_rank(assignment) {
             Err(io::ErrorKind::AlreadyExists.into())
         } else {
             self.move_out(&name, folder, account)
@@ -158,7 +159,7 @@ impl CheckpointPaths {
         let move_there = || {
             if let Some(account) = account {
                 give(&folder.checkpoint(), &account.as_file_user())?;
-                self.home.ancestors().take(2).try_for_each(let_pass)?;
+                self.home.ancestors().take(2).try_for_each(make_traversable)?;
             }
             let rename = || fs::rename(folder.checkpoint(), &moved);
             rename().or_else(|_| remove_any(&moved).and_then(|()| rename()))?;
@@ -174,7 +175,7 @@ impl CheckpointPaths {
 
     /// The name of an attempt's directory, if it was moved.
     fn held_name(&self, assignment: &Assignment, folder: &AttemptFolder) -> Option<String> {
-        let name = lasting_name(&self.cluster, assignment);
+        let name = stable_name(&self.cluster, assignment);
         let inode = |path: PathBuf| fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));
         (inode(self.holder(&name))? == inode(folder.assignment())?).then_some(name)
     }
@@ -207,13 +208,14 @@ impl CheckpointPaths {
             return Ok(());
         }
         fs::create_dir_all(&self.home)?;
-        // Only a spare folder has this file already.
+        // The record is written later, so create its file now. A reused folder has it already.
         File::options().append(true).create(true).mode(0o600).open(folder.assignment())?;
         ignore_absent(remove_if_abandoned(&self.home, &self.shown, name))?;
         link()
     }
 
-    /// Tries the launcher once. Containers, and settings against user namespaces, forbid mounts.
+    /// Whether the launcher can mount here, which is tried once. It cannot in most containers, or if user namespaces are
+    /// disabled.
     fn can_mount(&self) -> bool {
         let scratch = self.node.root().join("mount-check");
         let try_launcher = || {
@@ -236,8 +238,9 @@ impl CheckpointPaths {
     }
 }
 
-/// Whether an instance of a lower rank is on the same machine. That one gets the path, since rank 0 is the one that notes it.
-fn follows_on_machine(assignment: &Assignment) -> bool {
+/// Whether an instance with a lower rank is on the same machine. That one gets the path, because rank 0 is the one that
+/// writes it into checkpoints.
+fn shares_machine_with_lower_rank(assignment: &Assignment) -> bool {
     let split =
         assignment.gang.as_ref().and_then(|gang| gang.addresses.split_at_checked(rank(assignment) as usize));
     split.is_some_and(|(lower, rest)| rest.first().is_some_and(|own| lower.contains(own)))
@@ -262,7 +265,7 @@ fn open_shared(path: &Path) -> io::Result<File> {
 
 fn is_on_same_mount(one: &Path, other: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
-    // Linux compares the mounts before it looks for the file.
+    // Across mounts, `rename` fails with `EXDEV` even if the file does not exist.
     let renamed = fs::rename(one.join("no-such-file"), other.join("no-such-file"));
     device(one) == device(other) && renamed.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
@@ -285,7 +288,7 @@ fn remove_if_abandoned(home: &Path, shown: &Path, name: &str) -> io::Result<()> 
     if holder.metadata()?.uid() != geteuid().as_raw() || name.trim_matches('.').is_empty() {
         return Ok(());
     }
-    // Other agents of the machine may be at the same work, or have given the name to a new attempt by now.
+    // Another agent of this machine may be removing it too, or may have given the name to a new attempt.
     holder.lock()?;
     let found = fs::symlink_metadata(&path)?;
     if found.nlink() > 1 || found.ino() != holder.metadata()?.ino() {

@@ -37,9 +37,9 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct FetchedCheckpoint {
     ledger: Box<CheckpointLedger>,
-    /// Has the contents from the controllers.
+    /// The cache that holds the files fetched from the controllers.
     cache: Option<BlobStore>,
-    /// Has those from the datastore.
+    /// The directory that holds the files downloaded from the datastore.
     downloaded: Option<ScratchDirectory>,
     notes: Vec<String>,
 }
@@ -147,11 +147,11 @@ impl FetchedCheckpoint {
     pub(crate) fn write(&self, job: &JobPlan, folder: &AttemptFolder) -> Result<(), FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let (Some(save), Some(cache)) = (self.ledger.record.earlier.first(), &self.cache) else {
-            return self
-                .ledger
-                .datastore
-                .as_ref()
-                .map_or(Ok(()), |_| self.ledger.write(folder).map_err(in_folder));
+            // There is nothing to restore, but the saver must know the datastore.
+            if self.ledger.datastore.is_some() {
+                self.ledger.write(folder).map_err(in_folder)?;
+            }
+            return Ok(());
         };
         let outputs: Vec<String> =
             job.outputs.iter().filter(|output| !output.is_remote).map(|output| output.name.clone()).collect();
@@ -184,7 +184,8 @@ impl FetchedCheckpoint {
         CheckpointLedger { stamps, ..(*self.ledger).clone() }.write(folder).map_err(in_folder)
     }
 
-    /// A downloaded content is moved to its first place, so the node needs room for it only once.
+    /// Moves a downloaded file into place, so that it takes disk space only once. Further files with the same content are
+    /// copies.
     fn move_in(
         &self,
         entry: &TreeEntry,

@@ -27,14 +27,14 @@ use super::{
 use crate::{
     attempts::{AttemptEnding, AttemptRecord},
     environments::PreparationLog,
-    folder::{AttemptFolder, make, way_to},
+    folder::{AttemptFolder, make, relative_path},
     link::{ContentSource, FilePart, UploadContents, open_log},
     prepare::Preparer,
 };
 
-/// Logs alone are stored at most this often, and a second less often for each MiB of them.
+/// The shortest interval between saves in which only logs have changed. Each MiB of logs adds a second.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// How long other files wait for one that is being overwritten. After that it is taken for no part of their save.
+/// How long a save waits for a file that is being overwritten. After that, the other files are stored without it.
 const WAIT_FOR_PARTIAL: Duration = Duration::from_secs(600);
 const WAIT_FOR_CHANGING: Duration = Duration::from_secs(5);
 /// The user is told of a file that is unfinished for this long.
@@ -81,10 +81,10 @@ pub(super) struct CheckpointSaver {
     folder: AttemptFolder,
     attempt: AttemptRecord,
     aliases: Vec<PathBuf>,
-    /// The files at the last look that needed nothing more.
+    /// The files as of the last check that left nothing to store.
     handled: FileStamps,
     logs_due: Instant,
-    /// Between the halves of a look: the snapshot, and the files that were open then.
+    /// What `begin` leaves for `complete`: the snapshot, and the device and inode of each file that was open for writing.
     pending: Option<(Snapshot, BTreeSet<(u64, u64)>)>,
     unfinished: BTreeMap<String, UnfinishedFile>,
 }
@@ -137,24 +137,25 @@ impl CheckpointSaver {
         self.handled = stamps;
     }
 
-    /// Other instances resume from the checkpoint of the first, so their outputs are stored even if they save nothing.
-    fn follows_first(&self) -> bool {
+    /// Whether this is not rank 0. Such an instance resumes from the checkpoint of rank 0, so its outputs are stored even if
+    /// it saves nothing itself.
+    fn is_secondary_rank(&self) -> bool {
         rank(&self.attempt.assignment) > 0
     }
 
-    fn has_news(&self, stamps: &FileStamps) -> bool {
+    fn has_changes(&self, stamps: &FileStamps) -> bool {
         let differs = |role| !with_role(stamps, role).eq(with_role(&self.handled, role));
         let have_logs_grown =
-            || differs(SavedRole::Log) || self.follows_first() && differs(SavedRole::Output);
+            || differs(SavedRole::Log) || self.is_secondary_rank() && differs(SavedRole::Output);
         differs(SavedRole::State) || Instant::now() >= self.logs_due && have_logs_grown()
     }
 
-    /// The first half of a look at a running command: takes a snapshot if there is something new. Returns whether it has.
+    /// Begins a check of a running command: takes a snapshot if files have changed. Returns whether it took one.
     pub(super) fn begin(&mut self, command: Option<u32>) -> Result<bool, CheckpointError> {
         let acting = self.folder.act_as_owner()?;
-        let with_outputs = self.follows_first() && Instant::now() >= self.logs_due;
+        let with_outputs = self.is_secondary_rank() && Instant::now() >= self.logs_due;
         self.pending = None;
-        if self.has_news(&scan(&self.folder, if with_outputs { &self.attempt.outputs } else { &[] })?) {
+        if self.has_changes(&scan(&self.folder, if with_outputs { &self.attempt.outputs } else { &[] })?) {
             let snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger.stamps)?;
             drop(acting);
             self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
@@ -162,12 +163,12 @@ impl CheckpointSaver {
         Ok(self.pending.is_some())
     }
 
-    /// The second half: makes a save of the files that have stayed as they were.
+    /// Completes the check after a pause: makes a save of the files that have not changed since the snapshot.
     pub(super) fn complete(&mut self) -> Result<Option<NewSave>, CheckpointError> {
         let Some((mut snapshot, open)) = self.pending.take() else { return Ok(None) };
         let device = fs::metadata(self.folder.root())?.dev();
         self.find_unfinished(&snapshot, &|saver, path, stamp| {
-            // Programs print into such files.
+            // Programs keep `*.txt` files open as logs, so being open does not make them unfinished.
             let is_open = open.contains(&(device, stamp.inode))
                 && Path::new(path).extension().is_none_or(|end| end != "txt");
             if is_open || saver.is_new(path, stamp) && is_whole(&snapshot.link(path), path) == Some(false) {
@@ -190,7 +191,7 @@ impl CheckpointSaver {
             );
             self.tell(&path.replace(|letter: char| letter.is_ascii_digit(), ""), text);
         }
-        if self.withhold(&mut snapshot.stamps) && self.has_news(&snapshot.stamps) {
+        if self.withhold(&mut snapshot.stamps) && self.has_changes(&snapshot.stamps) {
             self.make_save(snapshot, None)
         } else {
             Ok(None)
@@ -218,14 +219,18 @@ impl CheckpointSaver {
         let has = |role| with_role(&snapshot.stamps, role).next().is_some();
         let is_used = has(SavedRole::State)
             || has(SavedRole::Log)
-            || has(SavedRole::Output) && self.follows_first()
+            || has(SavedRole::Output) && self.is_secondary_rank()
             || self.ledger.record.all().next().is_some();
-        let is_news = ending.end == End::Succeeded || snapshot.stamps != self.ledger.stamps;
-        if is_usable && is_used && is_news { self.make_save(snapshot, Some(&ending.end)) } else { Ok(None) }
+        let is_changed = ending.end == End::Succeeded || snapshot.stamps != self.ledger.stamps;
+        if is_usable && is_used && is_changed {
+            self.make_save(snapshot, Some(&ending.end))
+        } else {
+            Ok(None)
+        }
     }
 
-    /// A log that has shrunk is being written anew, and may be a table from which the program resumes. Its stored version stays
-    /// as long as the new one `is_unfinished`.
+    /// Keeps the stored version of each log that has shrunk, while the new version `is_unfinished`. Such a log is being
+    /// rewritten, and may be a table from which the program resumes.
     fn keep_rewritten_logs(&self, snapshot: &mut Snapshot, is_unfinished: &dyn Fn(&Snapshot, &str) -> bool) {
         for (path, stored) in with_role(&self.ledger.stamps, SavedRole::Log) {
             let has_shrunk = |now: &FileStamp| now.inode == stored.inode && now.size < stored.size;
@@ -239,7 +244,8 @@ impl CheckpointSaver {
         self.ledger.stamps.get(path) != Some(stamp)
     }
 
-    /// The end of a command closes its files, whether they are whole or not.
+    /// Guesses whether a command ended in the middle of writing this file. All of its files are closed by now, complete or
+    /// not.
     fn doubt_after(&self, ending: &AttemptEnding, path: &str, stamp: &FileStamp) -> Option<FileDoubt> {
         let place = place_of(&self.folder, path);
         if ending.end == End::Succeeded || !self.is_new(path, stamp) {
@@ -295,12 +301,12 @@ impl CheckpointSaver {
         for (path, file) in &self.unfinished {
             let patience =
                 if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
-            let may_be_of_save = file.since.elapsed() < patience;
+            let may_belong_to_save = file.since.elapsed() < patience;
             match step_directory(path) {
-                Some(step) if may_be_of_save || file.doubt == FileDoubt::Partial => {
+                Some(step) if may_belong_to_save || file.doubt == FileDoubt::Partial => {
                     withheld.insert(Path::new(step))
                 }
-                None if may_be_of_save && self.ledger.stamps.contains_key(path) => return false,
+                None if may_belong_to_save && self.ledger.stamps.contains_key(path) => return false,
                 _ => withheld.insert(Path::new(path)),
             };
         }
@@ -311,7 +317,7 @@ impl CheckpointSaver {
         true
     }
 
-    /// `end` is that of the command, if it has ended.
+    /// Builds the save for a snapshot; `None` if it would lose stored state. `end` is how the command ended, if it has.
     fn make_save(
         &mut self,
         snapshot: Snapshot,
@@ -410,7 +416,7 @@ impl CheckpointSaver {
         };
         roots.extend(roots[0].canonicalize());
         let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;
-        way_to(inside, Path::new(link))?.into_os_string().into_string().ok()
+        relative_path(inside, Path::new(link))?.into_os_string().into_string().ok()
     }
 }
 

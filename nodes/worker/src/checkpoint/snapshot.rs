@@ -21,7 +21,7 @@ use crate::folder::{AttemptFolder, ignore_absent, make};
 /// How often to start again when the directory changes while its files are linked.
 const TAKE_TRIES: usize = 10;
 
-/// By the paths that entries have in a save.
+/// The stamp of each entry, by its path in a save.
 pub(super) type FileStamps = BTreeMap<String, FileStamp>;
 
 /// Tells one version of an entry from another.
@@ -83,7 +83,8 @@ pub(super) fn place_of(folder: &AttemptFolder, path: &str) -> PathBuf {
     }
 }
 
-/// Lists the checkpoint directory, and then these outputs: they have at least what the checkpoint counts as done.
+/// Lists the checkpoint directory and these outputs. The outputs come second, so that they contain at least the work that the
+/// checkpoint counts as done.
 pub(super) fn scan(folder: &AttemptFolder, outputs: &[String]) -> io::Result<FileStamps> {
     let mut stamps = FileStamps::new();
     ignore_absent(add(&folder.checkpoint(), "", &mut stamps))?;

@@ -18,8 +18,8 @@ const JSON_BYTES: u64 = 16 << 20;
 const ZIP_END_BYTES: u64 = 22 + 0xffff;
 const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "safetensors", "npz"];
 
-/// The devices and inodes of the files that the processes of a command are writing from start to end. Logs and databases stay
-/// open for the whole run, but for appending or for reading too.
+/// The device and inode of each file that a command's processes have open for writing only. Logs and databases stay open for
+/// the whole run, but do not count, since they are opened for appending or for reading too.
 pub(super) fn open_files(command: u32) -> io::Result<BTreeSet<(u64, u64)>> {
     let mut open = BTreeSet::new();
     for process in family(command.cast_signed(), Vec::new())? {

@@ -27,14 +27,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// How long the deletion of old files in a datastore waits for the controllers. The next save makes up for it.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(10);
 /// A command that fails within this time may have failed to load its checkpoint.
-const AT_ONCE_US: u64 = 600_000_000;
+const EARLY_FAILURE_US: u64 = 600_000_000;
 /// The topic of the note that saves fail.
 const FAILING: &str = "failing";
 
 /// Reports a stored checkpoint to the controllers.
 type Announce<'a> = dyn Fn(ContentId) + Send + Sync + 'a;
 
-/// The sole use of an attempt's saver.
+/// Exclusive access to an attempt's saver.
 struct SaverTurn<'a> {
     preparer: &'a Arc<Preparer>,
     fence: Fence,
@@ -63,7 +63,7 @@ pub(crate) fn store_while_running(
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
             let began = Instant::now();
             let looked = match turn.with(move |saver| saver.begin(command)).await {
-                // The end of a command closes its files, so this snapshot may have half a file that was not open.
+                // Discard the snapshot if the command has ended: its exit may have closed a half-written file.
                 Ok(true) if timeout(QUIET, &mut ended).await.is_ok() => return,
                 Ok(true) => turn.store(Box::new(CheckpointSaver::complete)).await,
                 begun => begun.map(drop),
@@ -71,7 +71,7 @@ pub(crate) fn store_while_running(
             let pause = looked.map_or_else(|error| turn.tell_failure(&error, began), |()| Duration::ZERO);
             drop(saver);
             sleep(pause).await;
-            // All instances look at the full second, so they see the same save even if there are several in a second.
+            // All instances check on the full second, so that they see the same save even if there are several per second.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             sleep(Duration::from_nanos((1_000_000_000 - now.subsec_nanos()).into())).await;
         }
@@ -87,7 +87,7 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let has_outputs = || finish.record.as_ref().is_some_and(|record| !record.outputs.is_empty());
     let has_entries = || fs::read_dir(folder.checkpoint()).is_ok_and(|mut entries| entries.next().is_some());
     finish.keeps_checkpoint
-        && finish.ending.started.0 > 0
+        && finish.ending.has_started()
         && (has_entries() || folder.ledger().exists() || rank(&finish.assignment) > 0 && has_outputs())
 }
 
@@ -100,7 +100,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let ending = finish.ending.clone();
     if let Err(error) = turn.store(Box::new(move |saver| saver.last(&ending))).await {
         finish.notes.push(format!("the last checkpoint was not stored: {error}"));
-        // It may be the run's model. A run that has failed can be retried from the checkpoint before.
+        // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         if finish.ending.end == End::Succeeded
             && matches!(error, CheckpointError::Datastore(_) | CheckpointError::Transfer(_))
         {
@@ -112,22 +112,22 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let Some(saver) = saver.as_ref() else { return };
     finish.notes.extend(saver.notes.values().cloned());
     let Finish { ending, assignment, notes, .. } = finish;
-    let has_failed_at_once = matches!(ending.end, End::Exited { .. })
-        && ending.ended.0.saturating_sub(ending.started.0) < AT_ONCE_US;
+    let has_failed_early = matches!(ending.end, End::Exited { .. })
+        && ending.ended.0.saturating_sub(ending.started.0) < EARLY_FAILURE_US;
     let record = &saver.ledger.record;
-    if has_failed_at_once
+    if has_failed_early
         && assignment.checkpoint.is_some()
         && !record.earlier.is_empty()
         && !record.has_progress()
     {
-        let other = if record.earlier.len() > 1 {
-            "previous` goes back one"
+        let (choice, effect) = if record.earlier.len() > 1 {
+            ("previous", "goes back one")
         } else {
-            "none` starts from the beginning"
+            ("none", "starts from the beginning")
         };
         notes.push(format!(
             "it resumed from a checkpoint, and failed before it saved another; if that checkpoint is the cause, \
-             `tidegate run retry {} --checkpoint {other}",
+             `tidegate run retry {} --checkpoint {choice}` {effect}",
             assignment.run
         ));
     }
@@ -157,11 +157,13 @@ impl SaverTurn<'_> {
         let saver =
             spawn_blocking(move || CheckpointSaver::load(&preparer, preparer.node.attempt(fence))).await??;
         // An earlier agent may have died before it reported this.
-        saver.ledger.content.into_iter().for_each(self.announce);
+        if let Some(content) = saver.ledger.content {
+            (self.announce)(content);
+        }
         Ok(Box::new(saver))
     }
 
-    /// Returns the pause before the next try, which reads the files again.
+    /// Reports a failed save, and returns the pause before the next try.
     fn tell_failure(&mut self, error: &CheckpointError, began: Instant) -> Duration {
         tracing::warn!(%error, "cannot store a checkpoint; trying again");
         if let Some(saver) = self.saver {
@@ -180,7 +182,7 @@ impl SaverTurn<'_> {
     async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
         let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
         let sent = self.send(&new).await;
-        // On another thread also after a failure: deleting the last links to large files takes time.
+        // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
         let commit = move |saver: &mut CheckpointSaver| {
             sent?;
             if saver.notes.remove(FAILING).is_some() {
@@ -192,7 +194,9 @@ impl SaverTurn<'_> {
             Ok(new.ledger.content)
         };
         let content = self.with(commit).await?;
-        content.into_iter().for_each(self.announce);
+        if let Some(content) = content {
+            (self.announce)(content);
+        }
         let Some(saver) = self.saver.as_mut() else { return Ok(()) };
         let Some(datastore) = &saver.ledger.datastore else { return Ok(()) };
         let is_kept = timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok();
@@ -211,7 +215,7 @@ impl SaverTurn<'_> {
             // Unlike the controllers, a datastore checks no digest.
             check(new).await.and(sent)?;
         }
-        // The controllers refuse a file that was overwritten, and it would be sent again and again.
+        // Keep checking during the upload: the controllers refuse an overwritten file, and the upload would retry it in vain.
         let mut sending = std::pin::pin!(self.preparer.remote.put(&new.contents));
         loop {
             match timeout(QUIET * 2, &mut sending).await {

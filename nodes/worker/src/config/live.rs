@@ -8,6 +8,7 @@ use tidegate_wire::node::NodeConfiguration;
 pub(crate) struct LiveConfig {
     pub(crate) environments: BTreeMap<String, MappedEnvironment>,
     pub(crate) conda: bool,
+    /// Whether environments that need only `uv` are built, even if `conda` is off.
     pub(crate) packages: bool,
     pub(crate) containers: bool,
     pub(crate) log_limit_bytes: u64,
@@ -24,20 +25,24 @@ impl LiveConfig {
         }
     }
 
-    /// The owner of a machine that joined may have added to its file. That of a local node is a copy of older values.
-    pub(crate) fn told(file: &WorkerConfig, told: &NodeConfiguration) -> serde_json::Result<LiveConfig> {
+    /// Applies the leader's settings. On a machine that joined they go on top of the file, which its owner may have edited.
+    /// The file of a local node only has older values of the leader, and is ignored.
+    pub(crate) fn merged(
+        file: &WorkerConfig,
+        from_leader: &NodeConfiguration,
+    ) -> serde_json::Result<LiveConfig> {
         let (mut environments, limit) = if file.joined {
             (file.environments.clone(), file.log_limit_mib)
         } else {
             (BTreeMap::new(), default_log_limit())
         };
-        environments.append(&mut serde_json::from_str(&told.environments)?);
-        let log_limit_bytes = told.log_limit_mib.unwrap_or(limit) << 20;
+        environments.append(&mut serde_json::from_str(&from_leader.environments)?);
+        let log_limit_bytes = from_leader.log_limit_mib.unwrap_or(limit) << 20;
         Ok(LiveConfig {
             environments,
-            conda: told.conda,
-            packages: told.packages,
-            containers: told.containers,
+            conda: from_leader.conda,
+            packages: from_leader.packages,
+            containers: from_leader.containers,
             log_limit_bytes,
         })
     }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 
 use tidegate_scheduler::{ids::RunId, message::End};
@@ -14,7 +14,7 @@ use super::{
     cannot_start,
     dockerfile::Dockerfile,
     engine::ImageEngine,
-    fetch::{EngineImage, ImageFetch, take_turn},
+    fetch::{EngineImage, ImageFetch, lock_image},
     login::LoginFile,
     private::ImageLogins,
     short_digest,
@@ -31,7 +31,7 @@ pub(super) struct AskedTags(Mutex<BTreeSet<(RunId, ImageName)>>);
 
 impl AskedTags {
     fn is_first(&self, run: RunId, image: &ImageName) -> bool {
-        let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = tidegate_os::locked(&self.0);
         if asked.len() >= REMEMBERED_TAGS {
             asked.pop_first();
         }
@@ -70,12 +70,12 @@ impl ImageBuild<'_> {
             key.extend(id.filter(|_| *is_fetched));
         }
         let images: Vec<ImageName> = images.into_keys().collect();
-        // An image that is built with a login is one of its own, since it may contain a private one.
+        // A build with a login may contain a private image, so it is not shared with other logins.
         let login = LoginFile::fetch(logins, &images).await?;
         key.extend(login.as_ref().map(LoginFile::fingerprint));
         let digits = short_digest(key.as_bytes());
         let name = format!("localhost/tidegate-build:{digits}");
-        let _turn = take_turn(folder, &ImageName::parse(&name), log).await?;
+        let _lock = lock_image(folder, &ImageName::parse(&name), log).await?;
         if engine.inspect(&name).await.map_err(cannot_start)?.is_none() {
             // podman passes a file of such a name through `cpp`, whose `#include` reads the node's files.
             let file = if text == original && !written.ends_with(".in") {
@@ -101,7 +101,7 @@ impl ImageBuild<'_> {
         let Self { engine, folder, requester, .. } = *self;
         let facts = if is_fetched {
             let fetch = ImageFetch { engine, name, requester, folder, shared_folder: None };
-            let is_first = || requester.logins.is_none_or(|of| self.asked.is_first(of.run, name));
+            let is_first = || requester.logins.is_none_or(|source| self.asked.is_first(source.run, name));
             Some(fetch.newest(is_first).await?)
         } else {
             engine.inspect(&name.to_string()).await.map_err(cannot_start)?

@@ -29,8 +29,9 @@ impl Drop for RunningBuild {
         kill_steps(engine);
         let Ok(runtime) = Handle::try_current() else { return };
         runtime.spawn(async move {
-            // The engine would die of a closed pipe, and wait at a full one.
-            let (stdout, stderr) = (discard(child.stdout.take()), discard(child.stderr.take()));
+            // Keep reading its output: a closed pipe would kill the engine, and a full one would block it.
+            let stdout = discard(child.stdout.take());
+            let stderr = discard(child.stderr.take());
             let ending = async {
                 while let Ok(None) = child.try_wait() {
                     kill_steps(engine);
@@ -51,10 +52,12 @@ async fn discard(pipe: Option<impl AsyncRead + Unpin>) {
     }
 }
 
-/// Kills what the engine has started, but for copies of itself. Parents come first, so that no shell goes on to its next command.
+/// Kills the engine's descendants, except for other processes of the engine itself. Parents die first, so that no shell
+/// starts its next command.
 fn kill_steps(engine: i32) {
     let program = |process: i32| fs::read_link(format!("/proc/{process}/exe")).ok();
-    let (own, mut tree) = (program(engine), vec![engine]);
+    let own = program(engine);
+    let mut tree = vec![engine];
     procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
     for step in tree.into_iter().filter(|process| program(*process) != own).filter_map(Pid::from_raw) {
         let _ended = kill_process(step, Signal::KILL);

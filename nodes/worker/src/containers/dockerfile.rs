@@ -37,7 +37,7 @@ pub(super) enum DockerfileError {
 struct ImageMention<'a> {
     instruction: &'a Instruction,
     place: Range<usize>,
-    /// With the values of its variables.
+    /// The name, with its variables expanded.
     name: String,
     /// The number of the stage in which it stands.
     stage: usize,
@@ -50,12 +50,15 @@ impl Dockerfile {
         let instructions = instructions(file);
         let (mentions, stages) = mentions(&instructions);
         let mut is_used = vec![false; stages.len()];
-        is_used.last_mut().into_iter().for_each(|last| *last = true);
-        let (mut images, mut changed) = (BTreeMap::new(), BTreeMap::new());
+        if let Some(last) = is_used.last_mut() {
+            *last = true;
+        }
+        let mut images = BTreeMap::new();
+        let mut changed = BTreeMap::new();
         // From the end: stages use earlier ones, and a replacement moves nothing that stands before it.
         for ImageMention { instruction, place, name, stage, is_base, is_native } in mentions.into_iter().rev()
         {
-            let known = &stages[..if is_base { stage } else { stages.len() }];
+            let known = if is_base { &stages[..stage] } else { &stages[..] };
             let named =
                 known.iter().rposition(|known| known.is_some_and(|known| known.eq_ignore_ascii_case(&name)));
             if let Some(other) = named.or(name.parse().ok().filter(|number| !is_base && *number < stage)) {
@@ -65,7 +68,8 @@ impl Dockerfile {
             if name == "scratch" {
                 continue;
             }
-            let (line, written) = (instruction.line, &instruction.text[place.clone()]);
+            let line = instruction.line;
+            let written = &instruction.text[place.clone()];
             if !ImageName::parse(&name).is_valid() {
                 return Err(DockerfileError::NoImage { line, written: written.to_owned() });
             }
@@ -80,7 +84,7 @@ impl Dockerfile {
         }
         let mut text = file.to_owned();
         for (Instruction { place, .. }, new) in changed.into_values().rev() {
-            // The engine's messages name the lines of the user's file.
+            // Keep the number of lines, so that the engine's messages match the user's file.
             let breaks = "\n".repeat(file[place.clone()].matches('\n').count());
             text.replace_range(place.clone(), &(breaks + &new));
         }
@@ -98,9 +102,11 @@ fn platform_variables() -> BTreeMap<String, String> {
 
 /// What `FROM`, `COPY --from` and `RUN --mount=from=` name, and the name of each stage.
 fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<&str>>) {
-    let (mut all, mut stages) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut stages = Vec::new();
     // Variables from before the first `FROM`, and those of the stages.
-    let (mut global, mut staged) = (platform_variables(), BTreeMap::new());
+    let mut global = platform_variables();
+    let mut staged = BTreeMap::new();
     for instruction in instructions {
         let words = words(&instruction.text);
         let Some(((_, keyword), words)) = words.split_first() else { continue };
@@ -131,7 +137,7 @@ fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<
             ("ARG" | "ENV", _) => {
                 for (_, word) in rest {
                     let (name, value) = match word.split_once('=') {
-                        // A value that cannot be found out makes each name invalid that it is part of.
+                        // `$` stands for a value that cannot be expanded, and makes any image name that uses it invalid.
                         Some((name, value)) => {
                             let known = if stages.is_empty() { &global } else { &staged };
                             (name, Some(expand(value, known).unwrap_or_else(|| "$".to_owned())))

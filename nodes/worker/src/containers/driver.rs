@@ -29,7 +29,8 @@ pub(crate) fn ready_driver() -> Option<GpuDriver> {
     files.find_map(|file| described_in(&file))
 }
 
-/// After a reboot, the first CUDA program has `nvidia-modprobe` load this module. One in a container cannot.
+/// Loads the kernel module `nvidia-uvm`. The first CUDA program after a reboot usually does that, but cannot from a
+/// container.
 fn load_unified_memory() {
     if !Path::new("/dev/nvidiactl").exists() || Path::new("/dev/nvidia-uvm").exists() {
         return;

@@ -35,10 +35,10 @@ pub(super) struct ImageEngine {
 pub(super) struct ImageFacts {
     /// Identifies the content, whatever the image is called.
     pub(super) id: String,
-    /// The digest in its registry: podman.
+    /// The image's digest in its registry, as podman reports it.
     #[serde(default)]
     digest: Option<String>,
-    /// The same with names: docker.
+    /// The digests as docker reports them: `NAME@DIGEST`.
     #[serde(default)]
     repo_digests: Option<Vec<String>>,
     #[serde(default)]
@@ -63,14 +63,14 @@ struct ImageSettings {
 }
 
 impl ImageFacts {
-    /// The digest that people can write behind the image's name; that of its settings if no registry has it.
+    /// The digest for `NAME@DIGEST`, or the image's id if it is in no registry.
     pub(super) fn digest(&self) -> String {
         let named = self.repo_digests.iter().flatten().find_map(|name| Some(name.split_once('@')?.1));
         let digest = self.digest.as_deref().filter(|digest| !digest.is_empty()).or(named);
         digest.map_or_else(|| format!("sha256:{}", self.id_digits()), str::to_owned)
     }
 
-    /// The id without its kind, which only docker writes.
+    /// The id without the prefix `sha256:`, which only docker adds.
     pub(super) fn id_digits(&self) -> &str {
         self.id.rsplit(':').next().unwrap_or_default()
     }
@@ -80,11 +80,12 @@ impl ImageFacts {
         self.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default()
     }
 
-    /// The start program and its folder, in the variable by which an instance of a deployment finds them.
+    /// The variable that tells an instance of a deployment the image's entry point and working directory.
     pub(super) fn start_variable(&self) -> (String, String) {
         let config = self.config.as_ref();
-        let words = config.into_iter().flat_map(|it| it.entrypoint.iter().chain(&it.cmd).flatten());
-        let folder = config.and_then(|it| it.working_dir.as_deref()).unwrap_or_default();
+        let words =
+            config.into_iter().flat_map(|config| config.entrypoint.iter().chain(&config.cmd).flatten());
+        let folder = config.and_then(|config| config.working_dir.as_deref()).unwrap_or_default();
         let start = serde_json::json!([words.collect::<Vec<_>>(), folder]);
         (env_vars::TIDEGATE_IMAGE_COMMAND.to_owned(), start.to_string())
     }
@@ -150,7 +151,7 @@ impl ImageEngine {
         let output = self.command(&["image", "inspect", image]).stdout(Stdio::piped()).output().await;
         let output = output.map_err(|error| self.cannot_start(error))?;
         if !output.status.success() {
-            let why = end_of(&output);
+            let why = stderr_tail(&output);
             return if super::fetch_failure::is_absent(&why) {
                 Ok(None)
             } else {
@@ -170,7 +171,7 @@ impl ImageEngine {
         login: Option<&LoginFile>,
         log: &PreparationLog,
     ) -> Result<(), ImageEngineError> {
-        Self::attend(&mut self.start(self.command(arguments), login)?, log).await
+        Self::log_until_exit(&mut self.start(self.command(arguments), login)?, log).await
     }
 
     /// Builds an image under a name, as [`Self::execute`] would. Dropping the future ends the build's steps too.
@@ -186,7 +187,7 @@ impl ImageEngine {
         // In its own format podman ignores `SHELL` and `ONBUILD`.
         command.arg(file).arg(context).env(env_vars::BUILDAH_FORMAT, "docker");
         let mut running = RunningBuild(None);
-        Self::attend(running.0.insert(self.start(command, login)?), log).await
+        Self::log_until_exit(running.0.insert(self.start(command, login)?), log).await
     }
 
     fn start(&self, mut command: Command, login: Option<&LoginFile>) -> Result<Child, ImageEngineError> {
@@ -194,7 +195,7 @@ impl ImageEngine {
         command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(error))
     }
 
-    async fn attend(child: &mut Child, log: &PreparationLog) -> Result<(), ImageEngineError> {
+    async fn log_until_exit(child: &mut Child, log: &PreparationLog) -> Result<(), ImageEngineError> {
         let unwritable = |error| ImageEngineError::Step("write the run's log", error);
         let mut file = log.open().map_err(unwritable)?;
         let mut last = String::new();
@@ -221,7 +222,7 @@ impl ImageEngine {
     pub(super) fn remove(&self, image: &str) {
         match self.command(&["rmi", image]).into_std().output() {
             Ok(removed) if removed.status.success() => {}
-            Ok(removed) => tracing::warn!(image, why = end_of(&removed), "cannot delete an image"),
+            Ok(removed) => tracing::warn!(image, why = stderr_tail(&removed), "cannot delete an image"),
             Err(error) => tracing::warn!(image, %error, "cannot delete an image"),
         }
     }
@@ -229,19 +230,21 @@ impl ImageEngine {
     /// Writes the files of an image into `root`, which exists.
     pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), ImageEngineError> {
         let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
-        // An unpacking that was cut may have left it. There is none otherwise, which some engines call an error.
+        // An interrupted unpacking may have left the container. Usually there is none, which some engines report as an error.
         let remove = async || self.command(&["rm", "--force", "--volumes", &container]).output().await;
         drop(remove().await);
         // It never starts, but must name a command.
         let made = self.command(&["create", "--name", &container, image, "true"]).output().await;
         let made = made.map_err(|error| self.cannot_start(error))?;
         if !made.status.success() {
-            return Err(ImageEngineError::Failed { last_lines: end_of(&made) });
+            return Err(ImageEngineError::Failed { last_lines: stderr_tail(&made) });
         }
         let unpacked = self.export(&container, root).await;
         match remove().await {
             Ok(removed) if removed.status.success() => {}
-            Ok(removed) => tracing::warn!(container, why = end_of(&removed), "cannot delete a container"),
+            Ok(removed) => {
+                tracing::warn!(container, why = stderr_tail(&removed), "cannot delete a container")
+            }
             Err(error) => tracing::warn!(container, %error, "cannot delete a container"),
         }
         unpacked
@@ -264,11 +267,11 @@ impl ImageEngine {
         let tar =
             tar.kill_on_drop(true).spawn().map_err(|error| ImageEngineError::Step("start tar", error))?;
         let (tar, export) = tokio::join!(tar.wait_with_output(), export.wait_with_output());
-        // If tar fails, the other one fails for no reason of its own.
+        // Check tar first: its failure makes the export fail too.
         for done in [tar, export] {
             let done = done?;
             if !done.status.success() {
-                return Err(ImageEngineError::Failed { last_lines: end_of(&done) });
+                return Err(ImageEngineError::Failed { last_lines: stderr_tail(&done) });
             }
         }
         Ok(())
@@ -276,7 +279,7 @@ impl ImageEngine {
 }
 
 /// The last lines of a program's errors.
-fn end_of(output: &Output) -> String {
+fn stderr_tail(output: &Output) -> String {
     last_lines(&String::from_utf8_lossy(&output.stderr), SHOWN_LINES)
 }
 

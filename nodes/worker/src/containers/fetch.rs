@@ -44,22 +44,23 @@ pub(super) struct ImageFetch<'a> {
 }
 
 impl ImageFetch<'_> {
-    /// There is no time limit: a large image may take hours, and podman and docker give up by themselves when a registry does not
-    /// answer.
+    /// Fetches the image unless the engine has it. There is no time limit: a large image may take hours, and podman and
+    /// docker give up on a silent registry by themselves.
     pub(super) async fn run(&self) -> Result<EngineImage, End> {
-        // Before the first look: an image that another run is fetching is not marked as private yet.
-        let _turn = take_turn(self.folder, self.name, self.requester.log).await?;
+        // Lock before looking: an image that another run is fetching is not marked as private yet.
+        let _lock = lock_image(self.folder, self.name, self.requester.log).await?;
         if let Some(facts) = self.find().await? {
             return Ok(EngineImage { facts, own_names: Vec::new() });
         }
         self.fetch().await
     }
 
-    /// The image that the tag means now, if `may_ask` lets the registry be asked about one that the engine has. Without an answer,
-    /// it is that one.
+    /// Fetches the image, or updates the engine's copy if `may_ask` allows a request to the registry. If that request fails,
+    /// the engine's copy is used.
     pub(super) async fn newest(&self, may_ask: impl FnOnce() -> bool) -> Result<ImageFacts, End> {
-        let (name, log) = (self.name, self.requester.log);
-        let _turn = take_turn(self.folder, name, log).await?;
+        let name = self.name;
+        let log = self.requester.log;
+        let _lock = lock_image(self.folder, name, log).await?;
         let may_ask = name.digest.is_none() && !name.has_no_registry() && may_ask();
         let known = match self.find().await? {
             None => return Ok(self.fetch().await?.facts),
@@ -78,9 +79,10 @@ impl ImageFetch<'_> {
         Ok(newer)
     }
 
-    /// Gets an image that the engine lacks. The caller has the turn.
+    /// Fetches an image that the engine lacks. The caller holds the image's lock.
     async fn fetch(&self) -> Result<EngineImage, End> {
-        let (name, engine) = (self.name, self.engine.name());
+        let name = self.name;
+        let engine = self.engine.name();
         if name.has_no_registry() {
             return Err(cannot_start(format!(
                 "this node has no image {name}, and no registry is named: make it on the node with `{engine} build` or `{engine} \
@@ -127,13 +129,14 @@ impl ImageFetch<'_> {
         }
     }
 
-    /// Only a name with a digest means the same image on all machines.
+    /// The image's archive in the shared folder. Only names with a digest are shared, since a tag may differ between
+    /// machines.
     fn shared_file(&self) -> Option<PathBuf> {
         let folder = self.shared_folder.filter(|_| self.name.digest.is_some())?;
         Some(folder.join("images").join(self.shared_key()).with_extension("tar"))
     }
 
-    /// An engine forgets the digest of an image that it saves, but keeps a tag.
+    /// The tag of a shared image. `save` and `load` preserve tags, but not digests.
     fn shared_name(&self) -> String {
         format!("localhost/tidegate-shared:{}", self.shared_key())
     }
@@ -145,7 +148,8 @@ impl ImageFetch<'_> {
     /// Returns whether another machine has shared the image, and the engine has it now.
     async fn load_shared(&self) -> bool {
         let Some(file) = self.shared_file().filter(|file| file.is_file()) else { return false };
-        let (log, file) = (self.requester.log, file.display().to_string());
+        let log = self.requester.log;
+        let file = file.display().to_string();
         log.line(&format!("loading the image {}, which another machine has fetched", self.name));
         let loaded = self.engine.execute(&["load", "--input", &file], None, log).await;
         loaded.inspect_err(|_printed| log.line(&format!("{file} cannot be loaded"))).is_ok()
@@ -154,7 +158,8 @@ impl ImageFetch<'_> {
     /// The run does not need the shared copy, so a failure is only logged.
     async fn share(&self, fingerprint: Option<&str>) {
         let Some(file) = self.shared_file() else { return };
-        let (log, tag) = (self.requester.log, self.shared_name());
+        let log = self.requester.log;
+        let tag = self.shared_name();
         let draft = DraftFile::beside(&file);
         let save = async {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
@@ -178,10 +183,11 @@ fn private_mark(shared: &Path) -> PathBuf {
     shared.with_extension("private")
 }
 
-/// Waits until no other process of this machine fetches or builds the same image. The turn ends with the file.
-pub(super) async fn take_turn(folder: &Path, image: &ImageName, log: &PreparationLog) -> Result<File, End> {
+/// Waits until no other process of this machine fetches or builds the same image. Dropping the file releases the lock.
+pub(super) async fn lock_image(folder: &Path, image: &ImageName, log: &PreparationLog) -> Result<File, End> {
     let lock = folder.join(short_digest(image.to_string().as_bytes())).with_extension("fetching");
-    let (folder, log) = (folder.to_owned(), log.clone());
+    let folder = folder.to_owned();
+    let log = log.clone();
     let wait = move || {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(lock)?;

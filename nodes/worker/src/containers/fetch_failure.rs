@@ -18,7 +18,7 @@ const REFUSALS: [&str; 8] = [
 ];
 const ABSENCES: [&str; 4] = ["manifest unknown", "not found", "name unknown", "repository name not known"];
 /// Errors of the network, and of a registry that is busy or broken.
-const PASSING: [&str; 14] = [
+const TRANSIENT: [&str; 14] = [
     "connection refused",
     "connection reset",
     "unexpected eof",
@@ -36,17 +36,18 @@ const PASSING: [&str; 14] = [
 ];
 
 /// Whether another try may succeed.
-pub(super) fn may_pass(printed: &str) -> bool {
-    // Earlier lines may tell of errors that the engine has got over.
+pub(super) fn is_transient(printed: &str) -> bool {
+    // Earlier lines may report errors from which the engine has recovered.
     let last = printed.lines().last().unwrap_or_default().to_lowercase();
-    PASSING.iter().any(|text| last.contains(text))
+    TRANSIENT.iter().any(|text| last.contains(text))
 }
 
 pub(super) fn is_refusal(printed: &str) -> bool {
     REFUSALS.iter().any(|text| printed.to_lowercase().contains(text))
 }
 
-/// `had_login`: the workspace has a secret for the registry. `folder` is where images are unpacked.
+/// The message for a failed pull. `had_login` says whether the workspace has a secret for the registry, and `folder` is where
+/// images are unpacked.
 pub(super) fn explain(
     name: &ImageName,
     engine: &str,
@@ -56,7 +57,8 @@ pub(super) fn explain(
 ) -> String {
     let lower = printed.to_lowercase();
     let says = |texts: &[&str]| texts.iter().any(|text| lower.contains(text));
-    let (registry, secret) = (&name.registry, name.login_secret());
+    let registry = &name.registry;
+    let secret = name.login_secret();
     if says(&["no space left"]) {
         let space = DiskSpace::of(folder).map(|space| format!(" ({space})")).unwrap_or_default();
         return format!(

@@ -57,15 +57,16 @@ impl PreparedImage {
         })
     }
 
-    /// The variables that take the place of the host's: those of the image, then those of a virtual or conda environment, then those
-    /// of the run's Unix user but its home. `activate` gives those of the environment, for the `PATH` of the image.
+    /// The variables that replace the host's, by rising precedence: those of the image, of a virtual or conda environment,
+    /// and of the run's Unix user except for `HOME`. `activate` gets the image's `PATH`, and returns the environment's
+    /// variables.
     pub(crate) fn variables(
         &self,
         activate: impl FnOnce(&str) -> Vec<(String, String)>,
         account: Option<&UnixAccount>,
     ) -> Vec<(String, String)> {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        // The host's language is rarely installed in an image.
+        // The host's locale is rarely installed in an image.
         let mut all = vec![set(env_vars::LANG, "C.UTF-8")];
         all.extend(std::env::var_os(env_vars::LC_ALL).map(|_| set(env_vars::LC_ALL, "")));
         all.extend(self.variables.iter().cloned());

@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use tidegate_scheduler::message::End;
@@ -34,7 +34,7 @@ pub(crate) struct Images {
     settings: PreparationSettings,
     /// Each image is unpacked into a folder in here.
     folder: PathBuf,
-    /// Images by names with a digest, which never mean another image.
+    /// The prepared images whose names have a digest, and so can never mean another image.
     known: Mutex<BTreeMap<ImageName, PreparedImage>>,
     asked: AskedTags,
 }
@@ -55,7 +55,8 @@ impl Images {
         environment: &InlineEnvironment,
         requester: EnvironmentUser<'_>,
     ) -> Result<PreparedImage, End> {
-        let (outside, folder) = (&self.settings.outside, self.folder.as_path());
+        let outside = &self.settings.outside;
+        let folder = self.folder.as_path();
         let Some(image) = &environment.image else {
             let engine = self.engine()?;
             let build = ImageBuild { engine: &engine, outside, folder, asked: &self.asked, requester };
@@ -69,7 +70,8 @@ impl Images {
             ImageLogins::of(place).admit(|| self.engine(), &name, requester).await?;
             return Ok(known);
         }
-        let (engine, shared_folder) = (self.engine()?, self.settings.shared_folder.as_deref());
+        let engine = self.engine()?;
+        let shared_folder = self.settings.shared_folder.as_deref();
         let fetched =
             ImageFetch { engine: &engine, name: &name, requester, folder, shared_folder }.run().await?;
         ImageLogins::of(&folder.join(fetched.facts.id_digits()))
@@ -82,7 +84,8 @@ impl Images {
         Ok(image)
     }
 
-    /// The unpacked images. One that the engine has only for runs takes about as much space there again. Blocks.
+    /// Lists the unpacked images. An image that was pulled for a run counts twice, since the engine stores a copy too.
+    /// Blocks.
     pub(crate) fn unpacked_folders(&self) -> io::Result<Vec<MadeFolder>> {
         let mut folders = made_folders(&self.folder)?;
         for folder in folders.iter_mut().filter(|folder| own_names_file(&folder.path).exists()) {
@@ -104,7 +107,7 @@ impl Images {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<ImageName, PreparedImage>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        tidegate_os::locked(&self.known)
     }
 
     async fn unpacked(
@@ -170,7 +173,7 @@ pub(super) fn own_architecture() -> &'static str {
     }
 }
 
-/// Programs for another kind of processor fail with messages that say nothing.
+/// Refuses an image for another CPU architecture, whose programs would fail with obscure messages.
 fn check_architecture(name: &str, facts: &ImageFacts) -> Result<(), End> {
     let own = own_architecture();
     match facts.architecture.as_str() {

@@ -63,7 +63,7 @@ impl LoginFile {
         Ok(Some(file))
     }
 
-    /// Tells these logins from others.
+    /// A digest that identifies these logins.
     pub(super) fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
@@ -101,7 +101,7 @@ impl Drop for LoginFile {
     }
 }
 
-/// docker knows its own registry only by an older name.
+/// The registry's key in `config.json`. For Docker Hub, docker expects a legacy URL.
 fn key_of(registry: &str) -> &str {
     if registry == "docker.io" { "https://index.docker.io/v1/" } else { registry }
 }

@@ -1,7 +1,7 @@
-//! Keeps an image that was fetched with a workspace's login from workspaces that have none.
+//! Keeps other workspaces from using an image that was pulled with one workspace's login.
 //!
-//! Such an image has a file with the fingerprints of the logins for which its registry has given it. For any other login the
-//! registry is asked again. That is quick, since the engine has the layers.
+//! A file beside such an image lists the fingerprints of the logins that its registry has accepted. Any other login must pull
+//! the image again, which is quick, since the engine has the layers.
 
 use std::{
     fs::{self, OpenOptions},

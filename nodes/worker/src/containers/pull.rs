@@ -13,7 +13,7 @@ use super::{
 };
 use crate::environments::PreparationLog;
 
-/// How long to wait before each further try after an error that may pass. podman itself tries again within each.
+/// The pauses before the retries after a transient error. podman also retries within each pull.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 
 /// Gets an image from its registry. `folder` is where the machine unpacks images.
@@ -29,7 +29,7 @@ pub(super) async fn pull(
     loop {
         let Err(printed) = pull_once(engine, name, login, log).await else { return Ok(()) };
         let printed = printed.to_string();
-        let Some(pause) = pauses.next().filter(|_| fetch_failure::may_pass(&printed)) else {
+        let Some(pause) = pauses.next().filter(|_| fetch_failure::is_transient(&printed)) else {
             let why = fetch_failure::explain(name, &engine.name(), &printed, login.is_some(), folder);
             return Err(cannot_start(why));
         };
@@ -38,7 +38,8 @@ pub(super) async fn pull(
     }
 }
 
-/// The workspace's login hides that of the node. It may have expired while the run waited, so the node's own is tried next.
+/// Pulls with the workspace's login, and with the node's own if the registry refuses that: it may have expired while the run
+/// waited.
 pub(super) async fn pull_once(
     engine: &ImageEngine,
     name: &ImageName,

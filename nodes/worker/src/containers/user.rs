@@ -28,7 +28,7 @@ impl ImageUser {
     }
 }
 
-/// From here, an absolute link of the image would lead to the host's files.
+/// Reads the image's `/etc/passwd`, unless a link leads out of the image to a file of the host.
 fn users_of(root: &Path) -> Option<String> {
     let file = root.join("etc/passwd").canonicalize().ok()?;
     if !file.starts_with(root.canonicalize().ok()?) || !file.is_file() {

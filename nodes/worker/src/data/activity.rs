@@ -14,8 +14,9 @@ use super::files::{TransferFolder, TransferPlan, TransferStatus};
 use crate::finish::size;
 use tidegate_os::locked;
 
-/// The first line of progress comes after this time, and further ones after the second.
-const PROGRESS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
+/// How long a step runs before it first logs its progress.
+const FIRST_PROGRESS_AFTER: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct TransferActivity {
     pub(super) plan: TransferPlan,
@@ -42,20 +43,21 @@ impl TransferActivity {
         locked(&self.status).clone()
     }
 
-    /// A status that is done stays as it is.
+    /// Changes the status and writes it for the agent, unless the transfer is done.
     pub(super) fn change(&self, change: impl FnOnce(&mut TransferStatus)) {
         let mut status = locked(&self.status);
         if !status.is_done {
             change(&mut status);
             if let Err(error) = self.folder.write_status(&status) {
-                // The agent would wait for ever, but it notices an end.
+                // Exit, which the agent notices. Otherwise it would wait for this status forever.
                 tracing::error!(run = %self.plan.run, %error, "cannot write the status of a transfer");
                 std::process::exit(1);
             }
         }
     }
 
-    /// A line in the run's log. The folder is not made again: its absence says that the attempt is gone.
+    /// Appends a line to the run's log. A missing folder is not recreated, because its absence shows that the attempt is
+    /// gone.
     pub(super) fn log(&self, text: &str) {
         let line = format!("[tidegate: {}]\n", tidegate_spec::hide_passwords(text));
         let _while_an_agent_restarts = File::options()
@@ -64,7 +66,7 @@ impl TransferActivity {
             .and_then(|mut log| log.write_all(line.as_bytes()));
     }
 
-    /// A line in the log that stays with the run's state too.
+    /// Logs a line, and adds it to the run's notes.
     pub(super) fn note(&self, text: String) {
         self.log(&text);
         self.change(|status| status.notes.push(text));
@@ -72,7 +74,7 @@ impl TransferActivity {
 
     /// Whether the command was told to stop. The notice of an eviction may come long before that.
     pub(super) fn is_stopped(&self) -> bool {
-        // The file is in the run's own folder.
+        // The run could have replaced the file by a link or a pipe.
         let file = File::options()
             .read(true)
             .custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW)
@@ -91,14 +93,15 @@ impl TransferActivity {
         *locked(&self.patience) = least;
     }
 
-    /// Begins a step, which may be silent for `times` as long as a store.
+    /// Begins a step, which counts as hanging if it is silent for `times` the timeout of a store.
     pub(super) fn begin(&self, what: String, times: u32) {
         // The store's own limit comes first, and has the better message.
         let limit = self.patience() * times + Duration::from_secs(10);
         *locked(&self.step) = Some((what, Instant::now() + limit));
     }
 
-    pub(super) fn rest(&self) {
+    /// Stops watching for a hang until the next step begins.
+    pub(super) fn end_step(&self) {
         *locked(&self.step) = None;
     }
 
@@ -109,14 +112,16 @@ impl TransferActivity {
     /// Begins a step that reports its progress. `total`: what it has to move, if that is known.
     pub(super) fn progress(&self, what: String, total: Option<Moved>) -> impl FnMut(Moved) + use<'_> {
         self.begin(what.clone(), 1);
-        let (mut last, mut pause) = ((Instant::now(), 0), PROGRESS[0]);
+        let mut logged_at = Instant::now();
+        let mut logged_bytes = 0;
+        let mut pause = FIRST_PROGRESS_AFTER;
         move |moved| {
             self.begin(what.clone(), 1);
-            let passed = last.0.elapsed();
+            let passed = logged_at.elapsed();
             if passed < pause {
                 return;
             }
-            let rate = size((moved.bytes.saturating_sub(last.1) as f64 / passed.as_secs_f64()) as u64);
+            let rate = size((moved.bytes.saturating_sub(logged_bytes) as f64 / passed.as_secs_f64()) as u64);
             self.log(&match total {
                 Some(Moved { bytes, files }) => {
                     format!(
@@ -129,7 +134,9 @@ impl TransferActivity {
                 None if moved.bytes > 0 => format!("{what}: {}, {rate}/s", size(moved.bytes)),
                 None => what.clone(),
             });
-            (last, pause) = ((Instant::now(), moved.bytes), PROGRESS[1]);
+            logged_at = Instant::now();
+            logged_bytes = moved.bytes;
+            pause = PROGRESS_INTERVAL;
         }
     }
 }

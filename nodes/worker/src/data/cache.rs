@@ -29,22 +29,25 @@ use crate::{
 };
 
 const PREFIX: &str = "data-";
-/// After this time nobody is expected to continue a download that was cut.
+/// An interrupted download is deleted after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 fn short_digest(value: &impl serde::Serialize) -> io::Result<String> {
     Ok(data_encoding::HEXLOWER.encode(&Digest::of(&serde_json::to_vec(value)?).as_bytes()[..12]))
 }
 
-/// The folder of the cache that has all of a listing. It is kept as long as the attempt's transfer folder.
+/// Downloads the listed files unless they are cached, and returns their folder. It is kept as long as the attempt's transfer
+/// folder exists.
 pub(super) fn fetch(
     activity: &TransferActivity,
     item: &TransferItem,
     remote: &Remote,
     listing: &RemoteListing,
 ) -> Result<PathBuf, TransferFailure> {
-    let (plan, source) = (&activity.plan, &item.source);
-    // Who may list need not be allowed to read. So those share an entry who have the same keys, or the same rights in a folder.
+    let plan = &activity.plan;
+    let source = &item.source;
+    // Permission to list does not imply permission to read. So runs share an entry only if they have the same credentials or,
+    // for a local folder, the same Unix user.
     let is_folder = matches!(source.store, RemoteStore::Folder { .. } | RemoteStore::Nfs { .. });
     let user = plan.user.as_ref().filter(|_| is_folder).map(|user| user.user);
     let workspace = Some(&plan.workspace).filter(|_| !source.store.secrets().is_empty());
@@ -66,7 +69,8 @@ pub(super) fn fetch(
         if is_ready(&entry) {
             activity.log(&format!("{}: {all}, from the cache of this machine", item.title()));
         } else {
-            let (began, fetched) = (Instant::now(), fill(activity, item, remote, listing, &entry, &family)?);
+            let began = Instant::now();
+            let fetched = fill(activity, item, remote, listing, &entry, &family)?;
             let seconds = began.elapsed().as_secs();
             activity.log(&format!(
                 "{}: {all}; {} fetched from {} in {seconds} s",
@@ -92,12 +96,12 @@ fn fill(
     family: &str,
 ) -> Result<u64, TransferFailure> {
     let place = entry.join("files");
-    activity.rest();
+    activity.end_step();
     DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
     files::write(&entry.join("listing"), listing)?;
     let lacks = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
     for other in entries(&activity.plan.cache, family)?.iter().filter(|other| *other != entry) {
-        // Files of another version that have not changed. That entry may be incomplete, or be deleted just now.
+        // Reuse unchanged files of other versions of this source. Such an entry may be incomplete, or be deleted meanwhile.
         let Ok(theirs) = files::read::<RemoteListing>(&other.join("listing")) else { continue };
         let theirs: HashSet<&ListedFile> = theirs.files().collect();
         for file in listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(lacks)
@@ -115,17 +119,17 @@ fn fill(
     make_room(activity, lacking.bytes)?;
     let what = format!("{}: fetching {}", item.title(), item.source.address);
     remote.download(listing, &place, &mut activity.progress(what, Some(lacking)))?;
-    activity.rest();
+    activity.end_step();
     let listed: HashSet<PathBuf> = listing
         .entries
         .iter()
-        .flat_map(|it| Path::new(&it.path).ancestors().map(|up| place.join(up)))
+        .flat_map(|listed| Path::new(&listed.path).ancestors().map(|up| place.join(up)))
         .collect();
     write_mark(entry, seal(&place, &listed)?)?;
     Ok(lacking.bytes)
 }
 
-/// Makes files read-only, and deletes what cut downloads have left. Returns the space that the rest takes.
+/// Makes files read-only, and deletes the leftovers of interrupted downloads. Returns the disk space that the rest takes.
 fn seal(folder: &Path, listed: &HashSet<PathBuf>) -> io::Result<u64> {
     let mut bytes = 0;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
@@ -155,43 +159,56 @@ fn entries(cache: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     Ok(all.map(|entry| entry.path()).filter(|path| path.is_dir()).collect())
 }
 
-/// The free bytes of a disk, and how many of them caches leave to runs: a tenth of the disk.
-pub(super) fn disk_space(folder: &Path) -> io::Result<(u64, u64)> {
+/// The space on a disk that holds a cache.
+pub(super) struct CacheDisk {
+    pub(super) free_bytes: u64,
+    /// What caches leave free for runs: a tenth of the disk.
+    pub(super) reserved_bytes: u64,
+}
+
+pub(super) fn disk_space(folder: &Path) -> io::Result<CacheDisk> {
     let disk = rustix::fs::statvfs(folder)?;
-    Ok((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize / 10))
+    Ok(CacheDisk {
+        free_bytes: disk.f_bavail * disk.f_frsize,
+        reserved_bytes: disk.f_blocks * disk.f_frsize / 10,
+    })
 }
 
 /// Deletes the downloads that were unused for longest until these bytes fit.
 fn make_room(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFailure> {
     let cache = &activity.plan.cache;
     let ours = entries(cache, PREFIX)?;
-    for cut in ours.iter().filter(|entry| !is_ready(entry)) {
-        let age =
-            fs::metadata(cut).and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
-        let lock = open_lock(cut)?;
-        if age.is_some_and(|age| age > ABANDONED_AFTER) && try_lock(&lock)? && !is_ready(cut) {
-            remove_folder(cut)?;
+    for partial in ours.iter().filter(|entry| !is_ready(entry)) {
+        let age = fs::metadata(partial)
+            .and_then(|found| found.modified())
+            .ok()
+            .and_then(|time| time.elapsed().ok());
+        let lock = open_lock(partial)?;
+        if age.is_some_and(|age| age > ABANDONED_AFTER) && try_lock(&lock)? && !is_ready(partial) {
+            remove_folder(partial)?;
         }
     }
     let mut made = made_folders(cache)?;
     made.compact_sort_by_key(|folder| folder.used);
     for folder in made.iter().filter(|folder| ours.contains(&folder.path)) {
-        let (free, spare) = disk_space(cache)?;
-        if free < bytes.saturating_add(spare) {
+        let disk = disk_space(cache)?;
+        if disk.free_bytes < bytes.saturating_add(disk.reserved_bytes) {
             remove_unused(&folder.path, || Ok(()))?;
         }
     }
-    let free = disk_space(cache)?.0.saturating_sub(activity.plan.keep_free_bytes);
+    let free = disk_space(cache)?.free_bytes.saturating_sub(activity.plan.keep_free_bytes);
     if bytes > free {
-        let (bytes, free) = (size(bytes), size(free));
-        return Err(TransferFailure::passing(format!(
+        let bytes = size(bytes);
+        let free = size(free);
+        return Err(TransferFailure::transient(format!(
             "its {bytes} do not fit the node's disk, which has {free} free; use `ro_mount`"
         )));
     }
     Ok(())
 }
 
-/// A view of an entry in which a run can add, replace and delete files. Returns `own`, a new folder, or else `point`.
+/// Makes a view of an entry in which a run can add, replace and delete files. Returns `point` if an overlay is mounted there,
+/// and otherwise `own`, a new folder of links or copies.
 pub(super) fn view(
     activity: &TransferActivity,
     files: &Path,
@@ -199,7 +216,7 @@ pub(super) fn view(
     own: &Path,
     point: &Path,
 ) -> io::Result<PathBuf> {
-    activity.rest();
+    activity.end_step();
     DirBuilder::new().mode(0o700).create(own)?;
     // Root could write through a hard link into the cache.
     let is_root =
@@ -209,7 +226,8 @@ pub(super) fn view(
     }
     let mut folders = std::collections::BTreeSet::from([own.to_owned()]);
     for entry in &listing.entries {
-        let (from, to) = (files.join(&entry.path), own.join(&entry.path));
+        let from = files.join(&entry.path);
+        let to = own.join(&entry.path);
         let folder = if entry.is_folder { &to } else { to.parent().unwrap_or(own) };
         if !folders.contains(folder) {
             fs::create_dir_all(folder)?;
@@ -223,10 +241,10 @@ pub(super) fn view(
         }
     }
     // The top comes last: until then the user cannot enter.
-    for (folder, user) in
-        folders.iter().rev().filter_map(|folder| Some((folder, activity.plan.user.as_ref()?)))
-    {
-        lchown(folder, Some(user.user), Some(user.group))?;
+    if let Some(user) = &activity.plan.user {
+        for folder in folders.iter().rev() {
+            lchown(folder, Some(user.user), Some(user.group))?;
+        }
     }
     Ok(own.to_owned())
 }

@@ -28,7 +28,7 @@ use super::unsent;
 use crate::{
     attempts::Finish,
     environments::{EnvironmentUser, PreparationLog, once::note_use},
-    folder::{let_pass, make},
+    folder::{make, make_traversable},
     link::BlobTransferError,
     prepare::Preparer,
     threads::spawn_blocking,
@@ -62,19 +62,20 @@ pub(crate) async fn stage(
         return Ok(TransferStatus::default());
     };
     let system = |error: io::Error| End::System { reason: format!("cannot prepare the run's data: {error}") };
-    let (folder, attempt) =
-        (folder_of(preparer, assignment.fence), preparer.node.new_attempt(assignment.fence, false));
+    let folder = folder_of(preparer, assignment.fence);
+    let attempt = preparer.node.new_attempt(assignment.fence, false);
     let log = PreparationLog::new(attempt.stderr());
-    // An attempt can start anew.
+    // If this attempt was prepared before, wait until its earlier process has cleaned up.
     while folder.released().exists() && is_alive(&folder) {
         sleep(POLL).await;
     }
-    // A new agent has deleted the log, and its readers would miss as much as they have read of it.
+    // A restarted agent has deleted the log. Restore it, so that the offsets of its readers stay valid.
     let _has_no_earlier_log =
         make(attempt.root()).and_then(|()| fs::hard_link(folder.log(), attempt.stderr()));
     log.open().map_err(system)?;
     if !is_alive(&folder) {
-        let (accounts, name) = (preparer.accounts.clone(), assignment.unix_user.clone());
+        let accounts = preparer.accounts.clone();
+        let name = assignment.unix_user.clone();
         let account = spawn_blocking(move || accounts.find(name.as_deref()))
             .await
             .map_err(|error| system(error.into()))?;
@@ -118,12 +119,21 @@ pub(crate) async fn stage(
 }
 
 fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
-    let item = |role, name: &String, source: &RemotePath, mode, is_written, is_file| {
+    let item = |role, name: &String, source: &RemotePath, mode| {
         let mut source = source.clone();
-        for text in [&mut source.path, &mut source.address].into_iter().filter(|_| role != ItemRole::Input) {
-            *text = text.replace("${{name}}", run);
+        if role != ItemRole::Input {
+            source.path = source.path.replace("${{name}}", run);
+            source.address = source.address.replace("${{name}}", run);
         }
-        TransferItem { role, name: name.clone(), source, mode, is_written, is_file, is_evaluated: false }
+        TransferItem {
+            role,
+            name: name.clone(),
+            source,
+            mode,
+            is_written: false,
+            is_file: None,
+            is_evaluated: false,
+        }
     };
     let outputs = data.outputs.iter().filter_map(|(name, path)| {
         let output = job.outputs.get(name)?;
@@ -133,10 +143,16 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
             mode if is_file || mode == Some(OutputMode::Upload) => ItemMode::Copy,
             _ => ItemMode::Mount,
         };
-        Some(item(ItemRole::Output, name, path, mode, true, Some(is_file)))
+        Some(TransferItem {
+            is_written: true,
+            is_file: Some(is_file),
+            ..item(ItemRole::Output, name, path, mode)
+        })
     });
-    let mounts = data.mounts.iter().map(|(name, mount)| {
-        item(ItemRole::Mount, name, &mount.source, ItemMode::Mount, mount.is_writable, Some(false))
+    let mounts = data.mounts.iter().map(|(name, mount)| TransferItem {
+        is_written: mount.is_writable,
+        is_file: Some(false),
+        ..item(ItemRole::Mount, name, &mount.source, ItemMode::Mount)
     });
     let inputs = data.inputs.iter().filter_map(|(name, path)| {
         let input = job.inputs.get(name)?.data()?;
@@ -152,10 +168,11 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
         };
         Some(TransferItem {
             is_evaluated: input.is_evaluated(),
-            ..item(ItemRole::Input, name, path, mode, false, is_file)
+            is_file,
+            ..item(ItemRole::Input, name, path, mode)
         })
     });
-    // Inputs come last, so that no long download precedes the news that an output cannot be written.
+    // Inputs come last, so that an unwritable output is reported before any long download.
     outputs.chain(mounts).chain(inputs).collect()
 }
 
@@ -185,10 +202,12 @@ pub(crate) async fn rclone(preparer: &Preparer, log: &PreparationLog) -> Result<
         .await
     {
         Ok(chosen) => {
-            let (place, attempt) = (chosen.venv.unwrap_or_default(), log.folder().to_owned());
+            let place = chosen.venv.unwrap_or_default();
+            let attempt = log.folder().to_owned();
             let program = place.join("bin/rclone");
             let noted =
-                spawn_blocking(move || note_use(&place, &attempt).and_then(|_| let_pass(&place))).await;
+                spawn_blocking(move || note_use(&place, &attempt).and_then(|_| make_traversable(&place)))
+                    .await;
             noted.map_err(|error| system(&error))?.map_err(|error| system(&error))?;
             Ok(program)
         }
@@ -201,7 +220,7 @@ fn create(folder: &TransferFolder, plan: &TransferPlan) -> io::Result<()> {
     let all = folder.0.parent().unwrap_or(&folder.0);
     fs::create_dir_all(all)?;
     if plan.user.is_some() {
-        let_pass(all).and_then(|()| let_pass(&plan.cache))?;
+        make_traversable(all).and_then(|()| make_traversable(&plan.cache))?;
     }
     remove_folder(&folder.0)?;
     make(&folder.0)?;
@@ -210,7 +229,7 @@ fn create(folder: &TransferFolder, plan: &TransferPlan) -> io::Result<()> {
     Ok(mkfifoat(CWD, folder.orders(), Mode::RUSR | Mode::WUSR)?)
 }
 
-/// The secrets that exist. The leader refuses them to an attempt that it has given up.
+/// Fetches the secrets of the attempt's datastores, and skips missing ones. The leader refuses a superseded attempt.
 async fn secrets(
     preparer: &Preparer,
     fence: Fence,
@@ -233,11 +252,12 @@ fn is_alive(folder: &TransferFolder) -> bool {
 }
 
 async fn tell(preparer: &Preparer, folder: &TransferFolder, order: TransferOrder) -> io::Result<()> {
-    let (program, folder) = (preparer.node.programs().join("tidegate"), folder.clone());
+    let program = preparer.node.programs().join("tidegate");
+    let folder = folder.clone();
     spawn_blocking(move || send(program, &folder, &order)).await?
 }
 
-/// Starts the process first if none lives: it goes on from what the last one has left. Blocks.
+/// Sends an order to the transfer process. If none is running, starts one, which resumes from the files of the last. Blocks.
 fn send(program: PathBuf, folder: &TransferFolder, order: &TransferOrder) -> io::Result<()> {
     let mut orders = match open_orders(folder) {
         Err(error) if error.raw_os_error() == Some(libc::ENXIO) => {
@@ -253,7 +273,7 @@ fn send(program: PathBuf, folder: &TransferFolder, order: &TransferOrder) -> io:
         opened => opened?,
     };
     fcntl_setfl(&orders, OFlags::empty())?;
-    // The first line end closes what a killed agent has left.
+    // The leading newline ends any partial line that a killed agent has left.
     orders.write_all(format!("\n{}\n", serde_json::to_string(order)?).as_bytes())
 }
 
@@ -262,7 +282,8 @@ async fn wait(
     until: impl Fn(&TransferStatus) -> bool,
 ) -> io::Result<TransferStatus> {
     loop {
-        let (was_alive, status) = (is_alive(folder), folder.status()?);
+        let was_alive = is_alive(folder);
+        let status = folder.status()?;
         if until(&status) {
             return Ok(status);
         }
@@ -286,12 +307,14 @@ pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
             {
                 tracing::warn!(%error, "cannot pass the secrets of datastores on");
             }
-            // A new process finds out at once what the death of the last one has cost.
+            // Wake up early if the process dies: the next order starts a new one, which checks what was lost.
             let _is_due = tokio::time::timeout(SECRETS_INTERVAL, async {
-                while {
+                loop {
                     sleep(WATCH).await;
-                    is_alive(&folder)
-                } {}
+                    if !is_alive(&folder) {
+                        break;
+                    }
+                }
             })
             .await;
         }
@@ -313,11 +336,11 @@ pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
     let may_have_data =
         parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.tidegate.data.is_some()));
     may_have_data
-        && finish.ending.started.0 > 0
+        && finish.ending.has_started()
         && folder_of(preparer, finish.assignment.fence).orders().exists()
 }
 
-/// After the command: waits until all that it has written has arrived, and else fails the attempt.
+/// Waits until the outputs of an ended command are in their datastores, and fails the attempt if they do not arrive.
 pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     let fence = finish.assignment.fence;
     let folder = folder_of(preparer, fence);
@@ -334,7 +357,7 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
         wait(&folder, |status| status.is_done).await
     };
     let mut status = finished.await.unwrap_or_else(|error| TransferStatus {
-        failure: Some(TransferFailure::passing(format!("cannot finish the run's data: {error}"))),
+        failure: Some(TransferFailure::transient(format!("cannot finish the run's data: {error}"))),
         ..TransferStatus::default()
     });
     if !status.unsent.is_empty() {
@@ -351,7 +374,7 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     if let Some(TransferFailure { reason, .. }) = status.failure {
         *end = End::System { reason };
     } else if !status.unsent.is_empty() && *end == End::Succeeded {
-        // No failure of the system, which would repeat a run that has done its work.
+        // Not a system failure, since that would rerun a command that has done its work.
         *end = End::Exited { code: UNSENT };
         status.unsent.push("the command itself has succeeded".to_owned());
     }
@@ -361,7 +384,8 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
 
 /// Lets the process of an attempt, if it has one, detach its mounts, delete its files and end. Blocks.
 pub(crate) fn release(preparer: &Preparer, fence: Fence) {
-    let (program, folder) = (preparer.node.programs().join("tidegate"), folder_of(preparer, fence));
+    let program = preparer.node.programs().join("tidegate");
+    let folder = folder_of(preparer, fence);
     match File::create(folder.released()).and_then(|_| send(program, &folder, &TransferOrder::Release)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%error, "cannot release the data of an attempt")

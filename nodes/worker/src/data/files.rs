@@ -55,7 +55,7 @@ pub(super) struct TransferItem {
     pub(super) source: RemotePath,
     pub(super) mode: ItemMode,
     pub(super) is_written: bool,
-    /// `None`: whichever it is.
+    /// Whether the source must be a file or a directory; `None` if either will do.
     pub(super) is_file: Option<bool>,
     /// The command gets only the files that the MLTable names.
     pub(super) is_evaluated: bool,
@@ -87,12 +87,12 @@ impl TransferItem {
     }
 }
 
-/// Values by name.
+/// The values of the datastores' secrets, by name.
 pub(super) type StoreSecrets = BTreeMap<String, String>;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum TransferOrder {
-    /// The first begins the work, later ones replace the secrets.
+    /// The secrets of the datastores. The first such order starts the staging, and later ones replace the secrets.
     Secrets(StoreSecrets),
     /// The command has ended. Without secrets the attempt was given up, and writes no more.
     Finish(Option<StoreSecrets>),
@@ -118,7 +118,7 @@ pub(crate) struct TransferStatus {
     pub(super) arrived: Vec<String>,
     /// By the key of an item, the folder of its files in the cache of its mount.
     pub(super) cached_below: BTreeMap<String, PathBuf>,
-    /// From the command's end until all has arrived.
+    /// Whether cleaning up must keep the outputs: true from the command's end until all of them are uploaded.
     pub(super) keeps_outputs: bool,
 }
 
@@ -130,11 +130,11 @@ pub(super) struct TransferFailure {
 }
 
 impl TransferFailure {
-    pub(super) fn lasting(reason: impl Into<String>) -> Self {
+    pub(super) fn permanent(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), is_lasting: true }
     }
 
-    pub(super) fn passing(reason: impl Into<String>) -> Self {
+    pub(super) fn transient(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), is_lasting: false }
     }
 
@@ -151,7 +151,7 @@ impl From<RemoteError> for TransferFailure {
 
 impl From<io::Error> for TransferFailure {
     fn from(error: io::Error) -> Self {
-        Self::passing(format!("the node cannot handle the files: {error}"))
+        Self::transient(format!("the node cannot handle the files: {error}"))
     }
 }
 
@@ -163,7 +163,7 @@ impl TransferFolder {
         self.0.join("orders")
     }
 
-    /// A second name of the attempt's standard output.
+    /// A hard link to the attempt's standard error, which survives a restart of the agent.
     pub(super) fn log(&self) -> PathBuf {
         self.0.join("log")
     }

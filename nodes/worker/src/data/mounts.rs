@@ -24,17 +24,17 @@ use tidegate_os::{closed_folders::mounts_below, env_vars, search_path::find_prog
 use tidegate_spec::RemoteStore;
 
 use super::files::{ItemRole, TransferFailure, TransferFolder, TransferItem, TransferPlan};
-use crate::{environments::make_private, folder::let_pass};
+use crate::{environments::make_private, folder::make_traversable};
 
 pub(super) struct MountFolder(pub(super) PathBuf);
 
 impl MountFolder {
     pub(super) fn of(folder: &TransferFolder) -> io::Result<Self> {
         // Some systems let other users mount only below /tmp and their homes.
-        let (root, own) =
-            (PathBuf::from("/run/tidegate-mounts"), format!("/tmp/tidegate-mounts-{}", geteuid().as_raw()));
+        let root = PathBuf::from("/run/tidegate-mounts");
+        let own = format!("/tmp/tidegate-mounts-{}", geteuid().as_raw());
         let all = if geteuid().is_root() && make_private(&root, None).is_ok() { root } else { own.into() };
-        make_private(&all, None).and_then(|()| let_pass(&all))?;
+        make_private(&all, None).and_then(|()| make_traversable(&all))?;
         Ok(Self(all.canonicalize()?.join(folder.0.file_name().unwrap_or_default())))
     }
 
@@ -46,7 +46,7 @@ impl MountFolder {
         open_to_user(&self.0, plan)
     }
 
-    /// Has the mounts of the pool and of the job.
+    /// The folder that contains the mounts of the pool and of the job.
     pub(super) fn named(&self) -> PathBuf {
         self.0.join("mounts")
     }
@@ -94,7 +94,7 @@ pub(super) fn open_to_user(folder: &Path, plan: &TransferPlan) -> io::Result<()>
     fs::set_permissions(folder, fs::Permissions::from_mode(0o710))
 }
 
-/// Asks the kernel's table, since the mount itself may hang.
+/// Whether something is mounted at `point`. This reads the mount table, since the mount itself may hang.
 pub(super) fn is_mounted(point: &Path) -> bool {
     mounts_below(point).is_ok_and(|mounts| mounts.iter().any(|mount| mount == point))
 }
@@ -109,13 +109,13 @@ pub(super) fn why_no_fuse() -> Option<String> {
         .then(|| "it has no `fusermount3`, which is in the package fuse3".to_owned())
 }
 
-/// Shows a file or folder that is open at `point`. Needs root.
+/// Bind-mounts an open file or folder at `point`. Needs root.
 pub(super) fn bind(opened: &File, point: &Path, is_writable: bool) -> io::Result<()> {
     mount_bind(format!("/proc/self/fd/{}", opened.as_raw_fd()), point)?;
-    if is_writable { Ok(()) } else { protect(point) }
+    if is_writable { Ok(()) } else { remount_read_only(point) }
 }
 
-pub(super) fn protect(point: &Path) -> io::Result<()> {
+pub(super) fn remount_read_only(point: &Path) -> io::Result<()> {
     Ok(mount_remount(
         point,
         MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV,
@@ -123,7 +123,7 @@ pub(super) fn protect(point: &Path) -> io::Result<()> {
     )?)
 }
 
-/// `is_lazy`: also if the mount is in use or hangs.
+/// Unmounts `point`. A lazy unmount succeeds even if the mount is busy or hangs.
 fn detach(point: &Path, is_lazy: bool) -> Result<(), TransferFailure> {
     if geteuid().is_root() {
         let how = if is_lazy { UnmountFlags::DETACH } else { UnmountFlags::empty() };
@@ -139,19 +139,19 @@ pub(super) fn end_command_mount(
     point: &Path,
 ) -> Result<(), TransferFailure> {
     match &item.source.store {
-        RemoteStore::Command { unmount: Some(words), .. } => run_operators(words, plan, item, point),
+        RemoteStore::Command { unmount: Some(words), .. } => run_operator_command(words, plan, item, point),
         _ => detach(point, false),
     }
 }
 
-pub(super) fn run_operators(
+pub(super) fn run_operator_command(
     words: &[String],
     plan: &TransferPlan,
     item: &TransferItem,
     point: &Path,
 ) -> Result<(), TransferFailure> {
     let (program, arguments) =
-        words.split_first().ok_or_else(|| TransferFailure::lasting("its command is empty"))?;
+        words.split_first().ok_or_else(|| TransferFailure::permanent("its command is empty"))?;
     let mut command = Command::new(program);
     command.env(env_vars::TIDEGATE_RUN, &plan.run).env(env_vars::TIDEGATE_WORKSPACE, &plan.workspace);
     command.env(env_vars::TIDEGATE_MOUNT_MODE, if item.is_written { "rw" } else { "ro" });
@@ -167,13 +167,13 @@ pub(super) fn run(command: &mut Command) -> Result<(), TransferFailure> {
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     let status = command
         .status()
-        .map_err(|error| TransferFailure::passing(format!("cannot start {program}: {error}")))?;
+        .map_err(|error| TransferFailure::transient(format!("cannot start {program}: {error}")))?;
     if status.success() {
         return Ok(());
     }
     let mut said = Vec::new();
     printed.rewind().and_then(|()| printed.take(1000).read_to_end(&mut said))?;
-    Err(TransferFailure::passing(format!(
+    Err(TransferFailure::transient(format!(
         "{program} has failed ({status}): {}",
         String::from_utf8_lossy(&said).trim()
     )))

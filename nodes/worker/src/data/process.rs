@@ -22,7 +22,8 @@ use super::{
 };
 
 const TICK: Duration = Duration::from_millis(200);
-/// A new agent deletes the folder of an attempt that was being prepared, and makes it again when the leader repeats its order.
+/// How long the attempt's folder may be missing. A restarted agent deletes the folder of an attempt in preparation, and
+/// recreates it when the leader repeats the assignment.
 const ORPHANED_AFTER: Duration = Duration::from_secs(120);
 
 /// Serves the attempt whose transfer folder this is, until it is released. `is_released`: only cleans up.
@@ -37,7 +38,8 @@ pub fn run_transfers(folder: &Path, is_released: bool) -> io::Result<()> {
     }
     let activity = Arc::new(TransferActivity::read(folder.clone())?);
     let (orders, arriving) = mpsc::channel();
-    let (worker, guard) = (activity.clone(), activity);
+    let worker = activity.clone();
+    let guard = activity;
     thread::Builder::new().spawn(move || {
         if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&worker, &arriving))).is_err() {
             std::process::exit(1);
@@ -59,10 +61,11 @@ pub fn run_transfers(folder: &Path, is_released: bool) -> io::Result<()> {
 
 fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
     let mut staging = DataStaging::new(activity);
-    let (mut has_begun, mut noticed) = (activity.status().is_ready, None);
+    let mut has_begun = activity.status().is_ready;
+    let mut noticed = None;
     let fail = |failure| activity.change(|status| status.failure = status.failure.take().or(Some(failure)));
     if has_begun && !activity.status().is_done {
-        staging.check_inheritance().unwrap_or_else(fail);
+        staging.check_inherited_mounts().unwrap_or_else(fail);
     }
     while !activity.status().is_done {
         match orders.recv_timeout(TICK) {
@@ -77,7 +80,7 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
                 staging.check_stores().unwrap_or_else(fail);
             }
         }
-        activity.rest();
+        activity.end_step();
         // A process that waits for a mount cannot be killed until that mount answers or ends.
         noticed = noticed.or_else(|| activity.is_stopped().then(Instant::now));
         if noticed.is_some_and(|at| at.elapsed() > Duration::from_millis(activity.plan.grace_ms) + TICK * 10)
@@ -88,7 +91,8 @@ fn work(activity: &TransferActivity, orders: &mpsc::Receiver<TransferOrder>) {
 }
 
 fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
-    let (attempt, mut seen) = (&activity.plan.attempt, Instant::now());
+    let attempt = &activity.plan.attempt;
+    let mut seen = Instant::now();
     while attempt.parent().is_some_and(Path::exists) && seen.elapsed() < ORPHANED_AFTER {
         if attempt.exists() {
             seen = Instant::now();
@@ -99,7 +103,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
                 if status.keeps_outputs {
                     status.unsent.push(reason);
                 } else {
-                    status.failure.get_or_insert(TransferFailure::passing(reason));
+                    status.failure.get_or_insert(TransferFailure::transient(reason));
                 }
                 status.is_done = true;
             });
@@ -109,7 +113,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
     Err(release(&activity.folder))
 }
 
-/// Replaces this process, which ends its threads, also one that hangs, and with them their children.
+/// Executes the clean-up in place of this process. That ends all threads, even one that hangs, and their child processes.
 fn release(folder: &TransferFolder) -> io::Error {
     let _is_gone = fs::File::create(folder.released());
     Command::new("/proc/self/exe").arg0("tidegate").args(["transfer", "--released"]).arg(&folder.0).exec()

@@ -1,4 +1,5 @@
-//! Gives each input, output and mount of an attempt a path before the command, and sees to it that all arrives after it.
+//! Downloads or mounts each input, output and mount of an attempt before its command, and uploads what it has written
+//! afterwards.
 
 mod finishing;
 mod tables;
@@ -72,7 +73,8 @@ impl<'a> DataStaging<'a> {
     }
 
     pub(super) fn begin(&mut self, secrets: StoreSecrets) -> Staged<()> {
-        let (activity, mounts) = (self.activity, self.mounts()?);
+        let activity = self.activity;
+        let mounts = self.mounts()?;
         self.access.secrets = secrets;
         mounts.make(&activity.plan)?;
         for folder in [&activity.folder.0, &activity.folder.inputs(), &activity.folder.outputs()] {
@@ -100,14 +102,14 @@ impl<'a> DataStaging<'a> {
         Ok(())
     }
 
-    /// Returns what the command gets.
+    /// Downloads or mounts one item, and returns the path or URL that the command gets for it.
     fn stage(&mut self, item: &'a TransferItem, mounts: &MountFolder) -> Staged<PathBuf> {
         let point = mounts.point(item);
         match &item.source.store {
             _ if item.mode == ItemMode::Direct => return Ok(item.source.url().into()),
             RemoteStore::Command { mount, .. } => return self.mount_by_command(item, mount, point),
             RemoteStore::Nfs { server, port, export } => {
-                self.mount_nfs(item, (server, *port, export), &mounts.export(item))?
+                self.mount_nfs(item, server, *port, export, &mounts.export(item))?
             }
             _ => {}
         }
@@ -119,15 +121,16 @@ impl<'a> DataStaging<'a> {
             && no_fuse.is_none()
             && !matches!(item.source.store, RemoteStore::Web { .. });
         let listing = if item.is_written {
-            let stays = remote.check_writing(item.is_file == Some(true))?;
-            stays.into_iter().for_each(|note| self.activity.note(format!("{}: {note}", item.title())));
+            if let Some(note) = remote.check_writing(item.is_file == Some(true))? {
+                self.activity.note(format!("{}: {note}", item.title()));
+            }
             RemoteListing::default()
         } else {
             self.list(item, &remote, can_mount)?
         };
         if let Some(why) = no_fuse.filter(|_| !listing.is_file) {
             if item.is_written && item.role == ItemRole::Mount {
-                return Err(TransferFailure::passing(format!("this node cannot mount: {why}")));
+                return Err(TransferFailure::transient(format!("this node cannot mount: {why}")));
             }
             let instead = if item.is_written { "uploaded after the command" } else { "downloaded" };
             self.activity.note(format!("{} is {instead}, since this node cannot mount: {why}", item.title()));
@@ -148,8 +151,9 @@ impl<'a> DataStaging<'a> {
         }
         let files = cache::fetch(self.activity, item, &remote, &listing)?;
         let view = self.show(cache::view(self.activity, &files, &listing, &self.place(item), &point)?);
-        let [file] = &listing.entries[..listing.entries.len() * usize::from(listing.is_file)] else {
-            return Ok(view);
+        let file = match listing.entries.as_slice() {
+            [file] if listing.is_file => file,
+            _ => return Ok(view),
         };
         // Commands get the path without quotes.
         let plain = view.join(plain_name(&file.path));
@@ -159,14 +163,15 @@ impl<'a> DataStaging<'a> {
         Ok(plain)
     }
 
-    /// An NFS export is a folder once it is mounted.
+    /// Opens the item's store. An NFS export is opened as the local folder at which it is mounted.
     fn open(&self, item: &TransferItem) -> Staged<Remote> {
         if !matches!(item.source.store, RemoteStore::Nfs { .. }) {
             return Ok(Remote::open(&item.source, &self.access)?);
         }
-        let (point, mut access) = (self.mounts()?.export(item), self.access.clone());
+        let point = self.mounts()?.export(item);
+        let mut access = self.access.clone();
         if !is_mounted(&point) {
-            return Err(TransferFailure::passing(format!("{} is no longer mounted", item.source.address)));
+            return Err(TransferFailure::transient(format!("{} is no longer mounted", item.source.address)));
         }
         let root = point.display().to_string();
         access.allowed.folders = vec![root.clone()];
@@ -187,12 +192,12 @@ impl<'a> DataStaging<'a> {
         )?;
         match (item.is_file, listing.is_file) {
             (Some(true), false) => {
-                return Err(TransferFailure::lasting(format!(
+                return Err(TransferFailure::permanent(format!(
                     "{address} is a directory; its `type` is `uri_folder`"
                 )));
             }
             (Some(false), true) => {
-                return Err(TransferFailure::lasting(format!(
+                return Err(TransferFailure::permanent(format!(
                     "{address} is a file; its `type` is `uri_file`"
                 )));
             }
@@ -216,11 +221,14 @@ impl<'a> DataStaging<'a> {
     fn make_output(&self, item: &TransferItem) -> Staged<PathBuf> {
         let place = self.place(item);
         DirBuilder::new().mode(0o700).create(&place)?;
-        self.access.user.as_ref().map_or(Ok(()), |user| chown(&place, Some(user.user), Some(user.group)))?;
+        if let Some(user) = &self.access.user {
+            chown(&place, Some(user.user), Some(user.group))?;
+        }
         Ok(output_path(item, &self.show(place)))
     }
 
-    /// A folder of the machine needs no program. Root binds what was checked, and can protect it.
+    /// Gives the command a folder of this machine. Root bind-mounts the very folder that was checked, read-only unless it is
+    /// written.
     fn show_folder(
         &self,
         item: &TransferItem,
@@ -232,7 +240,11 @@ impl<'a> DataStaging<'a> {
         if geteuid().is_root() {
             let name = Path::new(&item.source.path).file_name().unwrap_or_default().to_string_lossy();
             let point = if is_file { point.with_extension(plain_name(&name)) } else { point };
-            if is_file { File::create(&point).map(drop) } else { fs::create_dir(&point) }?;
+            if is_file {
+                File::create(&point)?;
+            } else {
+                fs::create_dir(&point)?;
+            }
             match mounts::bind(opened, &point, item.is_written) {
                 // Root in a container may be unable to mount.
                 Err(_) if !is_mounted(&point) => {
@@ -242,7 +254,8 @@ impl<'a> DataStaging<'a> {
             }
         }
         self.activity.change(|status| {
-            if item.is_written { &mut status.writable } else { &mut status.read_only }.push(real.clone())
+            let paths = if item.is_written { &mut status.writable } else { &mut status.read_only };
+            paths.push(real.clone());
         });
         Ok(real)
     }
@@ -250,11 +263,13 @@ impl<'a> DataStaging<'a> {
     fn mount_nfs(
         &self,
         item: &TransferItem,
-        (server, port, export): (&str, Option<u16>, &str),
+        server: &str,
+        port: Option<u16>,
+        export: &str,
         point: &Path,
     ) -> Staged<()> {
         if !geteuid().is_root() {
-            return Err(TransferFailure::lasting(
+            return Err(TransferFailure::permanent(
                 "only a node that is root mounts NFS; mount it on the machine, and use a directory",
             ));
         }
@@ -283,15 +298,15 @@ impl<'a> DataStaging<'a> {
         point: PathBuf,
     ) -> Staged<PathBuf> {
         fs::create_dir(&point)?;
-        mounts::run_operators(words, &self.activity.plan, item, &point)?;
+        mounts::run_operator_command(words, &self.activity.plan, item, &point)?;
         if !is_mounted(&point) {
-            return Err(TransferFailure::lasting(
+            return Err(TransferFailure::permanent(
                 "its command has succeeded, but has mounted nothing at its last argument",
             ));
         }
         self.by_command.push((item, point.clone()));
         if !item.is_written && geteuid().is_root() {
-            mounts::protect(&point)?;
+            mounts::remount_read_only(&point)?;
         }
         self.probe(point)
     }
@@ -302,14 +317,15 @@ impl<'a> DataStaging<'a> {
         remote: Remote,
         mounts: &MountFolder,
     ) -> Staged<PathBuf> {
-        let (point, cache) = (mounts.point(item), self.cache(item));
+        let point = mounts.point(item);
+        let cache = self.cache(item);
         let socket = mounts.sockets().join(self.by_rclone.len().to_string());
         // Nobody but root can write into the bare folder.
         DirBuilder::new()
             .mode(0o700)
             .create(&point)
             .and_then(|()| DirBuilder::new().mode(0o700).create(&cache))?;
-        let keep_free_bytes = cache::disk_space(&cache)?.1;
+        let keep_free_bytes = cache::disk_space(&cache)?.reserved_bytes;
         self.activity
             .change(|status| drop(status.cached_below.insert(item.key(), remote.cached_below().into())));
         let mut rclone = remote
@@ -332,13 +348,13 @@ impl<'a> DataStaging<'a> {
     fn probe(&self, point: PathBuf) -> Staged<PathBuf> {
         let listed = self.access.act().and_then(|_acting| fs::read_dir(&point)?.next().transpose());
         listed.map_err(|error| {
-            TransferFailure::passing(format!("it is mounted, but cannot be listed: {error}"))
+            TransferFailure::transient(format!("it is mounted, but cannot be listed: {error}"))
         })?;
         Ok(self.show(point))
     }
 
-    /// The mounts of rclone have ended with the last process.
-    pub(super) fn check_inheritance(&self) -> Staged<()> {
+    /// Fails if an earlier transfer process had mounts by rclone, since they have died with it.
+    pub(super) fn check_inherited_mounts(&self) -> Staged<()> {
         let lost = self.activity.plan.items.iter().find(|item| self.cache(item).exists());
         lost.map_or(Ok(()), |item| Err(died(item, "its process was killed")))
     }
@@ -379,10 +395,10 @@ impl<'a> DataStaging<'a> {
         }
         for LiveMount { item, .. } in self.by_rclone.iter().filter(|mount| mount.item.is_written) {
             let cache = self.cache(item);
-            if cache::disk_space(&cache)?.0 < self.activity.plan.keep_free_bytes
+            if cache::disk_space(&cache)?.free_bytes < self.activity.plan.keep_free_bytes
                 && unsent_files(&cache).is_ok_and(|all| !all.is_empty())
             {
-                return Err(TransferFailure::passing(
+                return Err(TransferFailure::transient(
                     "the run writes faster than its files arrive, and the node's disk is nearly full",
                 )
                 .of(item));
@@ -415,7 +431,7 @@ impl<'a> DataStaging<'a> {
 }
 
 fn died(item: &TransferItem, how: &str) -> TransferFailure {
-    TransferFailure::passing(format!("the mount of {} has died: {how}", item.source.address)).of(item)
+    TransferFailure::transient(format!("the mount of {} has died: {how}", item.source.address)).of(item)
 }
 
 /// Where the command writes an output that is uploaded from `place`.

@@ -15,26 +15,29 @@ pub(crate) struct UnsentOutput {
     /// Its name among the outputs of the run.
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
-    /// If the folder is a mount's cache: its files that are whole. It also has what was only read, perhaps in parts.
+    /// If the folder is a mount's cache, the complete files that await their upload. The cache also has files that were only
+    /// read.
     pub(crate) cached: Option<Vec<String>>,
     /// Changed files of which the cache has only parts.
     pub(crate) in_parts: usize,
 }
 
-/// Of all items that have not arrived. Blocks.
+/// Finds the local files of each item whose upload has not completed. Blocks.
 pub(super) fn find(transfer: &TransferFolder, status: &TransferStatus) -> io::Result<Vec<UnsentOutput>> {
     let mut found = Vec::new();
     let items = transfer.plan()?.items;
     for item in items.iter().filter(|item| item.is_written && !status.arrived.contains(&item.key())) {
-        let (name, cache) = (format!("unsent-{}", item.key().to_lowercase()), transfer.cache(item));
+        let name = format!("unsent-{}", item.key().to_lowercase());
+        let cache = transfer.cache(item);
         let files = unsent_files(&cache).map_err(io::Error::other)?;
         if let Some((remote, _)) = files.first().and_then(|(path, _)| path.split_once('/')) {
             let root =
                 Path::new(remote).join(status.cached_below.get(&item.key()).cloned().unwrap_or_default());
             let below = |path: &String| Some(Path::new(path).strip_prefix(&root).ok()?.to_str()?.to_owned());
             let whole: Vec<String> =
-                files.iter().filter(|file| file.1).filter_map(|file| below(&file.0)).collect();
-            let (folder, in_parts) = (cache.join("vfs").join(&root), files.len() - whole.len());
+                files.iter().filter(|(_, is_whole)| *is_whole).filter_map(|(path, _)| below(path)).collect();
+            let folder = cache.join("vfs").join(&root);
+            let in_parts = files.len() - whole.len();
             found.push(UnsentOutput { name, folder, cached: Some(whole), in_parts });
         } else if transfer.place(item).read_dir().is_ok_and(|mut files| files.next().is_some()) {
             found.push(UnsentOutput { name, folder: transfer.place(item), cached: None, in_parts: 0 });

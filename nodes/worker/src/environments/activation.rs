@@ -17,8 +17,8 @@ for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done
 env -0 > after"#;
 /// Largest list of variables that is read.
 const MAX_BYTES: u64 = 256 << 10;
-/// Shells set these, or the node does.
-const OF_OTHERS: [&str; 5] = [env_vars::PATH, env_vars::PWD, "OLDPWD", "SHLVL", "_"];
+/// Variables that the shell or the node sets, and that are not taken from an activation.
+const IGNORED: [&str; 5] = [env_vars::PATH, env_vars::PWD, "OLDPWD", "SHLVL", "_"];
 
 /// Whether packages of an environment have scripts for its activation.
 pub(super) fn has_scripts(environment: &Path) -> bool {
@@ -29,12 +29,13 @@ pub(super) fn has_scripts(environment: &Path) -> bool {
     })
 }
 
-/// Keeps the variables that [`SCRIPT`] has found in a folder beside the environment.
+/// Stores the variables that [`SCRIPT`] has recorded in the folder `found`, in a file beside the environment.
 pub(super) fn keep(found: &Path, environment: &Path) -> io::Result<()> {
-    let (before, after) = (read(&found.join("before"))?, read(&found.join("after"))?);
+    let before = read(&found.join("before"))?;
+    let after = read(&found.join("after"))?;
     let set: BTreeMap<String, String> = after
         .into_iter()
-        .filter(|(name, value)| before.get(name) != Some(value) && !OF_OTHERS.contains(&name.as_str()))
+        .filter(|(name, value)| before.get(name) != Some(value) && !IGNORED.contains(&name.as_str()))
         .collect();
     fs::write(kept(environment), serde_json::to_vec(&set)?)
 }

@@ -1,8 +1,8 @@
-//! Replaces outside addresses in texts by the local ones of the server's configuration.
+//! Replaces external URLs in package lists by the mirrors that the server's configuration names.
 
 use tidegate_spec::{OutsideAccess, OutsideForbidden};
 
-/// The address to ask instead of this one. Files of the node itself are not outside.
+/// The mirror of an address, or the address itself. Local files are always allowed.
 pub(super) fn resolve(address: &str, outside: &OutsideAccess) -> Result<String, OutsideForbidden> {
     if address.starts_with('/') || address.starts_with("file:") {
         Ok(address.to_owned())
@@ -22,8 +22,9 @@ pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String,
         // pip takes a short option without a space: `-ihttps://...`.
         let start = if rest[start..].starts_with('-') { colon.min(start + "-i".len()) } else { start };
         let address = &rest[start..];
-        let length =
-            address.find(|one: char| one.is_whitespace() || ENDS.contains(&one)).unwrap_or(address.len());
+        let length = address
+            .find(|letter: char| letter.is_whitespace() || ENDS.contains(&letter))
+            .unwrap_or(address.len());
         let local = resolve(&address[..length], outside)?;
         resolved.push_str(&rest[..start]);
         // Where a URL stands, a plain path may mean something else.

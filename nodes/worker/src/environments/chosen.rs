@@ -25,7 +25,7 @@ pub(crate) struct ChosenEnvironment {
     pub(crate) layer: Option<PathBuf>,
     /// The package of a project, which each run installs from its own code.
     pub(crate) own_package: Option<OwnPackage>,
-    /// What it sets beside the `PATH`.
+    /// The variables that it sets, other than `PATH`.
     pub(super) sets: Vec<(String, String)>,
 }
 

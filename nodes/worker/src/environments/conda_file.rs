@@ -6,7 +6,7 @@ use tidegate_spec::{OutsideAccess, OutsideForbidden};
 
 use super::addresses::resolve_all;
 
-/// What comes with every Python of conda.
+/// The packages that conda installs with every Python.
 const WITH_PYTHON: [&str; 3] = ["pip", "setuptools", "wheel"];
 
 /// What a conda file asks for.
@@ -47,7 +47,7 @@ pub(super) enum CondaFileError {
 }
 
 impl CondaFileContent {
-    /// The file for packages of Python's index.
+    /// A conda file that installs this Python, and these packages by pip.
     pub(super) fn of_index(python: &str, packages: &[&str]) -> Self {
         Self {
             is_curated: true,
@@ -129,10 +129,11 @@ fn without_comment(line: &str) -> &str {
 
 /// The name of a conda package, and its version in the form of pip; `None` if pip has no such form.
 fn pip_version(package: &str) -> Option<(&str, String)> {
-    let is_name = |one: char| one.is_ascii_alphanumeric() || matches!(one, '-' | '_' | '.');
-    let (name, version) = package.split_at(package.find(|one: char| !is_name(one)).unwrap_or(package.len()));
+    let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_' | '.');
+    let (name, version) =
+        package.split_at(package.find(|letter: char| !is_name(letter)).unwrap_or(package.len()));
     let version: String = version.split_whitespace().collect();
-    // Alternatives, builds and channels.
+    // pip cannot express alternatives, build strings or channels.
     if version.contains(['|', '[', ':'])
         || version.trim_start_matches('=').contains('=') && !version.contains(['<', '>', '~', '!'])
     {

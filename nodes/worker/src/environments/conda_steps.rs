@@ -13,7 +13,7 @@ use super::{
     conda_file::CondaFileContent,
     in_image::real_path,
     program_choice::UNKNOWN_CUDA,
-    steps::{BuildStep, Maker, needed},
+    steps::{BuildStep, EnvironmentBuilder, needed},
 };
 
 /// The channel of a machine that has configured none.
@@ -32,8 +32,8 @@ pub(super) struct CondaOrder {
     left_out: Vec<OutsideForbidden>,
 }
 
-impl Maker<'_> {
-    pub(super) async fn by_conda(
+impl EnvironmentBuilder<'_> {
+    pub(super) async fn build_with_conda(
         &self,
         content: &CondaFileContent,
         order: CondaOrder,
@@ -55,8 +55,8 @@ impl Maker<'_> {
         Ok(())
     }
 
-    /// As conda does, the machine's channels follow those of the file. All are named to the program, so that `mirrors` and `outside`
-    /// hold for them.
+    /// Resolves the channels and packages. As in conda, the machine's channels follow those of the file. All are passed
+    /// explicitly, so that `mirrors` and `outside` apply to them.
     pub(super) async fn conda_order(&self, content: &CondaFileContent) -> Result<CondaOrder, BuildError> {
         let forbidden = |error: OutsideForbidden| BuildError::Refused {
             step: "the choice of its channels".to_owned(),
@@ -108,10 +108,10 @@ impl Maker<'_> {
             }
             break;
         }
-        // A file with channels of its own site may be for machines without the internet.
-        let is_of_site =
+        // A file that names channels by path or URL may be meant for machines without internet access.
+        let has_custom_channel =
             content.channels.iter().any(|channel| channel.starts_with('/') || channel.contains("://"));
-        let is_wanted = !is_of_site || self.outside.mirror(DEFAULT_CHANNEL).is_some();
+        let is_wanted = !has_custom_channel || self.outside.mirror(DEFAULT_CHANNEL).is_some();
         Ok(Vec::from_iter(is_wanted.then(|| DEFAULT_CHANNEL.to_owned())))
     }
 
@@ -130,18 +130,18 @@ impl Maker<'_> {
         if self.recipe.cuda != UNKNOWN_CUDA {
             create = create.set(env_vars::CONDA_OVERRIDE_CUDA, &self.recipe.cuda);
         }
-        if self.is_again {
+        if self.is_rebuild {
             create = create.set(env_vars::CONDA_LOCAL_REPODATA_TTL, "0");
         }
         let name = self.conda()?.file_name().unwrap_or_default().display();
         self.run(&format!("{name} create"), create.args(["--"]).args(&order.packages)).await
     }
 
-    /// The conda program in the image. One that does not start there, as `conda` without its Python, runs on the host and is told
-    /// the image's version of glibc.
+    /// The step that runs the conda program, inside the image if it starts there. Otherwise, as for `conda` without its
+    /// Python, it runs on the host and is told the image's glibc version.
     async fn conda_for_image(&self) -> Result<BuildStep, BuildError> {
-        let (on_host, inside) =
-            (BuildStep::new(self.conda()?).on_host(), BuildStep::new(real_path(self.conda()?)));
+        let on_host = BuildStep::new(self.conda()?).on_host();
+        let inside = BuildStep::new(real_path(self.conda()?));
         if self.image.is_none() {
             return Ok(on_host);
         }

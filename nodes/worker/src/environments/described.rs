@@ -25,7 +25,7 @@ use super::{
     project,
     recipe::{Described, Recipe, short_digest},
 };
-use crate::{containers::PreparedImage, folder::let_pass};
+use crate::{containers::PreparedImage, folder::make_traversable};
 
 /// What users are shown for an environment without a name.
 pub(super) const NAMELESS: &str = "the packages of the job";
@@ -114,7 +114,7 @@ impl NodeEnvironments {
         };
         let mut files = BTreeMap::new();
         for (name, text) in &environment.files {
-            // An address in a comment is not asked.
+            // Drop comments, so that a URL in one is not refused as external.
             let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
             files.insert(name.clone(), local(&lines.join("\n"))?);
         }
@@ -137,7 +137,8 @@ impl NodeEnvironments {
             )));
         }
         let mut chosen = ChosenEnvironment::default();
-        let (uv, conda) = (self.uv_program(), self.conda_program());
+        let uv = self.uv_program();
+        let conda = self.conda_program();
         if let (None, Some(_), Some(content)) = (&uv, &conda, project::as_conda_file(&recipe)) {
             recipe.content = Described::Conda(content);
             chosen.note = Some(
@@ -196,10 +197,10 @@ impl NodeEnvironments {
             let since = Instant::now();
             if requester.account.is_some() {
                 let open = self.folder.clone();
-                on_thread("let the run's user pass", move || let_pass(&open)).await?;
+                on_thread("let the run's user pass", move || make_traversable(&open)).await?;
             }
             let mut maker = self.maker(name, recipe, &place, image, requester);
-            maker.is_again = again.is_some();
+            maker.is_rebuild = again.is_some();
             self.keep_image(image, requester)?;
             maker.make().await?;
             self.seal(&place, image.is_some(), requester).await?;
@@ -225,7 +226,7 @@ impl NodeEnvironments {
 fn name_of(wanted: &EnvironmentRef) -> String {
     let is_named = |key: &String| match wanted {
         EnvironmentRef::Reference(_) => true,
-        // Packages are not called like the image that they are for.
+        // An environment with packages is not named after its base image.
         EnvironmentRef::Inline(inline) => {
             let has_packages = inline.conda_file.is_some() || inline.project.is_some();
             !has_packages || inline.name.is_some() || key.starts_with("conda:")

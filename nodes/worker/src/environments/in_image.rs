@@ -13,11 +13,11 @@ use tokio::process::Command;
 use super::{
     BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments,
     recipe::Described,
-    steps::{BuildStep, Maker},
+    steps::{BuildStep, EnvironmentBuilder},
 };
 use crate::{containers::PreparedImage, folder::make};
 
-/// Where a machine says from where its packages come, beside the home folder.
+/// The system-wide settings of package managers, which a build in an image must see.
 const SETTINGS: [&str; 6] = [
     "/etc/pip.conf",
     "/etc/xdg/pip",
@@ -26,8 +26,8 @@ const SETTINGS: [&str; 6] = [
     "/etc/conda",
     "/etc/ssl/certs/ca-certificates.crt",
 ];
-/// These name programs and folders of the host.
-const OF_HOST: [&str; 9] = [
+/// Variables that refer to the host's programs, folders or locales, and so do not apply in an image.
+const HOST_ONLY: [&str; 9] = [
     env_vars::PATH,
     env_vars::TMPDIR,
     env_vars::SHELL,
@@ -47,7 +47,8 @@ pub(super) struct BuildImage<'a> {
     pub(super) launcher: PathBuf,
 }
 
-/// A program's path without links, whose targets an image would lack. A link that gives it another name stays, since that may matter.
+/// Resolves the links in a program's path, since an image would lack their targets. A link with another file name is kept,
+/// because a program may act on its name.
 pub(super) fn real_path(program: &Path) -> PathBuf {
     let real = program.canonicalize().ok().filter(|real| real.file_name() == program.file_name());
     real.unwrap_or_else(|| program.to_owned())
@@ -69,7 +70,7 @@ impl NodeEnvironments {
     }
 }
 
-impl Maker<'_> {
+impl EnvironmentBuilder<'_> {
     /// The agent's own files for a step in the image.
     pub(super) fn scratch(&self) -> PathBuf {
         self.place.with_extension("scratch")
@@ -98,9 +99,10 @@ impl Maker<'_> {
     pub(super) fn command_in(&self, build: &BuildImage<'_>, step: &BuildStep) -> Command {
         let scratch = self.scratch();
         let files = ContainerFiles { agent: &scratch, run: &self.files };
-        // A layer serves one try. If it stays, the launcher reports that it cannot make one.
+        // Each try needs a fresh writable layer. If the old one cannot be deleted, the launcher reports that.
         let _removed = remove_folder(&files.changes());
-        let of_machine = self.programs.variables.iter().filter(|(name, _)| !OF_HOST.contains(&name.as_str()));
+        let of_machine =
+            self.programs.variables.iter().filter(|(name, _)| !HOST_ONLY.contains(&name.as_str()));
         let mut variables =
             build.image.variables.iter().chain(of_machine).chain(&step.variables).cloned().collect();
         hold_variables(&mut variables);
@@ -118,7 +120,9 @@ impl Maker<'_> {
         let variables = self.programs.variables.iter().chain(indexes);
         let mut named: Vec<&str> = SETTINGS.to_vec();
         named.extend(
-            variables.filter(|(name, _)| !OF_HOST.contains(&name.as_str())).map(|(_, value)| value.as_str()),
+            variables
+                .filter(|(name, _)| !HOST_ONLY.contains(&name.as_str()))
+                .map(|(_, value)| value.as_str()),
         );
         named.extend(self.outside.mirrors.values().map(String::as_str));
         if let (None, Described::Conda(content)) = (&self.programs.user, &self.recipe.content) {

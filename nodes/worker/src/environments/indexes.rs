@@ -24,7 +24,7 @@ pub(super) struct MachineIndexes {
 #[derive(Debug, Default)]
 pub(super) struct PackageIndexes {
     pub(super) default: Option<String>,
-    /// Separated by white space.
+    /// The additional indexes, separated by white space.
     extra: Option<String>,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn value<'a>(variables: &'a [(String, String)], name: &str) -> Option
 impl MachineIndexes {
     /// Reads the files that the programs would read with these variables and as this user. Blocks.
     pub(super) fn read(variables: &[(String, String)], account: Option<&UnixAccount>) -> Self {
-        // The user may have put links to files of root there. If the user cannot be taken, its programs cannot start either.
+        // Read as the user, who may have linked to files of root. If switching fails, the build will fail to start anyway.
         let Ok(_acting) = account.map(|account| account.as_file_user().act()).transpose() else {
             return Self::default();
         };
@@ -86,7 +86,7 @@ impl MachineIndexes {
 }
 
 impl PackageIndexes {
-    /// Those of a `uv.toml`, or of the table `tool.uv` of a project.
+    /// Reads the indexes from a `uv.toml`, or from the table `tool.uv` of a project.
     pub(super) fn of_uv(settings: &Table) -> Self {
         let list = |key: &str| settings.get(key).and_then(Value::as_array).into_iter().flatten();
         let is = |index: &Value, key: &str| index.get(key).and_then(Value::as_bool) == Some(true);
@@ -100,7 +100,7 @@ impl PackageIndexes {
         }
     }
 
-    /// The variables with these names for what only the other program has.
+    /// Variables for the indexes that only `other` has. `names` are those for the default index and for the additional ones.
     fn lacks(&self, other: &Self, names: [&str; 2]) -> Vec<(String, String)> {
         // uv also takes `NAME=URL`.
         fn address(index: &str) -> &str {
@@ -125,15 +125,18 @@ fn text(file: &Path) -> Option<String> {
 fn pip_settings(files: impl Iterator<Item = String>) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::<String, String>::new();
     for text in files {
-        let (mut section, mut last) = ("", None::<(String, usize)>);
+        let mut section = "";
+        let mut last = None::<(String, usize)>;
         for whole in
             text.lines().filter(|line| !line.trim().is_empty() && !line.trim().starts_with(['#', ';']))
         {
-            let (line, depth) = (whole.trim(), whole.len() - whole.trim_start().len());
+            let line = whole.trim();
+            let depth = whole.len() - whole.trim_start().len();
             if let Some((key, _)) = last.as_ref().filter(|(_, own)| depth > *own) {
                 settings.entry(key.clone()).or_default().push_str(&format!(" {line}"));
             } else if let Some(name) = line.strip_prefix('[') {
-                (section, last) = (name.trim_end_matches(']'), None);
+                section = name.trim_end_matches(']');
+                last = None;
             } else if let Some((key, value)) = line.split_once(['=', ':']) {
                 let key = format!("{section}.{}", key.trim().to_lowercase().replace('_', "-"));
                 settings.insert(key.clone(), value.trim().to_owned());

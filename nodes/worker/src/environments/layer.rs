@@ -21,12 +21,12 @@ const TO_LAYER: &str = "import os, sys; layer = os.environ.get('TIDEGATE_LAYER',
     layer != '/bin/python' and sitedir.startswith(sys.prefix + '/') and os.path.dirname(sys.executable) != os.path.dirname(layer) \
     and os.path.exists(layer) and os.path.samefile('/proc/self/exe', layer) \
     and os.execv(layer, [layer] + open('/proc/self/cmdline', 'rb').read().split(b'\\0')[1:-1])\n";
-/// In place of a pip that the environment lacks, since the next one in `PATH` would install into the machine's Python.
+/// A stub for an environment without pip. The next pip in `PATH` would install into the machine's Python.
 const NO_PIP: &str =
     "#!/bin/sh\necho 'tidegate: this environment has no pip; add `pip` to its packages' >&2\nexit 127\n";
 
 impl NodeEnvironments {
-    /// Blocks when it is first called.
+    /// Whether this node can mount overlays. The first call tries it, and blocks.
     fn can_overlay(&self) -> bool {
         *self.can_overlay.get_or_init(|| {
             let scratch = self.node.join("overlay");
@@ -44,7 +44,8 @@ impl NodeEnvironments {
         has_image: bool,
         requester: EnvironmentUser<'_>,
     ) -> Result<(), BuildError> {
-        let (place, is_read_only) = (place.to_owned(), !has_image && !self.can_overlay());
+        let place = place.to_owned();
+        let is_read_only = !has_image && !self.can_overlay();
         let owner = requester.account.map(UnixAccount::as_file_user);
         let seal = move || {
             // Its packages may have put links to files of root there.
@@ -124,7 +125,8 @@ fn make_layer(layer: &Path, below: &Path, packages: &Path) -> io::Result<()> {
     for name in ["python".as_ref(), "python3".as_ref(), versioned] {
         symlink(below.join("bin/python"), layer.join("bin").join(name))?;
     }
-    let (settings, own) = (below.join("pyvenv.cfg"), layer.join("pyvenv.cfg"));
+    let settings = below.join("pyvenv.cfg");
+    let own = layer.join("pyvenv.cfg");
     if settings.exists() {
         symlink(settings, own)?;
     } else {
@@ -138,7 +140,7 @@ fn make_layer(layer: &Path, below: &Path, packages: &Path) -> io::Result<()> {
     fs::write(layer.join(packages).join("zz-tidegate-environment.pth"), line)
 }
 
-/// Takes the permission to write from all that is in a folder. A file with a second name is left alone: that is in the user's cache.
+/// Makes everything in a folder read-only, except for hard-linked files, which are shared with the user's cache.
 fn make_read_only(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

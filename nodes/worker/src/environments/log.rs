@@ -1,4 +1,4 @@
-//! The log of a preparation: the beginning of the run's own standard output, or for its data of the standard error.
+//! The log of a preparation. Builds write to the start of the run's standard output, and transfers to its standard error.
 
 use std::{
     fs::{File, OpenOptions},
@@ -58,7 +58,9 @@ impl PreparationLog {
 
     /// Appends what a program prints, without the passwords of URLs.
     pub(crate) async fn copy(&self, printed: impl AsyncRead + Unpin) -> io::Result<()> {
-        let (mut file, mut printed, mut line) = (self.open()?, BufReader::new(printed), Vec::new());
+        let mut file = self.open()?;
+        let mut printed = BufReader::new(printed);
+        let mut line = Vec::new();
         while (&mut printed).take(LINE_BYTES).read_until(b'\n', &mut line).await? > 0 {
             file.write_all(hide_passwords(&String::from_utf8_lossy(&line)).as_bytes())?;
             line.clear();

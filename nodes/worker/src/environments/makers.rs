@@ -15,13 +15,13 @@ use super::{
     indexes::MachineIndexes,
     programs::Programs,
     recipe::{Described, Recipe},
-    steps::Maker,
+    steps::EnvironmentBuilder,
     variables,
 };
 use crate::containers::PreparedImage;
 
 impl NodeEnvironments {
-    /// What makes an environment in the folder `place`.
+    /// The builder of an environment in the folder `place`.
     pub(super) fn maker<'a>(
         &'a self,
         name: &'a str,
@@ -29,10 +29,11 @@ impl NodeEnvironments {
         place: &'a Path,
         image: Option<&'a PreparedImage>,
         requester: EnvironmentUser<'a>,
-    ) -> Maker<'a> {
+    ) -> EnvironmentBuilder<'a> {
         let all = std::env::vars_os();
         let all = all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        // Programs get all variables of the agent for the node's own table. Packages that a job names may execute its code.
+        // Only builds from the node's own table get all of the agent's variables. A job's packages may execute untrusted
+        // code.
         let (mut variables, downloads) = match recipe.content {
             Described::Packages { .. } => (all.collect(), None),
             _ => self.for_job(variables::of_machine(all), requester),
@@ -40,7 +41,7 @@ impl NodeEnvironments {
         variables.extend(variables::for_pythons(&self.settings.outside));
         variables.extend(self.passed.iter().cloned());
         let user = requester.account.map(|account| account.rights.clone());
-        Maker {
+        EnvironmentBuilder {
             name,
             recipe,
             place,
@@ -52,7 +53,7 @@ impl NodeEnvironments {
             image: image.map(|image| BuildImage { image, launcher: self.node.join("bin/tidegate") }),
             programs: Programs { log: requester.log, variables, user, pauses: &self.pauses },
             downloads,
-            is_again: false,
+            is_rebuild: false,
         }
     }
 

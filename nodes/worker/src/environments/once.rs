@@ -1,7 +1,8 @@
-//! Makes a folder once for all that need it, on the whole machine.
+//! Builds a folder once per machine, however many runs need it.
 //!
-//! Beside the folder lies its lock file. The process that makes or deletes the folder has the lock, and its lines name the attempts that use the
-//! folder. The mark in the folder says that it is complete; its time is that of the last use, and its text the folder's size.
+//! A lock file lies beside the folder. It is held while the folder is built or deleted, and lists the attempts that use it. A
+//! mark in the folder says that it is complete. The mark's modification time is the last use, and its text is the folder's
+//! size.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -70,7 +71,7 @@ fn note_failure(folder: &Path, error: &BuildError) {
     }
 }
 
-/// A run has waited for a build. Before that, the last failure was at this time.
+/// Shows that a run has waited for another's build, and holds the time of the last failure before that.
 struct WaitedForBuild(Option<SystemTime>);
 
 fn last_failure(folder: &Path) -> Option<SystemTime> {
@@ -115,7 +116,7 @@ pub(crate) fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// While the result exists, the folder is not deleted: a build uses it. Blocks.
+/// Takes a shared lock, which keeps the folder from being deleted until the file is dropped. Blocks.
 pub(super) fn keep(folder: &Path) -> io::Result<File> {
     let file = open_lock(folder)?;
     flock(&file, FlockOperation::LockShared)?;
@@ -216,7 +217,7 @@ fn open_mark(folder: &Path) -> io::Result<File> {
         .open(mark(folder))
 }
 
-/// The disk space of a folder. `only_own`: without files that have a second name elsewhere.
+/// The disk space of a folder. With `only_own`, hard-linked files do not count.
 pub(crate) fn bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_run_waits_and_a_cut_build_is_made_again() {
+    async fn a_second_run_waits_and_an_interrupted_build_is_repeated() {
         let temp = tempfile::tempdir().unwrap();
         fs::create_dir(temp.path().join("made")).unwrap();
         fs::write(temp.path().join("made/remains"), "of a cut build").unwrap();

@@ -13,7 +13,7 @@ use super::NodeEnvironments;
 use crate::threads::spawn_blocking;
 
 const NVIDIA_SMI: Duration = Duration::from_secs(15);
-/// In place of a version of CUDA: there is a driver, and conda must ask it.
+/// Stands for the CUDA version of a driver that does not report one. Conda then detects it by itself.
 pub(super) const UNKNOWN_CUDA: &str = "unknown";
 
 impl NodeEnvironments {
@@ -64,7 +64,7 @@ fn ask_driver() -> String {
 /// The version in the table that `nvidia-smi` prints: `CUDA Version: 12.4`, and from driver 610 on `CUDA UMD Version: 13.3`.
 fn cuda_version(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("CUDA UMD Version:").or_else(|| text.split_once("CUDA Version:"))?;
-    let version = rest.trim_start().split(|one: char| !one.is_ascii_digit() && one != '.').next()?;
+    let version = rest.trim_start().split(|letter: char| !letter.is_ascii_digit() && letter != '.').next()?;
     Some(version).filter(|version| !version.is_empty())
 }
 

@@ -23,7 +23,7 @@ const LAST_OUTPUT: Duration = Duration::from_secs(2);
 /// How long to wait before each further try after a network error.
 pub(super) const PAUSES: [Duration; 3] =
     [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
-/// What programs print, in small letters, when it was the network.
+/// Phrases, in lower case, by which programs report network errors.
 const NETWORK_ERRORS: [&str; 14] = [
     "could not connect",
     "connection refused",
@@ -41,7 +41,7 @@ const NETWORK_ERRORS: [&str; 14] = [
     "503 service unavailable",
 ];
 
-/// With what the programs of a build are started.
+/// The log, variables and user with which the programs of a build are started.
 #[derive(Debug)]
 pub(super) struct Programs<'a> {
     pub(super) log: &'a PreparationLog,
@@ -58,7 +58,7 @@ impl Programs<'_> {
         self.command_as(self.user.clone(), program, folder)
     }
 
-    /// The same with the rights of `user`; `None`: those of the agent.
+    /// Like [`Self::command`], but run as `user`, or as the agent for `None`.
     pub(super) fn command_as(&self, user: Option<RunUser>, program: &Path, folder: &Path) -> Command {
         let mut command = Command::new(program);
         command.env_clear().envs(self.variables.iter().map(|(name, value)| (name, value)));
@@ -78,7 +78,7 @@ impl Programs<'_> {
         let mut pauses = self.pauses.iter();
         loop {
             let Err(failure) = self.try_once(step, command()).await else { return Ok(()) };
-            let pause = pauses.next().filter(|_| failure.is_of_network());
+            let pause = pauses.next().filter(|_| failure.is_network_related());
             let Some(pause) = pause else { return Err(failure) };
             let seconds = pause.as_secs();
             self.log.line(&format!("{step} failed because of the network: it is tried again in {seconds} s"));
@@ -95,9 +95,10 @@ impl Programs<'_> {
         command.stdout(output.try_clone().map_err(in_log)?).stderr(output);
         let program = PathBuf::from(command.as_std().get_program());
         let child = command.spawn().map_err(|error| BuildError::NoProgram { program, error })?;
-        // It holds the pipe open.
+        // The command holds the pipe's writing end, which would keep the copy from ending.
         drop(command);
-        let (mut ended, mut copy) = (pin!(ProgramGroup(Some(child)).wait()), pin!(self.log.copy(printed)));
+        let mut ended = pin!(ProgramGroup(Some(child)).wait());
+        let mut copy = pin!(self.log.copy(printed));
         let status = tokio::select! {
             copied = &mut copy => {
                 copied.map_err(in_log)?;
@@ -145,7 +146,7 @@ impl Drop for ProgramGroup {
 }
 
 impl BuildError {
-    fn is_of_network(&self) -> bool {
+    fn is_network_related(&self) -> bool {
         let BuildError::Refused { last_lines, .. } = self else { return false };
         let printed = last_lines.to_lowercase();
         NETWORK_ERRORS.iter().any(|error| printed.contains(error))

@@ -14,12 +14,12 @@ use super::{
     conda_file::CondaFileContent,
     indexes::PackageIndexes,
     recipe::{Described, Recipe},
-    steps::Maker,
+    steps::EnvironmentBuilder,
 };
 
 /// The folder in an environment that has the project's settings for `uv`, with local addresses.
 pub(super) const SETTINGS: &str = ".project";
-/// Copies them to the folder that is its argument.
+/// A script that copies the project's settings to the folder that is its argument.
 pub(super) const KEEP_SETTINGS: &str =
     r#"mkdir -m 700 "$1" && cp pyproject.toml "$1" && { [ ! -e uv.toml ] || cp uv.toml "$1"; }"#;
 /// The most folders of a run's code in which its project is looked for.
@@ -43,8 +43,8 @@ pub(super) enum PyprojectError {
     Write(#[from] toml::ser::Error),
 }
 
-/// A project's file without what does not concern its dependencies: addresses that are only for people, other tools, and what
-/// only the project's other files can tell.
+/// Strips a `pyproject.toml` down to what determines its dependencies. Links for readers, the settings of other tools and
+/// fields that need the project's other files are removed.
 pub(super) fn for_uv(pyproject: &str, is_unlocked: bool) -> Result<String, PyprojectError> {
     let mut content: Table = toml::from_str(pyproject)?;
     if let Some(Value::Table(project)) = content.get_mut("project") {
@@ -84,13 +84,14 @@ pub(super) fn has_own_index(recipe: &Recipe) -> bool {
 /// The project's Python as a conda file; `None` if it is of a kind that only `uv` has, such as `pypy@3.10`.
 pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<CondaFileContent> {
     let pinned = recipe.files.get(".python-version").and_then(|text| text.split_whitespace().next());
-    let version = match pinned
-        .map(|pinned| pinned.trim_start_matches("cpython").trim_start_matches(['@', '-']))
-    {
-        Some(pinned) if pinned.chars().all(|one| one.is_ascii_digit() || one == '.') => format!("={pinned}"),
-        Some(_) => return None,
-        None => text(pyproject, "requires-python").unwrap_or_default().replace(' ', ""),
-    };
+    let version =
+        match pinned.map(|pinned| pinned.trim_start_matches("cpython").trim_start_matches(['@', '-'])) {
+            Some(pinned) if pinned.chars().all(|letter| letter.is_ascii_digit() || letter == '.') => {
+                format!("={pinned}")
+            }
+            Some(_) => return None,
+            None => text(pyproject, "requires-python").unwrap_or_default().replace(' ', ""),
+        };
     Some(CondaFileContent { packages: vec![format!("python{version}")], ..CondaFileContent::default() })
 }
 
@@ -120,19 +121,19 @@ impl fmt::Debug for OwnPackage {
 }
 
 /// The project's own package, if `uv` takes the project for one.
-pub(super) fn own_package(pyproject: &str, maker: &Maker<'_>) -> Option<OwnPackage> {
+pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Option<OwnPackage> {
     let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|said| said.as_bool());
     if !is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some()) {
         return None;
     }
     let uv = maker.uv().ok()?;
     let is_for_uv = |name: &str| {
-        let is_plain = name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+        let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
         let is_of_host = maker.image.is_some() && name == env_vars::UV_CACHE_DIR;
-        let is_of_network = name.starts_with("SSL_CERT_") || name.to_lowercase().ends_with("_proxy");
+        let is_network_related = name.starts_with("SSL_CERT_") || name.to_lowercase().ends_with("_proxy");
         is_plain
             && !is_of_host
-            && (name.starts_with("UV_") || is_of_network || name == env_vars::XDG_CONFIG_HOME)
+            && (name.starts_with("UV_") || is_network_related || name == env_vars::XDG_CONFIG_HOME)
     };
     let variables = maker.programs.variables.iter().chain(&uv.variables).filter(|(name, _)| is_for_uv(name));
     let variables = variables
@@ -170,7 +171,7 @@ impl OwnPackage {
         None
     }
 
-    /// The words before a command, and a variable, by which the package in `project` is installed into `venv` first.
+    /// A prefix for the command line that installs the package in `project` into `venv`, and the variable that it needs.
     pub(crate) fn installer(
         &self,
         shell: &str,
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_of_a_project_are_no_addresses_to_ask() {
+    fn urls_that_do_not_concern_dependencies_are_removed() {
         let text = "[project]\nname = \"x\"\ndependencies = [\"numpy\"]\n[project.urls]\nHome = \"https://x\"\n\
                     [tool.other]\nsite = \"https://y\"\n";
         let kept = for_uv(text, false).unwrap();

@@ -10,7 +10,7 @@ use super::{
     conda_file::{CondaFileContent, PlainPython},
     in_image::real_path,
     project,
-    steps::{BuildStep, LIST, Maker, needed},
+    steps::{BuildStep, EnvironmentBuilder, LIST, needed},
 };
 
 /// Copies the wheels that `ensurepip` would install into the folder `seed`, and prints their names. `uv` installs them in a tenth
@@ -28,8 +28,8 @@ for name in names:
     print(name)
 "#;
 
-impl Maker<'_> {
-    pub(super) async fn of_table(
+impl EnvironmentBuilder<'_> {
+    pub(super) async fn build_mapped(
         &self,
         python: Option<&str>,
         requirements: &[String],
@@ -43,15 +43,15 @@ impl Maker<'_> {
     }
 
     /// Conda is needed only for its own packages, or for a Python that `uv` does not find.
-    pub(super) async fn of_conda_file(&self, content: &CondaFileContent) -> Result<(), BuildError> {
+    pub(super) async fn build_conda_file(&self, content: &CondaFileContent) -> Result<(), BuildError> {
         let (Some(python), Some(uv)) = (content.without_conda(), &self.uv) else {
-            return self.by_conda(content, self.conda_order(content).await?).await;
+            return self.build_with_conda(content, self.conda_order(content).await?).await;
         };
         if self.conda.is_some()
             && !self.has_python(python.version.as_deref()).await?
             && let Ok(order) = self.conda_order(content).await
         {
-            return self.by_conda(content, order).await;
+            return self.build_with_conda(content, order).await;
         }
         self.announce(uv);
         self.make_venv(python.version.as_deref()).await?;
@@ -63,11 +63,11 @@ impl Maker<'_> {
         }
     }
 
-    /// Each run installs the project's own package, from its code.
-    pub(super) async fn of_project(&self, pyproject: &str, is_locked: bool) -> Result<(), BuildError> {
+    /// Installs the dependencies of a project. Each run installs the project's own package from its code.
+    pub(super) async fn build_project(&self, pyproject: &str, is_locked: bool) -> Result<(), BuildError> {
         self.announce(needed(self.uv.as_deref(), "uv")?);
         let mut sync = self.uv()?.args(["sync", "--no-install-project", "--compile-bytecode"]);
-        sync = sync.args(is_locked.then_some("--frozen")).args(self.is_again.then_some("--refresh"));
+        sync = sync.args(is_locked.then_some("--frozen")).args(self.is_rebuild.then_some("--refresh"));
         if self.conda.is_some()
             && !self.has_python(None).await?
             && let Some(python) = project::python_for_conda(pyproject, self.recipe)
@@ -132,7 +132,7 @@ impl Maker<'_> {
         arguments: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<(), BuildError> {
         let install = self.uv_install(&self.python())?.args(["--compile-bytecode"]);
-        self.run("uv pip install", install.args(self.is_again.then_some("--refresh")).args(arguments)).await
+        self.run("uv pip install", install.args(self.is_rebuild.then_some("--refresh")).args(arguments)).await
     }
 
     /// Installs pip and its companions apart from the user's list, whose hashes and indexes do not concern them.
@@ -143,12 +143,12 @@ impl Maker<'_> {
         if !tools.is_empty() {
             self.install_by_uv(tools).await?;
         }
-        self.install_if_there(&python.usual_tools).await
+        self.install_optional(&python.usual_tools).await
     }
 
-    /// Without a pip of its own, `pip` in a run would be that of the machine.
+    /// Adds pip to the environment if possible, so that `pip` in a run is not the machine's.
     async fn offer_pip(&self) -> Result<(), BuildError> {
-        if self.seed("pip").await? { Ok(()) } else { self.install_if_there(&["pip"]).await }
+        if self.seed("pip").await? { Ok(()) } else { self.install_optional(&["pip"]).await }
     }
 
     /// Installs the pip that comes with Python, and for `venv` all that `python -m venv` would. Returns whether there is one.
@@ -159,8 +159,8 @@ impl Maker<'_> {
         Ok(self.answer(install.args(["--find-links=seed"]).args(names.lines())).await?.is_some())
     }
 
-    /// Installs tools that the user has not asked for, so the environment is made without them too.
-    async fn install_if_there(&self, tools: &[&str]) -> Result<(), BuildError> {
+    /// Installs tools that the user has not asked for. A failure is logged, and the build continues.
+    async fn install_optional(&self, tools: &[&str]) -> Result<(), BuildError> {
         if !tools.is_empty() && self.answer(self.uv_install(&self.python())?.args(tools)).await?.is_none() {
             let tools = tools.join(" and ");
             self.programs

@@ -27,7 +27,7 @@ pub(super) const LIST: &str = "requirements.txt";
 
 /// The build of one environment.
 #[derive(Debug)]
-pub(super) struct Maker<'a> {
+pub(super) struct EnvironmentBuilder<'a> {
     /// What users are shown.
     pub(super) name: &'a str,
     pub(super) recipe: &'a Recipe,
@@ -42,10 +42,10 @@ pub(super) struct Maker<'a> {
     pub(super) indexes: MachineIndexes,
     /// Where the programs run; `None`: on the host.
     pub(super) image: Option<BuildImage<'a>>,
-    /// Where the programs keep what they download; `None`: where they do by themselves.
+    /// Where the programs cache their downloads; `None` for their own defaults.
     pub(super) downloads: Option<PathBuf>,
-    /// Whether the programs ask their indexes anew.
-    pub(super) is_again: bool,
+    /// Whether the programs must refresh their cached indexes.
+    pub(super) is_rebuild: bool,
 }
 
 /// A program with its arguments.
@@ -53,7 +53,7 @@ pub(super) struct Maker<'a> {
 pub(super) struct BuildStep {
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<String>,
-    /// Beside those of all steps.
+    /// Variables in addition to those that all steps get.
     pub(super) variables: Vec<(String, String)>,
     /// Whether it runs on the host even if there is an image.
     pub(super) is_on_host: bool,
@@ -83,7 +83,7 @@ impl BuildStep {
     }
 }
 
-impl Maker<'_> {
+impl EnvironmentBuilder<'_> {
     /// Makes the environment, whose folder does not exist.
     pub(super) async fn make(&self) -> Result<(), BuildError> {
         let _downloads = match self.downloads.clone() {
@@ -96,12 +96,12 @@ impl Maker<'_> {
             .map_err(|error| BuildError::Io { what: format!("write to {}", self.files.display()), error })?;
         let result = match &self.recipe.content {
             Described::Packages { python, requirements } => {
-                self.of_table(python.as_deref(), requirements).await
+                self.build_mapped(python.as_deref(), requirements).await
             }
-            Described::Conda(content) => self.of_conda_file(content).await,
-            Described::Project { pyproject, lock } => self.of_project(pyproject, !lock.is_empty()).await,
+            Described::Conda(content) => self.build_conda_file(content).await,
+            Described::Project { pyproject, lock } => self.build_project(pyproject, !lock.is_empty()).await,
         };
-        // The next build deletes them otherwise.
+        // If this fails, the next build deletes them.
         let _deleted = (remove_folder(&self.files), remove_folder(&self.scratch()));
         result
     }
@@ -169,7 +169,7 @@ impl Maker<'_> {
         command
     }
 
-    /// A program that finds those of the environment first.
+    /// A step that runs with the environment activated.
     pub(super) fn inside(&self, program: impl Into<PathBuf>) -> BuildStep {
         let variables = self.image.as_ref().map_or(&self.programs.variables, |build| &build.image.variables);
         let path = value(variables, env_vars::PATH).unwrap_or("/usr/bin:/bin");

@@ -3,7 +3,7 @@
 use tidegate_os::env_vars;
 use tidegate_spec::OutsideAccess;
 
-/// The agent's variables that they get, beside those with one of the beginnings. Tokens and the like stay with the agent.
+/// The agent's variables that builds get, in addition to [`PASSED_PREFIXES`]. Tokens and the like stay with the agent.
 const PASSED: [&str; 18] = [
     env_vars::PATH,
     env_vars::HOME,
@@ -24,10 +24,10 @@ const PASSED: [&str; 18] = [
     "no_proxy",
     "all_proxy",
 ];
-/// With these, a machine says where its packages come from.
-const BEGINNINGS: [&str; 5] = ["PIP_", "UV_", "CONDA", "MAMBA_", "SSL_CERT_"];
-/// These are about an environment that was active when the agent was started.
-const OF_ANOTHER: [&str; 5] = [
+/// Prefixes of the variables that configure package managers.
+const PASSED_PREFIXES: [&str; 5] = ["PIP_", "UV_", "CONDA", "MAMBA_", "SSL_CERT_"];
+/// Variables of an environment that was active when the agent started. They are never passed on.
+const OF_ACTIVE_ENVIRONMENT: [&str; 5] = [
     env_vars::CONDA_PREFIX,
     "CONDA_DEFAULT_ENV",
     "CONDA_SHLVL",
@@ -40,8 +40,8 @@ const PYTHONS: &str = "https://github.com/astral-sh/python-build-standalone/rele
 /// The variables for builds of packages that a job names.
 pub(super) fn of_machine(all: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
     let is_passed = |name: &str| {
-        let begins = BEGINNINGS.iter().any(|beginning| name.starts_with(beginning));
-        (begins || PASSED.contains(&name)) && !OF_ANOTHER.contains(&name)
+        let begins = PASSED_PREFIXES.iter().any(|beginning| name.starts_with(beginning));
+        (begins || PASSED.contains(&name)) && !OF_ACTIVE_ENVIRONMENT.contains(&name)
     };
     all.filter(|(name, _)| is_passed(name)).collect()
 }

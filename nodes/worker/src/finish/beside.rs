@@ -33,11 +33,13 @@ pub(super) fn select(
     notes: &mut Vec<String>,
 ) -> Vec<String> {
     let mut files = find(work, code, notes);
-    // A model is written last, and data that the run has downloaded first.
+    // Keep the newest files first: a run writes its model last, and downloads its data first.
     files.sort_unstable_by(|one, other| {
         other.written.cmp(&one.written).then_with(|| one.path.cmp(&other.path))
     });
-    let (mut kept, mut lost, mut left) = (Vec::new(), Vec::new(), keep_bytes);
+    let mut kept = Vec::new();
+    let mut lost = Vec::new();
+    let mut left = keep_bytes;
     for file in files {
         match left.and_then(|left| left.checked_sub(file.bytes)).filter(|_| kept.len() < MAX_FILES) {
             Some(rest) => {
@@ -67,7 +69,9 @@ pub(super) fn select(
 
 /// All files and links that did not come with the code as they are now, except for caches and virtual environments.
 fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFile> {
-    let (mut files, mut folders, mut unreadable) = (Vec::new(), vec![String::new()], None);
+    let mut files = Vec::new();
+    let mut folders = vec![String::new()];
+    let mut unreadable = None;
     // A command that has removed its folder, or put a link there, has left nothing in it.
     let root = fs::symlink_metadata(work).is_ok_and(|found| found.is_dir()).then(|| File::open(work));
     let root = match root {
@@ -78,8 +82,8 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
         let mut list = || -> io::Result<()> {
             for entry in fs::read_dir(work.join(&folder))? {
                 let entry = entry?;
-                let (path, found) =
-                    (format!("{folder}{}", entry.file_name().to_string_lossy()), entry.metadata()?);
+                let path = format!("{folder}{}", entry.file_name().to_string_lossy());
+                let found = entry.metadata()?;
                 if KEPT_FOLDERS.contains(&path.as_str()) {
                     continue;
                 }
@@ -103,14 +107,23 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
 
 /// The largest of the top-level names, such as `` `model.pt` (2.0 MiB), `runs/` (3 files, 1.5 KiB) ``.
 fn names(files: &[WrittenFile]) -> String {
-    let mut tops: BTreeMap<&str, (u64, usize, &str)> = BTreeMap::new();
+    #[derive(Default)]
+    struct TopLevelTotal<'a> {
+        bytes: u64,
+        count: usize,
+        /// One of the files, which is shown if it is the only one.
+        path: &'a str,
+    }
+    let mut tops: BTreeMap<&str, TopLevelTotal<'_>> = BTreeMap::new();
     for WrittenFile { path, bytes, .. } in files {
         let top = tops.entry(path.split_inclusive('/').next().unwrap_or(path)).or_default();
-        *top = (top.0.saturating_add(*bytes), top.1 + 1, path);
+        top.bytes = top.bytes.saturating_add(*bytes);
+        top.count += 1;
+        top.path = path;
     }
     let mut tops: Vec<_> = tops.into_iter().collect();
-    tops.compact_sort_by_key(|(_, (bytes, ..))| Reverse(*bytes));
-    let named = tops.iter().take(NAMED).map(|(top, (bytes, count, path))| match count {
+    tops.compact_sort_by_key(|(_, total)| Reverse(total.bytes));
+    let named = tops.iter().take(NAMED).map(|(top, TopLevelTotal { bytes, count, path })| match count {
         1 => format!("`{}` ({})", short(path), size(*bytes)),
         _ => format!("`{}` ({count} files, {})", short(top), size(*bytes)),
     });

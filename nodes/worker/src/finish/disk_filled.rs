@@ -20,7 +20,8 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
             None
         })
     };
-    let (stdout, stderr) = (log(&folder.stdout()), log(&folder.stderr()));
+    let stdout = log(&folder.stdout());
+    let stderr = log(&folder.stderr());
     let Artifacts { environment, confinement, .. } = std::mem::take(&mut found.artifacts);
     found.artifacts =
         Artifacts { environment, confinement, stdout, stderr, disk_was_full: true, ..Artifacts::default() };

@@ -98,7 +98,7 @@ pub(crate) fn collect(
     let disk_space =
         if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None };
     found.collect_logs(&folder, log_limit_bytes, effort);
-    let has_beside = record.knows_code_files && found.finish.ending.started.0 > 0 && !folder.has_only_kept();
+    let has_beside = record.knows_code_files && found.finish.ending.has_started() && !folder.has_only_kept();
     let code = if effort == Effort::Full { folder.read_code_files() } else { Ok(CodeFiles::default()) };
     let code = code.unwrap_or_else(|error| {
         found.notes.push(format!(
@@ -106,8 +106,8 @@ pub(crate) fn collect(
         ));
         CodeFiles::default()
     });
-    // The cache of a mount belongs to the agent, and the run cannot put a link there.
-    found.collect_unsent(true);
+    // Read the caches of mounts as the agent, which owns them. The run cannot have put links there.
+    found.collect_unsent(|output| output.cached.is_some());
     let _acting = match folder.act_as_owner() {
         Ok(acting) => acting,
         Err(error) => return Ok(without_results(found.finish, &error.to_string())),
@@ -130,7 +130,7 @@ pub(crate) fn collect(
             Err(error) => found.notes.push(error.to_string()),
         }
     }
-    found.collect_unsent(false);
+    found.collect_unsent(|output| output.cached.is_none());
     found.note_full_disk(disk_space);
     Ok(found)
 }
@@ -146,7 +146,8 @@ impl CollectedResults {
             }
             Ok(Some(log)) => {
                 if log.kept < log.written {
-                    let (kept, written) = (log.kept >> 20, log.written >> 20);
+                    let kept = log.kept >> 20;
+                    let written = log.written >> 20;
                     self.notes.push(format!(
                         "{name} grew to {written} MiB: only its first and last parts, {kept} MiB, were kept"
                     ));

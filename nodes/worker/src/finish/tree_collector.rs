@@ -38,6 +38,7 @@ pub(super) struct TreeCollector {
     entries: Vec<TreeEntry>,
     bytes: usize,
     left_out: Vec<String>,
+    /// How many files were left out beyond those that `left_out` names.
     more: usize,
     /// What was left out of its own folder, and why. A link among these may lead to another part of the tree.
     undecided: Vec<(String, String)>,
@@ -232,7 +233,7 @@ fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, E
     if !found.is_file() {
         return Err(EntryNotKept::Special);
     }
-    open_up(place);
+    make_readable(place);
     let parts = vec![FilePart::Bytes { from: 0, len: found.len() }];
     let (digest, size, source) = stream(place, parts)?;
     contents.add(digest, size, source);
@@ -245,7 +246,7 @@ fn scan(place: &Path) -> Result<ScannedFolder, ScanError> {
     for _ in 0..OPENED_MAX {
         match scan_folder(place, &options) {
             Err(ScanError::Io { path, source, .. })
-                if source.kind() == io::ErrorKind::PermissionDenied && open_up(&path) => {}
+                if source.kind() == io::ErrorKind::PermissionDenied && make_readable(&path) => {}
             scanned => return scanned,
         }
     }
@@ -253,7 +254,7 @@ fn scan(place: &Path) -> Result<ScannedFolder, ScanError> {
 }
 
 /// Makes a file or folder readable. Returns whether it was unreadable and no longer is.
-fn open_up(path: &Path) -> bool {
+fn make_readable(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     let wanted = if found.is_dir() { 0o700 } else { 0o400 };
     let mode = found.permissions().mode();

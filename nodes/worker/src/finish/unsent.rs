@@ -1,4 +1,4 @@
-//! Stores with a run what has not arrived in its datastores: the node that has these files may be released at any time.
+//! Stores outputs that could not be uploaded to their datastores with the run, since their node may be released at any time.
 
 use std::io;
 
@@ -11,10 +11,10 @@ use crate::{data::UnsentOutput, environments::once};
 const KEEP_BYTES: u64 = 10 << 30;
 
 impl CollectedResults {
-    /// Adds the unsent outputs that are in the caches of mounts, or else all others.
-    pub(super) fn collect_unsent(&mut self, are_cached: bool) {
+    /// Adds the selected outputs among those that did not reach their datastores.
+    pub(super) fn collect_unsent(&mut self, is_selected: fn(&UnsentOutput) -> bool) {
         let all = self.finish.unsent.clone();
-        for output in all.iter().filter(|output| output.cached.is_some() == are_cached) {
+        for output in all.iter().filter(|output| is_selected(output)) {
             let UnsentOutput { name, folder, cached, in_parts } = output;
             if *in_parts > 0 {
                 self.notes.push(format!(
@@ -28,7 +28,8 @@ impl CollectedResults {
             let note = match self.add_unsent(output) {
                 Ok(tree) => {
                     self.artifacts.named.push((name.clone(), tree));
-                    let (run, workspace) = (&self.finish.assignment.run, &self.finish.assignment.workspace);
+                    let run = &self.finish.assignment.run;
+                    let workspace = &self.finish.assignment.workspace;
                     format!(
                         "the run keeps what has not arrived: `tidegate run download {run} --output-name {name} --workspace {workspace}`"
                     )
@@ -49,7 +50,8 @@ impl CollectedResults {
         }?;
         let limit = self.finish.assignment.settings.keep_bytes.unwrap_or(KEEP_BYTES);
         if bytes > limit {
-            let (bytes, limit) = (size(bytes), size(limit));
+            let bytes = size(bytes);
+            let limit = size(limit);
             return Err(io::Error::other(format!(
                 "it has {bytes}, and `tidegate.keep_files` allows {limit}"
             )));

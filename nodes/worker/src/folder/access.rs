@@ -1,7 +1,7 @@
 //! Lets other users reach their runs in the node's folder, and nothing else.
 //!
-//! They can pass the node's folder and that of an attempt, and not list them. All other files there are closed by their own modes.
-//! Folders above the node's are not ours to open: if one is closed, the run cannot start, and the reason names it.
+//! They can traverse the folders of the node and of an attempt, but not list them. All other files there have private modes.
+//! The agent does not change the folders above the node's: if one is closed, the run cannot start, and the reason names it.
 
 use std::{
     fs, io,
@@ -13,13 +13,13 @@ use tidegate_os::unix_user::FileUser;
 
 use super::{AttemptFolder, WorkerFolder};
 
-/// Everyone may pass, but only the owner may list.
-const PASSED: u32 = 0o711;
-/// What others may do with a file or folder.
-const OF_OTHERS: u32 = 0o077;
+/// Everyone may traverse the folder, but only its owner may list it.
+const TRAVERSABLE: u32 = 0o711;
+/// The permission bits of the group and of other users.
+const GROUP_AND_OTHERS: u32 = 0o077;
 
 impl WorkerFolder {
-    /// Lets all users pass the node's folder, and first closes what other users must not read there.
+    /// Lets all users traverse the node's folder, after making private what they must not read there.
     pub(crate) fn let_users_pass(&self) -> io::Result<()> {
         let open = [self.programs(), self.environments(), self.runs()];
         for entry in fs::read_dir(&self.root)? {
@@ -28,23 +28,23 @@ impl WorkerFolder {
             let Ok(found) = entry.metadata() else { continue };
             let mode = found.permissions().mode() & 0o7777;
             let is_ours = !found.is_symlink() && !open.contains(&entry.path());
-            if is_ours && mode & OF_OTHERS != 0 {
-                let closed = fs::Permissions::from_mode(mode & !OF_OTHERS);
+            if is_ours && mode & GROUP_AND_OTHERS != 0 {
+                let closed = fs::Permissions::from_mode(mode & !GROUP_AND_OTHERS);
                 super::remove::ignore_absent(fs::set_permissions(entry.path(), closed))?;
             }
         }
-        let_pass(&self.runs())?;
-        let_pass(&self.root)
+        make_traversable(&self.runs())?;
+        make_traversable(&self.root)
     }
 }
 
-/// Lets all users pass a folder of this node or machine.
-pub(crate) fn let_pass(folder: &Path) -> io::Result<()> {
+/// Lets all users traverse a folder of this node or machine.
+pub(crate) fn make_traversable(folder: &Path) -> io::Result<()> {
     let mode = fs::metadata(folder)?.permissions().mode() & 0o7777;
-    if mode & PASSED == PASSED {
+    if mode & TRAVERSABLE == TRAVERSABLE {
         Ok(())
     } else {
-        fs::set_permissions(folder, fs::Permissions::from_mode(mode | PASSED))
+        fs::set_permissions(folder, fs::Permissions::from_mode(mode | TRAVERSABLE))
     }
 }
 
@@ -52,7 +52,7 @@ impl AttemptFolder {
     /// Gives the files of the run to its user, once all of them are there.
     pub(crate) fn give_to(&self, user: &FileUser) -> io::Result<()> {
         give(&self.files, user)?;
-        let_pass(&self.root)
+        make_traversable(&self.root)
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         let closed = |path: &Path| closed_folder(path, &nobody).unwrap();
         let real = temp.path().canonicalize().unwrap();
         assert_eq!(closed(&mine.work()), Some(real), "the directory above the node's is not ours to open");
-        let_pass(temp.path()).unwrap();
+        make_traversable(temp.path()).unwrap();
         assert_eq!(closed(&mine.work()), None);
         assert_eq!(closed(&other.work()), Some(other.root().to_owned()));
         let acting = nobody.act().unwrap();

@@ -5,15 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The way from the link at `path` in `root` to what it leads to. `None` if that is outside `root`, or nothing.
+/// The relative target for the link at `path` in `root`; `None` if the link dangles or leads out of `root`.
 pub(crate) fn relative_target(root: &Path, path: &Path) -> Option<PathBuf> {
     let target = root.join(path).canonicalize().ok()?;
     let inside = target.strip_prefix(root.canonicalize().ok()?).ok()?;
-    way_to(inside, path)
+    relative_path(inside, path)
 }
 
-/// The way to `inside` from a link at `path`. Both are relative to the same directory.
-pub(crate) fn way_to(inside: &Path, path: &Path) -> Option<PathBuf> {
+/// The relative path from a link at `path` to `inside`. Both arguments are relative to the same directory.
+pub(crate) fn relative_path(inside: &Path, path: &Path) -> Option<PathBuf> {
     let folder = path.parent()?;
     let shared = folder.iter().zip(inside).take_while(|(one, other)| one == other).count();
     let way: PathBuf =

@@ -27,8 +27,9 @@ pub(crate) struct StoredReport {
 impl AttemptFolder {
     /// Writes what a later agent needs. The command may start only after that.
     pub(crate) fn write_record(&self, record: &AttemptRecord) -> io::Result<()> {
-        // If this is interrupted, the file is no record of this attempt, which was not started. The end of a longer record of a spare
-        // folder stays and is never read: some file systems write a file to disk at once when it was truncated.
+        // An interrupted write leaves an invalid record, which is harmless, since the command has not started. The file is
+        // not truncated, because some file systems would then flush it at once. The tail of an older, longer record is never
+        // read.
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         options.open(self.assignment())?.write_all(&encode(record)?)

@@ -16,7 +16,7 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
     let work = folder.work();
     let empty = [work.join("outputs"), work.join("logs"), work, folder.temporary(), folder.root().to_owned()];
     // Another user may have put links in their place. What follows deletes links themselves.
-    for empty in empty.into_iter().filter(|_| !folder.is_of_other()) {
+    for empty in empty.into_iter().filter(|_| !folder.has_other_user()) {
         // A folder that is not empty is deleted below.
         let _removed = fs::remove_dir(empty);
     }

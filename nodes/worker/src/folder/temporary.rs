@@ -15,7 +15,7 @@ use tidegate_store::Digest;
 use super::{AttemptFolder, WorkerFolder, plain::PlainLink};
 
 const PLACES: [&str; 2] = ["/tmp", "/var/tmp"];
-/// Letters and digits in the link's name. They leave 16 digits to a fence, which it has in a restored cluster.
+/// The length of the link's suffix. It leaves room for a fence of 16 digits, as restored clusters have.
 const NAME_DIGITS: usize = 6;
 
 fn links(runs: &Path) -> impl Iterator<Item = PlainLink> {
@@ -30,7 +30,8 @@ fn links(runs: &Path) -> impl Iterator<Item = PlainLink> {
 impl AttemptFolder {
     /// The short path of the temporary folder. Makes the link if it is missing; `None` if that fails.
     pub(crate) fn temporary_link(&self) -> Option<PathBuf> {
-        let (runs, temporary) = (self.root.parent()?, self.temporary());
+        let runs = self.root.parent()?;
+        let temporary = self.temporary();
         let below = temporary.strip_prefix(runs).ok()?;
         let path = |link: &PlainLink| link.existing().map(|place| place.join(below));
         links(runs).find_map(|link| path(&link).or_else(|| link.make().ok().and_then(|()| path(&link))))

@@ -23,7 +23,7 @@ const ENTRIES: [&str; 6] = ["assignment", "checkpoint", "stderr", "stdout", "tmp
 /// The folders in an attempt's folder, with their entries. Each comes before those in it.
 const FOLDERS: [(&str, &[&str]); 5] =
     [("wd", &KEPT_FOLDERS), ("tmp", &[]), ("checkpoint", &[]), ("wd/outputs", &[]), ("wd/logs", &[])];
-/// Two changes within one tick of the system's clock get the same time, so only an older time is a stamp.
+/// Two changes within one tick of the kernel's clock get the same time, so a stamp is trusted only once it is this old.
 const TICK: Duration = Duration::from_millis(50);
 /// The same on file systems that store whole seconds.
 const COARSE_TICK: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ impl FolderStamp {
 
 impl FolderStamps {
     /// Whether `wd`, `outputs` or `logs`, which is at this path, still has its stamp, and so is as it was made.
-    pub(super) fn vouch_for(&self, kept: &str, path: &Path) -> bool {
+    pub(super) fn is_unchanged(&self, kept: &str, path: &Path) -> bool {
         let mut all = FOLDERS.iter().zip(self.0);
         let known =
             all.find(|((name, _), _)| name.rsplit('/').next() == Some(kept)).and_then(|(_, stamp)| stamp);
@@ -92,7 +92,9 @@ impl UntouchedFolder {
             if !is_ours(&found, FileType::RegularFile, 0o600) || found.st_nlink != 1 {
                 return Ok(None);
             }
-            written_logs.extend((found.st_size > 0 && name != FILES[0]).then_some(name));
+            if found.st_size > 0 && name != "assignment" {
+                written_logs.push(name);
+            }
         }
         for ((name, entries), known) in FOLDERS.iter().zip(&mut stamps.0) {
             let found = statat(&root, *name, AtFlags::SYMLINK_NOFOLLOW)?;
@@ -128,7 +130,8 @@ fn has_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
 
 fn lists_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
     let mut buffer = [MaybeUninit::uninit(); 1024];
-    let (mut entries, mut left) = (RawDir::new(folder, &mut buffer), names.len());
+    let mut entries = RawDir::new(folder, &mut buffer);
+    let mut left = names.len();
     while let Some(entry) = entries.next() {
         match entry?.file_name().to_bytes() {
             b"." | b".." => {}

@@ -46,7 +46,7 @@ impl GpuCheck {
     }
 
     fn find_problem(&self) -> Option<String> {
-        let mut files = self.limits.accelerator.iter().flat_map(|it| &it.files);
+        let mut files = self.limits.accelerator.iter().flat_map(|accelerator| &accelerator.files);
         if let Some(file) = files.find(|file| !Path::new(file).exists()) {
             return Some(format!("it lacks {file}, which is among the `files` of the pool's accelerator"));
         }
@@ -71,7 +71,8 @@ impl GpuCheck {
         }
     }
 
-    /// The files are not opened: some devices admit one process, or are reset when they are closed.
+    /// Checks the permissions of the device files without opening them: some devices admit only one process, or reset when
+    /// closed.
     fn try_access(&self, devices: &GpuList) -> Option<String> {
         let shared = devices.is_amd().then(|| self.root.join("dev/kfd"));
         devices.files().map(|(_, file)| file).chain(shared.as_deref()).find_map(|file| {
@@ -107,7 +108,7 @@ impl GpuCheck {
             .limits
             .accelerator
             .as_ref()
-            .map_or("GPUs".to_owned(), |it| format!("devices of the kind {}", it.kind));
+            .map_or("GPUs".to_owned(), |accelerator| format!("devices of the kind {}", accelerator.kind));
         (found < wanted).then(|| format!("programs can use {found} of its {wanted} {what}; {ADVICE}"))
     }
 }

@@ -4,7 +4,7 @@ use std::{
     num::NonZeroU32,
     path::PathBuf,
     process::Command,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -83,7 +83,8 @@ impl OperatorCheck {
         run.await.unwrap_or_else(|error| Some(format!("its health check cannot be executed: {error}")))
     }
 
-    /// Repeats the failed calls as they were, until one fails again. Another call might not look at what is wrong.
+    /// Repeats each failed call with the same variables, until one fails again. With other variables, the command might not
+    /// check what was wrong.
     pub(crate) async fn repeat(&self) {
         let first = || self.failed().first().map(|(occasion, _)| occasion.clone());
         // Others only append to the list.
@@ -125,12 +126,17 @@ impl OperatorCheck {
     }
 
     fn failed(&self) -> MutexGuard<'_, Vec<(CheckOccasion, String)>> {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+        tidegate_os::locked(&self.failed)
     }
 }
 
 fn last_line(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
     let line = text.split(['\n', '\r']).map(str::trim).rfind(|line| !line.is_empty())?;
-    Some(line.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LINE_CHARACTERS).collect())
+    Some(
+        line.chars()
+            .map(|letter| if letter.is_control() { ' ' } else { letter })
+            .take(LINE_CHARACTERS)
+            .collect(),
+    )
 }

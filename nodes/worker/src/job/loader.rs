@@ -119,7 +119,8 @@ impl ProcessorKind {
 }
 
 fn processor(head: &[u8]) -> Option<ProcessorKind> {
-    let (bits, order) = (*head.get(4)?, *head.get(5)?);
+    let bits = *head.get(4)?;
+    let order = *head.get(5)?;
     let kind = [*head.get(18)?, *head.get(19)?];
     let kind = if order == 1 { u16::from_le_bytes(kind) } else { u16::from_be_bytes(kind) };
     Some(ProcessorKind { bits, order, kind })
@@ -138,14 +139,17 @@ fn loader(head: &[u8]) -> Option<Option<String>> {
         let bytes = head.get(at..at.checked_add(8)?)?;
         usize::try_from(u64::from_le_bytes(bytes.try_into().ok()?)).ok()
     };
-    let (table, size, count) = (long(32)?, usize::from(short(54)?), usize::from(short(56)?));
+    let table = long(32)?;
+    let size = usize::from(short(54)?);
+    let count = usize::from(short(56)?);
     for number in 0..count {
         let entry = table.checked_add(number * size)?;
         let kind = head.get(entry..entry.checked_add(4)?)?;
         if u32::from_le_bytes(kind.try_into().ok()?) != INTERPRETER {
             continue;
         }
-        let (from, length) = (long(entry.checked_add(8)?)?, long(entry.checked_add(32)?)?);
+        let from = long(entry.checked_add(8)?)?;
+        let length = long(entry.checked_add(32)?)?;
         let name = head.get(from..from.checked_add(length)?)?;
         let name = name.split(|byte| *byte == 0).next()?;
         return Some(Some(std::str::from_utf8(name).ok()?.to_owned()));

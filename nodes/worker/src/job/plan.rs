@@ -74,10 +74,10 @@ impl JobPlan {
         tidegate_spec::supported(&spec).map_err(JobPlanError::Unsupported)?;
         let template = spec.template()?;
         let preparation = spec.preparation()?;
-        let code = match spec.code.as_ref().map(|path| ("code", InputContent::at(path))) {
+        let code = match spec.code.as_ref().map(InputContent::at) {
             None => None,
-            Some((_, Some(InputContent::Tree(digest)))) => Some(digest),
-            Some((key, _)) => return Err(JobPlanError::NotUploaded { key: key.to_owned() }),
+            Some(Some(InputContent::Tree(digest))) => Some(digest),
+            Some(_) => return Err(JobPlanError::NotUploaded { key: "code".to_owned() }),
         };
         let remote = spec.tidegate.data.as_deref();
         let inputs = spec

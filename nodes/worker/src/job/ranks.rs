@@ -10,8 +10,8 @@ use super::JobPlan;
 
 /// What the launcher of an attempt has to do. `None` if the command is the only process of its run.
 ///
-/// `key` is that of the attempt's gang. On a machine that `joined`, the agents of all members can meet: those of 0037fe1
-/// cannot, but no machine joins them.
+/// `key` is the shared key of the attempt's gang. Agents of release 0037fe1 have no launcher that the others could wait for.
+/// That cannot happen on a machine that `joined`, since that release had none.
 pub(crate) fn ranks_plan(
     assignment: &Assignment,
     job: &JobPlan,

@@ -102,7 +102,7 @@ pub fn controller_urls(file: &Path) -> Vec<String> {
     text.lines().filter_map(|line| line.strip_prefix(CONTROLLER_URL)).map(str::to_owned).collect()
 }
 
-/// The address of this machine on the way to `peer`. Nothing is sent.
+/// The local address from which this machine would reach `peer`. Nothing is sent.
 pub fn own_address(peer: SocketAddr) -> Option<String> {
     let any = match peer {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

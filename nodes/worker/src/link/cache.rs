@@ -40,7 +40,8 @@ impl Cache {
         if let Some(store) = self.0.store.get() {
             return Ok(store.clone());
         }
-        let (folder, keep_free) = (self.0.folder.clone(), self.0.keep_free);
+        let folder = self.0.folder.clone();
+        let keep_free = self.0.keep_free;
         let options = StoreOptions { durable: false, keep_free, ..StoreOptions::default() };
         let store = blocking(move || BlobStore::open(folder, options)).await?;
         Ok(self.0.store.get_or_init(|| store).clone())

@@ -148,7 +148,10 @@ impl Read for FetchedPieces {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.at == self.piece.len() {
             match self.arriving.blocking_recv() {
-                Some(piece) => (self.piece, self.at) = (piece?, 0),
+                Some(piece) => {
+                    self.piece = piece?;
+                    self.at = 0;
+                }
                 None => return Ok(0),
             }
         }

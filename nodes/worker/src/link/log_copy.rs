@@ -22,12 +22,12 @@ use tidegate_wire::{
 use crate::folder::WorkerFolder;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A command is copied once it has run for so long. Shorter ones cost nothing.
+/// A command's logs are copied once it has run for this long, so that short runs cost nothing.
 const FIRST_COPY_MICROS: u64 = 2_000_000;
 const PIECE_BYTES: u64 = 64 << 10;
-/// About what a piece takes in a message beside its bytes.
+/// The approximate overhead of a piece in a message.
 const HEAD_BYTES: usize = 48;
-/// So many messages at most are sent without a pause, which leaves the link to others when a command floods its log.
+/// The most messages that are sent without a pause, so that a command that floods its log does not saturate the link.
 const MAX_MESSAGES: usize = 64;
 
 /// The attempts whose logs are not stored yet.
@@ -112,7 +112,8 @@ fn select(logs: &mut BTreeMap<LogId, CopyPosition>, printing: &PrintingAttempts)
 
 /// Reads the next piece of each log until a message is full. Returns how many logs it has looked at, too.
 fn read_pieces(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) -> (usize, Vec<CopiedPiece>) {
-    let (mut pieces, mut size) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut size = 0;
     for (count, ((fence, stream), position)) in logs.iter().enumerate() {
         if size + PIECE_BYTES as usize > MAX_DATA {
             return (count, pieces);
@@ -126,7 +127,8 @@ fn read_pieces(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) 
         match read {
             Ok(Some((offset, bytes))) => {
                 size += HEAD_BYTES + bytes.len();
-                let (fence, started) = (fence.0, position.started.0);
+                let fence = fence.0;
+                let started = position.started.0;
                 pieces.push(CopiedPiece { fence, started, stream: *stream, offset, bytes: BlobData(bytes) });
             }
             Ok(None) => {}
@@ -139,11 +141,14 @@ fn read_pieces(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) 
 
 /// The next piece after `end`, and its offset. It skips the middle of a log past its limit, which the keeper cuts out.
 fn read_piece(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
-    let (len, half) = (file.metadata()?.len(), limit / 2);
-    let (offset, until) = match (len > limit, end < half) {
-        (true, true) => (end, half),
-        (true, false) => (end.max(len - half), len),
-        (false, _) => (end, len),
+    let len = file.metadata()?.len();
+    let half = limit / 2;
+    let (offset, until) = if len <= limit {
+        (end, len)
+    } else if end < half {
+        (end, half)
+    } else {
+        (end.max(len - half), len)
     };
     if offset >= until {
         return Ok(None);

@@ -228,7 +228,7 @@ pub(crate) fn open_parts(path: &Path, parts: &[FilePart]) -> io::Result<Box<dyn 
     Ok(all)
 }
 
-/// Opens a log. Follows no link, and does not wait for a pipe, that a run put in its place.
+/// Opens a file that a run controls. It neither follows a link nor waits for a pipe that the run has put in its place.
 pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
 }

@@ -17,13 +17,13 @@ pub(crate) const LIMITING: [&str; 3] =
 /// A whole GPU, a MIG slice, or another device.
 #[derive(Debug, Clone, Default)]
 struct ListedGpu {
-    /// The number that means it in a variable. The slices of a GPU share one.
+    /// Its number in variables such as `CUDA_VISIBLE_DEVICES`. The MIG slices of a GPU share one.
     number: usize,
     /// The UUID of the GPU, then that of the slice.
     uuids: Vec<String>,
-    /// What programs are told.
+    /// The index or UUID that programs get in their variables.
     name: String,
-    /// That of a MIG slice.
+    /// The profile of a MIG slice, such as `3g.20gb`.
     profile: Option<String>,
     /// Its device file. NVIDIA's driver does not tell it.
     file: Option<PathBuf>,
@@ -98,7 +98,8 @@ impl GpuList {
         self.gpus.iter().map(ListedGpu::identity).collect()
     }
 
-    /// Exactly these devices. Otherwise one that comes or goes would move the others, and two runs would get the same.
+    /// A list of exactly these devices, with placeholders for missing ones. Otherwise a device that appears or vanishes would
+    /// shift the numbers, and two runs could get the same device.
     pub(crate) fn pinned(&self, identities: &[String]) -> Self {
         let find = |(number, identity): (usize, &String)| match self
             .gpus
@@ -129,7 +130,7 @@ impl GpuList {
     }
 
     /// The text for each device, with `{id}` and `{path}` filled in, joined by commas.
-    pub(crate) fn spelled(&self, text: &str) -> String {
+    pub(crate) fn format_each(&self, text: &str) -> String {
         let of_one = |gpu: &ListedGpu| {
             let path = gpu.file.as_deref().map(Path::to_string_lossy).unwrap_or_default();
             text.replace("{id}", &gpu.name).replace("{path}", &path)
@@ -182,8 +183,8 @@ impl GpuList {
 
     /// The variables with which a program sees these GPUs and no others.
     pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
-        let names = self.spelled("{id}");
-        let files = (env_vars::TIDEGATE_DEVICES, self.spelled("{path}"));
+        let names = self.format_each("{id}");
+        let files = (env_vars::TIDEGATE_DEVICES, self.format_each("{path}"));
         if self.vendor == DeviceVendor::Other {
             return vec![files];
         }
@@ -261,12 +262,13 @@ fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
 fn matching(pattern: &str, root: &Path) -> Vec<ListedGpu> {
     let (folder, last) = pattern.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
     let fitting = |entry: fs::DirEntry| {
-        let (whole, file) = (entry.file_name().into_string().ok()?, entry.path());
+        let whole = entry.file_name().into_string().ok()?;
+        let file = entry.path();
         let name = match last.split_once('*') {
             Some((before, after)) => whole.strip_prefix(before)?.strip_suffix(after)?,
             None => (whole == last).then_some("0")?,
         };
-        (name.starts_with(|c: char| c.is_ascii_digit()) && !file.is_dir())
+        (name.starts_with(|letter: char| letter.is_ascii_digit()) && !file.is_dir())
             .then(|| (name.len(), name.to_owned(), file))
     };
     let mut found: Vec<_> =

@@ -9,15 +9,13 @@ use tidegate_os::unix_user::UnixAccount;
 use super::{
     Preparer,
     contents::{FolderFailure, folder_failure},
-    folder::container_options,
+    folder::{CommandSources, container_options},
 };
 use crate::{
     checkpoint::CheckpointPlace,
     containers::{PreparedImage, ready_driver},
     data::TransferStatus,
-    environments::ChosenEnvironment,
     folder::AttemptFolder,
-    job::JobPlan,
 };
 
 impl Preparer {
@@ -28,12 +26,13 @@ impl Preparer {
     pub(super) fn contain(
         &self,
         image: &PreparedImage,
-        chosen: &ChosenEnvironment,
+        sources: CommandSources<'_>,
         mut start: StartRequest,
-        folder: &AttemptFolder,
         account: Option<&UnixAccount>,
-        (job, data, checkpoint): (&JobPlan, &TransferStatus, &CheckpointPlace),
+        data: &TransferStatus,
+        checkpoint: &CheckpointPlace,
     ) -> Result<ToKeeper, FolderFailure> {
+        let CommandSources { job, chosen, folder, .. } = sources;
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         if let Some(account) = account {
             self.give_files(account, folder, chosen).map_err(in_folder)?;
@@ -51,7 +50,9 @@ impl Preparer {
                 .map(Path::to_owned)
                 .into_iter()
                 .chain(uv)
-                .chain(self.config.accelerator.iter().flat_map(|it| &it.files).map(Into::into))
+                .chain(
+                    self.config.accelerator.iter().flat_map(|accelerator| &accelerator.files).map(Into::into),
+                )
                 .chain(self.api.python_hook())
                 .chain(data.read_only.iter().cloned())
                 .collect(),

@@ -128,7 +128,8 @@ impl FetchedContents {
         times: Option<Digest>,
         folder: &AttemptFolder,
     ) -> Result<(), FolderFailure> {
-        let (tree, work) = (self.trees.get(&code).ok_or(FolderFailure::Dropped)?, folder.work());
+        let tree = self.trees.get(&code).ok_or(FolderFailure::Dropped)?;
+        let work = folder.work();
         self.write_own(tree, times, &work)?;
         let noted = CodeFiles::note(tree, &work).and_then(|files| folder.write_code_files(&files));
         noted.map_err(|error| folder_failure(&work, &error))
@@ -142,7 +143,7 @@ impl FetchedContents {
             Some(digest) => {
                 let unreadable =
                     |error: StoreError| End::System { reason: format!("cannot read file times: {error}") };
-                // One byte too many is enough to have a blob of any size refused.
+                // Read one byte more than the limit, so that decoding refuses a larger blob.
                 let blob = cache.open_blob(&digest).map_err(unreadable)?.ok_or(FolderFailure::Dropped)?;
                 let mut bytes = Vec::new();
                 blob.take(FileTimes::MAX_BYTES + 1)
@@ -180,11 +181,13 @@ impl FetchedContents {
             }
             InputContent::Blob(digest) => &one_file(cache, digest, &input.name)?,
         };
-        let mode = match (input.writable, is_root) {
-            (true, _) => FileMode::Copy,
+        let mode = if input.writable {
+            FileMode::Copy
+        } else if is_root {
             // Root can write to read-only files: through a hard link, a run could change the cache.
-            (false, true) => FileMode::ReadOnly,
-            (false, false) => FileMode::HardLink,
+            FileMode::ReadOnly
+        } else {
+            FileMode::HardLink
         };
         write(tree, &place, cache, mode)?;
         let shown = place.display();

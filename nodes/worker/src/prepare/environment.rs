@@ -28,7 +28,8 @@ impl Preparer {
         if let Some(chosen) = self.environments.available(wanted) {
             return chosen;
         }
-        let (accounts, name) = (self.accounts.clone(), assignment.unix_user.clone());
+        let accounts = self.accounts.clone();
+        let name = assignment.unix_user.clone();
         let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
         let cannot_start = |error: &dyn std::error::Error| End::CannotStart { reason: error.to_string() };
         let account =
@@ -36,7 +37,7 @@ impl Preparer {
         let folder = self.node.new_attempt(assignment.fence, false);
         let log = PreparationLog::new(folder.stdout());
         let with_files = if self.environments.live().containers {
-            self.with_files_of_build(wanted, folder.root()).await?
+            self.with_build_context(wanted, folder.root()).await?
         } else {
             None
         };
@@ -105,8 +106,9 @@ impl Preparer {
         Ok(Some(EnvironmentRef::Inline(environment)))
     }
 
-    /// The environment with a folder of this machine, which has the files from which its image is built. `None` if it needs none.
-    async fn with_files_of_build(
+    /// Fetches the build context of the environment's image, and returns the environment with its local path; `None` if it
+    /// has none.
+    async fn with_build_context(
         &self,
         wanted: &EnvironmentRef,
         attempt: &Path,

@@ -37,11 +37,11 @@ const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
 
 /// What the command line and the variables of an attempt are made from.
 #[derive(Clone, Copy)]
-struct CommandSources<'a> {
+pub(super) struct CommandSources<'a> {
     assignment: &'a Assignment,
-    job: &'a JobPlan,
-    chosen: &'a ChosenEnvironment,
-    folder: &'a AttemptFolder,
+    pub(super) job: &'a JobPlan,
+    pub(super) chosen: &'a ChosenEnvironment,
+    pub(super) folder: &'a AttemptFolder,
     /// The paths of the inputs, the outputs in datastores, the mounts and the checkpoint directory.
     paths: &'a [(String, String)],
 }
@@ -96,7 +96,7 @@ impl Preparer {
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => {
-                self.contain(image, chosen, start, &folder, account.as_deref(), (job, data, &place))?
+                self.contain(image, sources, start, account.as_deref(), data, &place)?
             }
             (None, None) => ToKeeper::Start(start),
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
@@ -113,7 +113,7 @@ impl Preparer {
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
     }
 
-    /// A run that names no amounts and shares the server's machine may use all of its cores and memory.
+    /// Widens the assignment to all cores and memory, if the run names no amounts and shares the server's machine.
     fn with_whole_machine(&self, assignment: &Assignment, job: &JobPlan) -> Option<Assignment> {
         let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
         let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
@@ -294,7 +294,8 @@ fn check_size(start: &StartRequest) -> Result<(), End> {
     // Each has a final NUL, and a pointer to it.
     let all: usize = sizes.iter().map(|size| size + 9).sum();
     let largest = sizes.into_iter().max().unwrap_or(0);
-    // All together may have a quarter of the stack: usually 2 MiB, and never less than one of them. More would not fit an order.
+    // Linux allows a quarter of the stack limit in total, and at least one full argument. More than 2 MiB would not fit into
+    // an order to the keeper.
     let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
     let most = (stack.unwrap_or(usize::MAX) / 4).clamp(ARGUMENT_MAX_BYTES + 1, 2 << 20);
     if largest > ARGUMENT_MAX_BYTES || all > most {

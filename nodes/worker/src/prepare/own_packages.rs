@@ -1,4 +1,4 @@
-//! What a run installs is its own: starts its command on an overlay, and after the package of its project.
+//! Keeps what a run installs private to it by an overlay, and installs the package of its project before its command.
 
 use std::path::Path;
 

@@ -9,7 +9,7 @@ use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;
 
-/// Values by name.
+/// The values of a job's secrets, by name.
 #[derive(Default)]
 pub(super) struct SecretValues(BTreeMap<String, SecretText>);
 

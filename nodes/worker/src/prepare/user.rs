@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     environments::ChosenEnvironment,
-    folder::{AttemptFolder, closed_folder, let_pass},
+    folder::{AttemptFolder, closed_folder, make_traversable},
 };
 
 impl Preparer {
@@ -59,7 +59,7 @@ impl Preparer {
         chosen: &ChosenEnvironment,
     ) -> io::Result<()> {
         folder.give_to(&account.as_file_user())?;
-        self.environments.folder_of(chosen).map_or(Ok(()), let_pass)?;
+        self.environments.folder_of(chosen).map_or(Ok(()), make_traversable)?;
         self.node.let_users_pass()
     }
 }
@@ -82,7 +82,8 @@ fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Re
 
 /// Refuses to start a command that could not reach a file which it needs.
 fn check_access(path: &Path, account: &UnixAccount, user: &FileUser) -> Result<(), End> {
-    let (name, shown) = (&account.name, path.display());
+    let name = &account.name;
+    let shown = path.display();
     match closed_folder(path, user) {
         Ok(None) => Ok(()),
         Ok(Some(closed)) => {

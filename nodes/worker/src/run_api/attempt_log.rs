@@ -49,7 +49,7 @@ pub(super) struct AttemptCalls {
     /// The idempotency keys of requests that their client was told to send again.
     pub(super) unanswered: Mutex<HashMap<Digest, u128>>,
     spool: Mutex<Spool>,
-    /// Becomes `Empty`, and stops being so, only while the spool is locked.
+    /// Changes to or from `Empty` only while the spool is locked.
     state: watch::Sender<SpoolState>,
     /// How many calls were refused when the run could not be told, and why the first was.
     refused: Mutex<Option<(u64, String)>>,
@@ -79,7 +79,7 @@ impl AttemptCalls {
         Ok(log)
     }
 
-    /// Returns a controller's answer, or `None` if the call is on disk.
+    /// Sends a call and returns the controller's answer, or appends it to the spool and returns `None`.
     pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonAnswer>> {
         if locked(&self.spool).is_empty()
             && let Some(answer) = self.send(call, 0, ANSWER_WAIT).await
@@ -128,7 +128,7 @@ impl AttemptCalls {
     }
 
     async fn send(&self, call: &LoggingCall, turn: usize, wait: Duration) -> Option<JsonAnswer> {
-        let sending = self.relay.call((self.fence, turn), &call.route, Some(&call.body));
+        let sending = self.relay.call(self.fence, turn, &call.route, Some(&call.body));
         let sent = time::timeout(wait, sending).await.ok()?;
         sent.inspect_err(
             |error| tracing::debug!(parent: &self.span, %error, "a run's call is not delivered yet"),
@@ -138,7 +138,9 @@ impl AttemptCalls {
 
     /// Sends the spool until it is empty.
     async fn deliver(self: Arc<Self>) {
-        let (mut turn, mut faults, mut merges_from) = (0, 0, 0);
+        let mut turn = 0;
+        let mut faults = 0;
+        let mut merges_from = 0;
         let mut is_superseded = false;
         loop {
             let (call, end, merges) = {
@@ -156,7 +158,9 @@ impl AttemptCalls {
                 (call, end, merges)
             };
             let answer = self.send(&call, turn, DELIVERY_WAIT).await;
-            faults += usize::from(answer.as_ref().is_some_and(|answer| answer.status >= 500));
+            if answer.as_ref().is_some_and(|answer| answer.status >= 500) {
+                faults += 1;
+            }
             let Some(answer) = answer.filter(|answer| answer.status < 500 || faults >= FAULT_TRIES) else {
                 self.state.send_replace(SpoolState::Stalled);
                 turn += 1;
@@ -168,7 +172,7 @@ impl AttemptCalls {
             is_superseded = answer.status == 401;
             match answer.status {
                 200 => {}
-                // One bad point must not cost the others of its batch.
+                // Send the calls of this batch one by one, so that one bad point does not lose the others.
                 400 if merges => {
                     merges_from = end;
                     continue;

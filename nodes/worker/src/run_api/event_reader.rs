@@ -24,8 +24,8 @@ use super::{
 use crate::{folder::AttemptFolder, threads::spawn_blocking};
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// The search for new files takes at most one part in so many of the time, however many files a run has.
-const SEARCH_SHARE: u32 = 1000;
+/// The pause between searches for new files is this many times as long as the last search took.
+const SEARCH_PAUSE_FACTOR: u32 = 1000;
 const LONGEST_SEARCH_PAUSE: Duration = Duration::from_secs(60);
 /// Keras and others write the same tags into folders of these names.
 const SPLITS: [&str; 5] = ["train", "validation", "val", "eval", "test"];
@@ -36,7 +36,7 @@ type Chart = (PathBuf, String);
 /// How far the event files of one attempt were logged.
 #[derive(Clone, Default)]
 pub(super) struct EventReader {
-    /// Each with the reason why it cannot be read on.
+    /// The event files, each with the error that stopped its reading, if any.
     files: Vec<(EventFile, Option<String>)>,
     /// The key under which each chart is logged; empty before its first point.
     keys: BTreeMap<Chart, String>,
@@ -87,7 +87,8 @@ impl RunApi {
     async fn log_events(&self, fence: Fence, reader: &mut EventReader) -> io::Result<()> {
         while self.relay.is_understood() && (!reader.files.is_empty() || reader.is_search_due()) {
             // The reader moves on only once the points are logged.
-            let (mut next, folder) = (reader.clone(), self.node.attempt(fence));
+            let mut next = reader.clone();
+            let folder = self.node.attempt(fence);
             let (read, mut next) = spawn_blocking(move || (next.read(&folder), next)).await?;
             let scalars = read?;
             if scalars.is_none() && next.keys.is_empty() {
@@ -132,8 +133,8 @@ impl EventReader {
         self.next_search.is_none_or(|due| due <= Instant::now())
     }
 
-    /// Names all charts in their own order, so that no name depends on which was written first. Returns the keys that charts
-    /// have lost.
+    /// Names all charts in sorted order, so that no name depends on which was written first. Returns the former keys of
+    /// renamed charts.
     fn name_charts(&mut self, instance: u32, sources: &MetricSources) -> Vec<String> {
         let prefix = if instance == 0 { String::new() } else { format!("instance{instance}/") };
         let mut outdated = Vec::new();
@@ -144,7 +145,10 @@ impl EventReader {
                 key.insert_str(0, "tensorboard/");
             }
             if *known != key {
-                outdated.extend(Some(std::mem::replace(known, key)).filter(|old| !old.is_empty()));
+                let former = std::mem::replace(known, key);
+                if !former.is_empty() {
+                    outdated.push(former);
+                }
             }
         }
         outdated
@@ -169,7 +173,8 @@ impl EventReader {
                     self.files.push((EventFile { path, offset: 0 }, None));
                 }
             }
-            self.next_search = Some(begun + (begun.elapsed() * SEARCH_SHARE).min(LONGEST_SEARCH_PAUSE));
+            self.next_search =
+                Some(begun + (begun.elapsed() * SEARCH_PAUSE_FACTOR).min(LONGEST_SEARCH_PAUSE));
         }
         let mut scalars: Option<Vec<(Chart, EventScalar)>> = None;
         for (file, problem) in &mut self.files {
@@ -217,7 +222,8 @@ impl MetricNames {
             (None, Some(split)) => format!("{split}/{tag}"),
             (None, None) => tag.to_owned(),
         };
-        let (mut key, mut number) = (allowed_key(&usual), 1);
+        let mut key = allowed_key(&usual);
+        let mut number = 1;
         while let Some((known_folder, _)) = self.charts.get(&key) {
             number += 1;
             key = if number == 2 && known_folder != folder {
@@ -234,7 +240,8 @@ impl MetricNames {
     }
 
     fn note(&self) -> Option<String> {
-        let (count, first) = (self.changed.len(), self.changed.chunks(5).next()?.join(", "));
+        let count = self.changed.len();
+        let first = self.changed.chunks(5).next()?.join(", ");
         Some(format!("the metrics of {count} of TensorBoard's tags have other names: {first}"))
     }
 }
@@ -254,7 +261,7 @@ fn allowed_key(key: &str) -> String {
 }
 
 fn point(key: &str, EventScalar { step, time_ms, value, .. }: &EventScalar) -> Value {
-    // JSON has no such numbers.
+    // JSON has no numbers for NaN and infinity.
     let value =
         if value.is_finite() { json!(value) } else { json!(value.to_string().replace("inf", "Infinity")) };
     json!({"key": key, "value": value, "timestamp": time_ms.max(&0), "step": step})

@@ -29,7 +29,8 @@ pub(super) struct KnownRuns {
     pub(super) own: String,
     /// The number of its instance in a gang; 0 outside of one.
     pub(super) instance: u32,
-    /// The ids of the attempt's other runs end with this, so the next agent recognises them. People know them by their beginning.
+    /// The common end of the ids of the attempt's other runs, by which the next agent recognises them. It is no prefix,
+    /// because users abbreviate ids.
     suffix: String,
     /// Exists once the job's own run was started.
     started: PathBuf,
@@ -71,7 +72,7 @@ impl KnownRuns {
         id == self.own || id.ends_with(&self.suffix)
     }
 
-    /// Names the run of a call that creates one, or that names none. The body must be an object.
+    /// Fills in the run id of a call that creates a run or names none. The body must be an object.
     pub(super) fn complete(&self, call: &mut LoggingCall) {
         let start_own = || File::create_new(&self.started).is_ok();
         if call.route == "create" {
@@ -101,7 +102,7 @@ impl KnownRuns {
                 // The ids of jobs begin with a lower digit.
                 format!("{:x}{}", rand::random::<u64>() | (1 << 63), self.suffix)
             };
-            // The client names the node's Unix user. Without that, the run is the job's owner's.
+            // The client sends the node's Unix user. Without a user, the run belongs to the job's owner.
             call.body["user_id"] = Value::Null;
             call.body["run_id"] = id.into();
         } else if call.run().is_empty() {
@@ -169,7 +170,7 @@ impl KnownRuns {
         run
     }
 
-    /// The answer to a call that is on disk.
+    /// The answer that the node gives by itself to a spooled call.
     pub(super) fn answer(&self, call: &LoggingCall) -> Value {
         match call.route.as_str() {
             "create" => json!({"run": self.view(call.run())}),

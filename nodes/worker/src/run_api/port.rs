@@ -121,7 +121,7 @@ async fn get_run(log: &AttemptCalls, id: &str) -> JsonAnswer {
         if log.wait_for(|state| state != SpoolState::Delivering).await == SpoolState::Stalled {
             return None;
         }
-        log.relay.call((log.fence, 0), &format!("get?run_id={id}"), None).await.ok()
+        log.relay.call(log.fence, 0, &format!("get?run_id={id}"), None).await.ok()
     };
     match time::timeout(ANSWER_WAIT, ask).await {
         Ok(Some(answer)) => {
@@ -143,14 +143,14 @@ async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result
         given.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     if length.unwrap_or(0) <= REPEATED_BYTES && !given.contains_key(header::TRANSFER_ENCODING) {
         let body = read(body, REPEATED_BYTES).await?;
-        // With one key a change is made once, however often the agent and then the client send it.
+        // Reuse the idempotency key of an unanswered request, so that a change is made once however often it is retried.
         let same = Digest::of(&[head.method.as_bytes(), head.path_and_query.as_bytes(), &body[..]].concat());
         let key = locked(&log.unanswered).remove(&same).unwrap_or_else(rand::random);
         if !given.contains_key("idempotency-key") {
             head.headers.push(("idempotency-key".to_owned(), BlobData(format!("{key:032x}").into())));
         }
         let answer =
-            hold(log, async |turn| log.relay.send_bytes((log.fence, turn), &head, body.clone()).await).await;
+            hold(log, async |turn| log.relay.send_bytes(log.fence, turn, &head, body.clone()).await).await;
         if answer.is_err() {
             locked(&log.unanswered).insert(same, key);
         }
@@ -159,20 +159,21 @@ async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result
     // The body can be read only once, so it waits for a controller that has just answered.
     let probe = format!("get?run_id={}", locked(&log.runs).own);
     let turn =
-        hold(log, async |turn| log.relay.call((log.fence, turn), &probe, None).await.map(|_| turn)).await?;
-    let sent = log.relay.send((log.fence, turn), &head, body).await;
+        hold(log, async |turn| log.relay.call(log.fence, turn, &probe, None).await.map(|_| turn)).await?;
+    let sent = log.relay.send(log.fence, turn, &head, body).await;
     sent.map_err(|error| {
         JsonAnswer::error(503, "TEMPORARILY_UNAVAILABLE", format_args!("{error}; send it again"))
     })
 }
 
-/// Tries until a controller answers, after all that the attempt has logged before. It ends in time even in the middle of a try:
-/// client 3 does not repeat a creating call for which it has waited in vain.
+/// Waits for the spool to drain, then retries until a controller answers. It gives up after [`HOLD`] even during a try,
+/// because MLflow 3's client does not repeat a creating call that has timed out.
 async fn hold<T>(
     log: &AttemptCalls,
     send: impl AsyncFn(usize) -> Result<T, Unanswered>,
 ) -> Result<T, JsonAnswer> {
-    let (mut turn, mut last) = (0, Unanswered::NoLink);
+    let mut turn = 0;
+    let mut last = Unanswered::NoLink;
     let trying = async {
         log.wait_for(|state| state == SpoolState::Empty).await;
         loop {
@@ -221,7 +222,8 @@ fn respond(answer: JsonAnswer) -> Response<BoxBody> {
 }
 
 fn stream(answer: RelayedAnswer) -> Response<BoxBody> {
-    let (mut response, mut length) = (Response::build(status(answer.head.status)), None);
+    let mut response = Response::build(status(answer.head.status));
+    let mut length = None;
     for (name, BlobData(value)) in &answer.head.headers {
         if name == header::CONTENT_LENGTH.as_str() {
             length = str::from_utf8(value).ok().and_then(|length| length.parse().ok());

@@ -57,7 +57,8 @@ impl ApiRelay {
     /// Sends a request once. Each `turn` takes another link, and turn 0 that of the leader.
     pub(super) async fn send<E: Display>(
         &self,
-        (fence, turn): (Fence, usize),
+        fence: Fence,
+        turn: usize,
         head: &HttpRequest,
         body: impl Stream<Item = Result<Bytes, E>>,
     ) -> Result<RelayedAnswer, Unanswered> {
@@ -74,7 +75,8 @@ impl ApiRelay {
                 _sent = send_body(send, body) => reply.await,
             }
         };
-        // Training must not fail over a call of MLflow, so the agent repeats that. Clients of our own API slow down themselves.
+        // The agent retries throttled MLflow calls, which must not fail a training. Clients of our own API back off by
+        // themselves.
         let repeated: &[u16] = if head.path_and_query.starts_with("/api/v1/") { &[503] } else { &[429, 503] };
         let PeerReply::Head(head) = reply? else { return Err(Unanswered::Starting) };
         let answer = RelayedAnswer { head, recv };
@@ -86,17 +88,19 @@ impl ApiRelay {
 
     pub(super) async fn send_bytes(
         &self,
-        attempt: (Fence, usize),
+        fence: Fence,
+        turn: usize,
         head: &HttpRequest,
         body: Bytes,
     ) -> Result<RelayedAnswer, Unanswered> {
-        self.send(attempt, head, stream::iter([Ok::<_, Infallible>(body)])).await
+        self.send(fence, turn, head, stream::iter([Ok::<_, Infallible>(body)])).await
     }
 
     /// Calls a route below `runs/` of MLflow's API: by POST if there is a body.
     pub(super) async fn call(
         &self,
-        attempt: (Fence, usize),
+        fence: Fence,
+        turn: usize,
         route: &str,
         body: Option<&Value>,
     ) -> Result<JsonAnswer, Unanswered> {
@@ -106,7 +110,7 @@ impl ApiRelay {
             [("content-type", "application/json".to_owned()), ("content-length", body.len().to_string())];
         let headers = headers.map(|(name, value)| (name.to_owned(), BlobData(value.into_bytes()))).into();
         let head = HttpRequest { method, path_and_query: format!("{RUN_ROUTES}{route}"), headers };
-        self.send_bytes(attempt, &head, body.into()).await?.json().await
+        self.send_bytes(fence, turn, &head, body.into()).await?.json().await
     }
 }
 
@@ -117,7 +121,8 @@ async fn send_body<E: Display>(
     mut send: BulkSend,
     body: impl Stream<Item = Result<Bytes, E>>,
 ) -> Result<(), BulkError> {
-    let (mut body, mut last) = (pin!(body.map_err(|error| error.to_string())), HttpPart::End);
+    let mut body = pin!(body.map_err(|error| error.to_string()));
+    let mut last = HttpPart::End;
     while let Some(bytes) = body.next().await {
         match bytes {
             Ok(bytes) => {

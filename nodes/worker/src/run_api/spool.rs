@@ -107,7 +107,7 @@ impl Spool {
                 0 => return io::Result::Ok(None),
                 length => end += length as u64,
             }
-            // A part of a line was never acknowledged.
+            // Skip a partial line: its call was never acknowledged.
             if let Ok(call) = serde_json::from_slice::<LoggingCall>(&line) {
                 return Ok(Some((call, end)));
             }
@@ -133,7 +133,8 @@ impl Spool {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.len, self.delivered) = (0, 0);
+        self.len = 0;
+        self.delivered = 0;
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(%error, file = %self.path.display(), "cannot delete calls that were delivered");
         }

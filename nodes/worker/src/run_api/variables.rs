@@ -24,7 +24,7 @@ use crate::folder::WorkerFolder;
 /// The largest script that is searched for variables.
 const SCRIPT_BYTES: u64 = 1 << 20;
 
-/// Returns the folder of the hook, which all users can read.
+/// Installs `sitecustomize.py`, and returns its folder, which all users can read.
 pub(super) fn install_hook(node: &WorkerFolder) -> io::Result<PathBuf> {
     let folder = node.programs().join("site");
     fs::create_dir_all(&folder)?;
@@ -55,7 +55,7 @@ impl RunApi {
         all.set(MLFLOW_TRACKING_TOKEN, &token);
         bypass_proxy(all);
         let texts = shell_texts(command, work);
-        // The hook's folder must not take the place of a default.
+        // Setting the variable would override a default such as `${PYTHONPATH:-src}`.
         let is_hooked = !texts.iter().any(|text| has_default(text, PYTHONPATH));
         let asks = || {
             texts
@@ -66,11 +66,12 @@ impl RunApi {
         };
         // Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
         if all.get(MLFLOW_RUN_ID).is_some()
-            || (!is_hooked || texts.iter().any(|text| turns_off_hook(text))) && !asks()
+            || (!is_hooked || texts.iter().any(|text| ignores_pythonpath(text))) && !asks()
         {
             return;
         }
-        let (id, hook) = (own_run_id(assignment), access.hook.display());
+        let id = own_run_id(assignment);
+        let hook = access.hook.display();
         all.set(MLFLOW_RUN_ID, &id);
         all.set(TIDEGATE_MLFLOW_RUN_ID, &id);
         if is_hooked {
@@ -110,7 +111,7 @@ fn scripts(command: &str, work: &Path, ending: &str) -> impl Iterator<Item = Str
     files.filter(move |word| word.ends_with(ending)).filter_map(move |file| script(work, Path::new(file)))
 }
 
-fn turns_off_hook(text: &str) -> bool {
+fn ignores_pythonpath(text: &str) -> bool {
     let flags = ["python -I", "python3 -I", "python -E", "python3 -E"];
     replaces(text, PYTHONPATH) || flags.iter().any(|flag| text.contains(flag))
 }
@@ -119,10 +120,13 @@ fn turns_off_hook(text: &str) -> bool {
 fn script(work: &Path, file: &Path) -> Option<String> {
     let mut path = work.to_owned();
     for part in file.components().filter(|part| *part != Component::CurDir) {
-        path.push(Some(part).filter(|part| matches!(part, Component::Normal(_)))?);
-        path.symlink_metadata()
-            .ok()
-            .filter(|found| found.is_dir() || found.is_file() && found.len() <= SCRIPT_BYTES)?;
+        let Component::Normal(name) = part else { return None };
+        path.push(name);
+        let found = path.symlink_metadata().ok()?;
+        let is_small_file = found.is_file() && found.len() <= SCRIPT_BYTES;
+        if !found.is_dir() && !is_small_file {
+            return None;
+        }
     }
     fs::read_to_string(path).ok()
 }

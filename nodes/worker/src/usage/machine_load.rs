@@ -29,7 +29,8 @@ impl MachineLoad {
         let before = self.last.replace(now)?;
         let busy = now.busy.saturating_sub(before.busy) * 1000 * u64::from(now.cpus);
         let memory = fs::read_to_string("/proc/meminfo").ok()?;
-        let (total, available) = (value(&memory, "MemTotal:")?, value(&memory, "MemAvailable:")?);
+        let total = value(&memory, "MemTotal:")?;
+        let available = value(&memory, "MemAvailable:")?;
         Some(MachineReading {
             cpu_milli: busy.checked_div(now.all.saturating_sub(before.all))?,
             cpus: now.cpus,

@@ -15,7 +15,8 @@ pub(super) struct Instruction {
 pub(super) fn instructions(file: &str) -> Vec<Instruction> {
     let mut end = 0;
     let lines = file.split_inclusive('\n').map(|line| {
-        let (start, text) = (end, line.trim_end_matches(['\r', '\n']));
+        let start = end;
+        let text = line.trim_end_matches(['\r', '\n']);
         end += line.len();
         (start..start + text.len(), text.trim_start_matches('\u{feff}'))
     });
@@ -24,7 +25,9 @@ pub(super) fn instructions(file: &str) -> Vec<Instruction> {
     let mut escapes = directives.filter(|(name, _)| name.trim().eq_ignore_ascii_case("escape"));
     let escape = if escapes.any(|(_, value)| value.trim() == "`") { '`' } else { '\\' };
 
-    let (mut all, mut open, mut next) = (Vec::new(), None, 0);
+    let mut all = Vec::new();
+    let mut open = None;
+    let mut next = 0;
     while let Some((place, line)) = lines.get(next) {
         next += 1;
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
@@ -62,9 +65,11 @@ fn here_documents(text: &str) -> Vec<String> {
     names.map(|name| name.replace(['"', '\''], "")).collect()
 }
 
-/// The words of an instruction, each with its position. Blanks between quotes separate none.
+/// The words of an instruction, each with its position. Quoted spaces do not split a word.
 pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
-    let (mut all, mut start, mut quote) = (Vec::new(), None, None);
+    let mut all = Vec::new();
+    let mut start = None;
+    let mut quote = None;
     for (at, letter) in text.char_indices() {
         match quote {
             None if letter.is_whitespace() => {
@@ -86,7 +91,8 @@ pub(super) fn expand(word: &str, variables: &BTreeMap<String, String>) -> Option
     /// Longer than any name of an image. Variables that repeat each other would fill the memory.
     const MAX_BYTES: usize = 4096;
     let split_name = |text: &str| text.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    let (mut done, mut rest) = (String::new(), Some(word).filter(|word| word.len() <= MAX_BYTES)?);
+    let mut done = String::new();
+    let mut rest = Some(word).filter(|word| word.len() <= MAX_BYTES)?;
     while let Some((plain, after)) = rest.split_once('$') {
         done.push_str(plain);
         let inner;
@@ -116,7 +122,11 @@ pub(super) fn expand(word: &str, variables: &BTreeMap<String, String>) -> Option
 fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
     text.find(|letter| {
-        depth += i32::from(letter == '{') - i32::from(letter == '}');
+        match letter {
+            '{' => depth += 1,
+            '}' => depth -= 1,
+            _ => {}
+        }
         depth == 0
     })
 }

@@ -15,11 +15,12 @@ use crate::data::{
     mounts::{self, is_mounted},
 };
 
-/// Who cancels a run whose store hangs does not want to wait for that store.
+/// The timeout for stores once the command was told to stop, so that a hanging store does not delay a cancellation.
 const STOPPED_PATIENCE: Duration = Duration::from_secs(5);
 
 impl DataStaging<'_> {
-    /// Without `secrets`, another attempt may be writing to the same paths, so nothing is sent.
+    /// Uploads what the command has written. Without `secrets` nothing is uploaded: the attempt was superseded, and its
+    /// successor may be writing to the same paths.
     pub(in crate::data) fn finish(&mut self, secrets: Option<StoreSecrets>) {
         let activity = self.activity;
         if activity.is_stopped() {
@@ -31,17 +32,21 @@ impl DataStaging<'_> {
             status.failure = status.failure.take().or(broken);
             status.keeps_outputs = true;
         });
-        let is_wanted = secrets.map(|secrets| self.replace_secrets(secrets)).is_some();
+        let is_wanted = secrets.is_some();
+        if let Some(secrets) = secrets {
+            self.replace_secrets(secrets);
+        }
         for item in activity.plan.items.iter().filter(|item| item.is_written && item.mode != ItemMode::Direct)
         {
             let sent = if is_wanted {
                 self.send(item)
             } else {
-                Err(TransferFailure::passing("the attempt was given up"))
+                Err(TransferFailure::transient("the attempt was given up"))
             };
             match sent {
                 Ok(()) => {
-                    let (title, address) = (item.title(), &item.source.address);
+                    let title = item.title();
+                    let address = &item.source.address;
                     activity.log(&if activity.is_stopped() || activity.status().failure.is_some() {
                         format!("{title}: what the command wrote before its stop is in {address}")
                     } else {
@@ -57,11 +62,15 @@ impl DataStaging<'_> {
             }
         }
         self.end_mounts();
-        activity.change(|status| (status.keeps_outputs, status.is_done) = (!status.unsent.is_empty(), true));
+        activity.change(|status| {
+            status.keeps_outputs = !status.unsent.is_empty();
+            status.is_done = true;
+        });
     }
 
     fn send(&mut self, item: &TransferItem) -> Staged<()> {
-        let (activity, point) = (self.activity, self.mounts()?.point(item));
+        let activity = self.activity;
+        let point = self.mounts()?.point(item);
         let what = format!("{}: sending to {}", item.title(), item.source.address);
         if self.cache(item).exists() {
             self.wait_for_mount(item, &what)?;
@@ -73,7 +82,7 @@ impl DataStaging<'_> {
         if self.place(item).exists() {
             let from = output_path(item, &self.place(item));
             if from.symlink_metadata().is_err() {
-                return Err(TransferFailure::lasting("the command has not written this file"));
+                return Err(TransferFailure::permanent("the command has not written this file"));
             }
             let left_out = self.open(item)?.upload(&from, &mut activity.progress(what, None))?;
             left_out.into_iter().for_each(|note| activity.note(format!("{}: {note}", item.title())));
@@ -83,44 +92,49 @@ impl DataStaging<'_> {
         let is_command = matches!(item.source.store, RemoteStore::Command { .. });
         let folder = match is_command {
             true if is_mounted(&point) => point.clone(),
-            true => return Err(TransferFailure::passing("it is no longer mounted")),
+            true => return Err(TransferFailure::transient("it is no longer mounted")),
             false => self.open(item)?.on_this_machine()?.map_or(point.clone(), |(_, real)| real),
         };
         let synced = self.access.act().and_then(|_acting| {
-            // This asks the server. Once it has answered it gets more time, since the kernel tells nothing of its progress.
+            // `fstatvfs` shows that the server answers. The sync then gets more time, since the kernel reports no progress.
             let folder = File::open(&folder)?;
             rustix::fs::fstatvfs(&folder)?;
             activity.begin(what, 10);
             rustix::fs::syncfs(folder).map_err(io::Error::from)
         });
-        synced
-            .map_err(|error| TransferFailure::passing(format!("its files have not all arrived: {error}")))?;
+        synced.map_err(|error| {
+            TransferFailure::transient(format!("its files have not all arrived: {error}"))
+        })?;
         if is_command { mounts::end_command_mount(&activity.plan, item, &point) } else { Ok(()) }
     }
 
     /// Lets a mount go on with its uploads as long as they work. What is left then is sent again, with the newest secrets.
     fn wait_for_mount(&mut self, item: &TransferItem, what: &str) -> Staged<()> {
-        let (cache, patience) = (self.cache(item), self.access.patience);
+        let cache = self.cache(item);
+        let patience = self.access.patience;
         let Some(mount) = self.by_rclone.iter_mut().find(|mount| mount.item.key() == item.key()) else {
             return Ok(());
         };
-        let (mut progress, before) = (self.activity.progress(what.to_owned(), None), mount.rclone.bytes());
-        let mut active = (Instant::now(), before);
+        let mut progress = self.activity.progress(what.to_owned(), None);
+        let before = mount.rclone.bytes();
+        let mut progressed_at = Instant::now();
+        let mut sent_bytes = before;
         let unsent = || {
             unsent_files(&cache).map_err(|fault| RemoteError { address: item.source.address.clone(), fault })
         };
         // A folder of the cache can vanish while it is read.
         while !unsent().is_ok_and(|files| files.is_empty()) {
-            if mount.rclone.bytes() != active.1 {
-                active = (Instant::now(), mount.rclone.bytes());
+            if mount.rclone.bytes() != sent_bytes {
+                progressed_at = Instant::now();
+                sent_bytes = mount.rclone.bytes();
             }
             if mount.rclone.ended().is_some()
                 || mount.rclone.take_error().is_some()
-                || active.0.elapsed() > patience
+                || progressed_at.elapsed() > patience
             {
                 break;
             }
-            progress(Moved { bytes: active.1 - before, files: 0 });
+            progress(Moved { bytes: sent_bytes - before, files: 0 });
             thread::sleep(Duration::from_millis(100));
         }
         Ok(())

@@ -16,11 +16,12 @@ use crate::data::files::{TransferFailure, TransferItem};
 impl DataStaging<'_> {
     pub(super) fn evaluate(&self, item: &TransferItem, mut listing: RemoteListing) -> Staged<RemoteListing> {
         let refuse =
-            |error: TableError| TransferFailure::lasting(format!("{}: {error}", item.source.address));
+            |error: TableError| TransferFailure::permanent(format!("{}: {error}", item.source.address));
         if !listing.files().any(|file| file.path == TABLE_FILE && file.size <= FILE_LIMIT) {
             return Err(refuse(TableError::NoFile));
         }
-        let (mut table, mut definition) = (item.clone(), Vec::new());
+        let mut table = item.clone();
+        let mut definition = Vec::new();
         table.source.path = format!("{}/{TABLE_FILE}", item.source.path);
         self.open(&table)?.read(&mut definition)?;
         let files: Vec<&str> = listing.files().map(|file| file.path.as_str()).collect();
@@ -30,7 +31,7 @@ impl DataStaging<'_> {
         Ok(listing)
     }
 
-    /// What the command gets of a mount: for a part of it, a folder of links.
+    /// The path that the command gets: the mount itself, or a folder of links into it if the listing selects only some files.
     pub(super) fn part_of(
         &self,
         item: &TransferItem,
@@ -40,7 +41,8 @@ impl DataStaging<'_> {
         if !listing.is_part {
             return Ok(mount);
         }
-        let (place, mut folders) = (self.place(item), BTreeSet::new());
+        let place = self.place(item);
+        let mut folders = BTreeSet::new();
         for file in listing.files() {
             for folder in Path::new(&file.path).ancestors().skip(1).filter(|folder| folders.insert(*folder)) {
                 // The run's user must enter it, whatever the agent's umask is.
