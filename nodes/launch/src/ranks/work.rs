@@ -190,10 +190,7 @@ impl InstanceWork {
                 (pid, role, end) = self.processes.ended() => self.on_end(pid, &role, end),
                 message = self.gang.hear() => self.on_message(message),
                 request = stand_in => self.on_request(request),
-                Some(pid) = self.abandoned.1.recv() => {
-                    self.processes.terminate_one(pid);
-                    self.kill_later();
-                }
+                Some(pid) = self.abandoned.1.recv() => self.on_stand_in_ended(pid),
                 _ = terminate.recv() => {
                     self.stopped = true;
                     self.stop_all();
@@ -244,6 +241,14 @@ impl InstanceWork {
         if let Some(reply) = self.replies.remove(&pid) {
             // A stand-in that has ended needs no answer.
             let _gone = reply.send(end);
+        }
+    }
+
+    /// `mpirun` aborts a rank by ending its stand-in. But a stand-in also ends after its rank, while other ranks may go on.
+    fn on_stand_in_ended(&mut self, rank: Pid) {
+        if self.replies.contains_key(&rank) {
+            self.processes.terminate_one(rank);
+            self.kill_later();
         }
     }
 
@@ -355,5 +360,36 @@ impl InstanceWork {
 
     fn kill_later(&mut self) {
         self.kill_at.get_or_insert(Instant::now() + Duration::from_millis(self.plan.grace_ms));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_aborted_mpi_rank_starts_the_grace_period_of_the_others() {
+        for is_aborted in [false, true] {
+            let temp = tempfile::tempdir().unwrap();
+            let mut plan = crate::ranks::tests::plan(if is_aborted { "exec sleep 1000" } else { "true" }, 1);
+            plan.framework = RankStarter::Mpi;
+            // Only the first instance starts `mpirun`.
+            plan.instance = 1;
+            let gang = InstanceLink::join(&plan, "host".to_owned()).await.unwrap();
+            let mut work =
+                InstanceWork::begin(plan, gang, "n1".to_owned(), &RanksFiles::new(temp.path())).unwrap();
+            let (reply, _answer) = oneshot::channel();
+            let (stand_in, gone) = oneshot::channel();
+            let request = StandInRequest::Rank { variables: BTreeMap::new() };
+            work.on_request(PendingRequest { request, reply, gone });
+            if !is_aborted {
+                let (pid, role, end) = work.processes.ended().await;
+                work.on_end(pid, &role, end);
+            }
+            drop(stand_in);
+            let rank = work.abandoned.1.recv().await.unwrap();
+            work.on_stand_in_ended(rank);
+            assert_eq!(work.kill_at.is_some(), is_aborted);
+        }
     }
 }
