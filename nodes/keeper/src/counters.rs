@@ -134,7 +134,7 @@ fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
 
 /// The CPU time of a process and of the children that it has waited for.
 fn cpu_us(pid: i32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = procfs::read_text(pid, "stat")?;
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
     Some(times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * procfs::tick_us())
 }
@@ -142,7 +142,7 @@ fn cpu_us(pid: i32) -> Option<u64> {
 /// The proportional set size in bytes, so that forked data loaders do not count their parent's memory again. Of a process that
 /// hides it, the resident set.
 fn pss(pid: i32) -> Option<u64> {
-    let kib = |file: &str, name| value(&fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?, name);
+    let kib = |file: &str, name| value(&procfs::read_text(pid, file)?, name);
     Some(kib("smaps_rollup", "Pss:").or_else(|| kib("status", "VmRSS:"))? << 10)
 }
 

@@ -35,9 +35,7 @@ pub(super) struct ProcessImage {
 
 impl ProcessImage {
     pub(super) fn of(pid: i32) -> Self {
-        let read = |file: &str| {
-            String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into_owned()
-        };
+        let read = |file: &str| read_text(pid, file).unwrap_or_default();
         let stat = read("stat");
         let (head, fields) = stat.rsplit_once(") ").unwrap_or_default();
         let bits = |field: usize| fields.split(' ').nth(field).and_then(|text| text.parse::<u64>().ok());
@@ -61,7 +59,13 @@ impl ProcessImage {
 
 /// Reads one process; `None` if it does not exist.
 pub fn process(pid: i32) -> Option<ProcfsProcess> {
-    parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    parse_stat(&read_text(pid, "stat")?)
+}
+
+/// Reads a file of a process. It may not be UTF-8: the kernel cuts a process's name after 15 bytes, even within a character.
+pub(super) fn read_text(pid: i32, file: &str) -> Option<String> {
+    let bytes = fs::read(format!("/proc/{pid}/{file}")).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// All visible processes.
@@ -158,5 +162,16 @@ mod tests {
         let process = parse_stat(&format!("5 (a) Z 1 ) {fields}")).unwrap();
         assert_eq!((process.pid, process.parent, process.session, process.zombie), (5, 7, 9, false));
         assert_eq!(process.started_boot_us, 250 * tick_us());
+    }
+
+    #[test]
+    fn a_process_whose_name_is_cut_within_a_character_is_read() {
+        // A thread has the same files as a process.
+        let read_renamed = || {
+            fs::write("/proc/thread-self/comm", b"train_\xc3").unwrap();
+            let own = fs::read_link("/proc/thread-self").unwrap();
+            process(own.file_name().unwrap().to_str().unwrap().parse().unwrap())
+        };
+        assert!(std::thread::spawn(read_renamed).join().unwrap().is_some());
     }
 }
