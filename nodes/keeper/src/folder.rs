@@ -2,7 +2,7 @@
 
 use std::{
     fs::{DirBuilder, File, OpenOptions},
-    io,
+    io::{self, Read},
     os::{
         fd::AsRawFd,
         unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
@@ -14,6 +14,9 @@ use rustix::fs::{FlockOperation, flock};
 
 /// The longest path that fits the address of a unix socket, without the final NUL.
 const SOCKET_PATH_MAX_BYTES: usize = 107;
+
+/// The most bytes that [`read_run_file`] reads.
+const RUN_FILE_MAX_BYTES: u64 = 16 << 10;
 
 /// The node's folder, as the keeper uses it.
 #[derive(Debug)]
@@ -74,4 +77,16 @@ impl KeeperFolder {
         let metadata = self.directory.metadata()?;
         Ok(format!("{:x}-{:x}", metadata.dev(), metadata.ino()))
     }
+}
+
+/// Reads the start of a small file in a run's own folder. The run may have put a link, a pipe or a huge file in its place, which
+/// must not hold up the keeper or the agent.
+pub fn read_run_file(path: &Path) -> io::Result<Vec<u8>> {
+    let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    file.take(RUN_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }

@@ -78,7 +78,7 @@ impl ScriptOutcome {
     }
 
     pub fn state(&self) -> ScriptState {
-        let Ok(content) = fs::read(&self.0) else { return ScriptState::None };
+        let Ok(content) = crate::folder::read_run_file(&self.0) else { return ScriptState::None };
         let content = String::from_utf8_lossy(&content);
         match fs::metadata(&self.0).and_then(|file| file.modified()) {
             Ok(end) if content == DONE => ScriptState::Done(end),
@@ -136,5 +136,19 @@ mod tests {
         let here = std::env::current_dir().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), format!("kept a  b\n{}\n", here.display()));
         assert!(matches!(state, ScriptState::Done(_)));
+    }
+
+    #[test]
+    fn a_pipe_or_a_huge_file_in_place_of_the_outcome_is_not_read_to_its_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("outcome");
+        let outcome = ScriptOutcome::new(path.clone());
+        fs::write(&path, "x".repeat(1 << 20)).unwrap();
+        assert!(
+            matches!(outcome.state(), ScriptState::Incomplete { failed: Some(text) } if text.len() < 1 << 20)
+        );
+        outcome.remove().unwrap();
+        assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+        assert_eq!(outcome.state(), ScriptState::None);
     }
 }

@@ -99,7 +99,8 @@ impl ContainerFiles<'_> {
 
     /// Why the command could not be started, if the launcher has said so.
     pub fn failure(&self) -> Option<String> {
-        fs::read_to_string(self.run.join(FAILURE)).ok()
+        let bytes = tidegate_keeper::folder::read_run_file(&self.run.join(FAILURE)).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 }
 

@@ -156,7 +156,8 @@ impl RanksFiles {
 
     /// What the launcher reported; nothing if it had nothing to say.
     pub fn read_report(&self) -> RanksReport {
-        read(&self.report()).unwrap_or_default()
+        let bytes = tidegate_keeper::folder::read_run_file(&self.report());
+        bytes.ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default()
     }
 }
 
