@@ -96,8 +96,14 @@ impl MachineFolder {
                 lend_free: gpu_milli == 0,
             });
         }
-        // Settings of another release are no reason to have no node.
-        let settings: NodeSettings = serde_json::from_value(member.settings.clone()).unwrap_or_default();
+        // A node with default settings is better than none.
+        let settings: NodeSettings =
+            serde_json::from_value(member.settings.clone()).unwrap_or_else(|error| {
+                if !member.settings.is_null() {
+                    tracing::warn!(%error, "ignoring the cluster's settings for nodes; upgrade this machine");
+                }
+                NodeSettings::default()
+            });
         config.environments.extend(settings.environments);
         config.log_limit_mib = settings.log_limit_mib.unwrap_or(config.log_limit_mib);
         if let Some(preparation) = settings.preparation {
@@ -108,7 +114,7 @@ impl MachineFolder {
         if own.is_some() || is_due(&config, &authority) {
             key.identity(&node.certificate)?.save(&config.identity)?;
         }
-        // Only then, because an agent connects anew with its certificate when the CA has changed.
+        // The CA comes second: when it changes, the agent reconnects, and needs the new certificate.
         authority.save(&config.ca)?;
         let controllers: String = member.controllers.iter().map(|address| format!("{address}\n")).collect();
         write_private(&config.controller_file, controllers.as_bytes())?;
