@@ -108,7 +108,8 @@ fn serve(keeper: &Arc<KeeperState>, agent: &Arc<UnixStream>, number: u64) -> io:
 }
 
 fn welcome(keeper: &KeeperState, agents: u32) -> FromKeeper {
-    let (version, pid) = (VERSION.min(agents), std::process::id());
+    let version = VERSION.min(agents);
+    let pid = std::process::id();
     let freezer = keeper.confinement.freezer && version >= FREEZER;
     FromKeeper::Welcome { version, pid, confinement: Confinement { freezer, ..keeper.confinement.clone() } }
 }

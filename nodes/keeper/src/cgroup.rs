@@ -25,7 +25,7 @@ mod v1;
 mod v2;
 
 /// How long killed processes may take to die.
-const DEATH: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parent of all cgroups of this node.
 #[derive(Debug)]
@@ -84,8 +84,8 @@ pub fn join_command(command: i32, keeper: i32) -> io::Result<()> {
 
 /// The cgroups of a run's command that are not the keeper's.
 pub(super) fn own_folders(command: i32, keeper: i32) -> io::Result<Vec<PathBuf>> {
-    let (theirs, keepers) =
-        (mounts::Mounts::of(&command.to_string())?, mounts::Mounts::of(&keeper.to_string())?);
+    let theirs = mounts::Mounts::of(&command.to_string())?;
+    let keepers = mounts::Mounts::of(&keeper.to_string())?;
     let own = |folder: &&Path| !keepers.folders().any(|known| known == *folder);
     Ok(theirs.folders().filter(own).map(Path::to_owned).collect())
 }
@@ -197,7 +197,7 @@ impl Cgroup {
 
     /// Kills the processes inside until none is left.
     pub(super) fn kill_until_empty(&self) -> io::Result<()> {
-        let deadline = Instant::now() + DEATH;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         while self.leftovers()? == Some(true) {
             if Instant::now() > deadline {
                 return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
@@ -240,7 +240,7 @@ pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
             remove_tree(&entry.path())?;
         }
     }
-    let deadline = Instant::now() + DEATH;
+    let deadline = Instant::now() + KILL_TIMEOUT;
     loop {
         kill_members(&folder.join("cgroup.procs"))?;
         freezer::release_killed(folder)?;

@@ -29,7 +29,7 @@ fn swap_action(signal: c_long, action: *const SignalAction) -> usize {
     former[0]
 }
 
-/// All is prepared before the child exists, since it may make nothing but system calls.
+/// What the child needs, all allocated before it exists, since it may only make system calls.
 pub(super) struct ChildSteps<'a> {
     pub(super) program: &'a CStr,
     /// Ends with a null pointer.
@@ -43,7 +43,7 @@ pub(super) struct ChildSteps<'a> {
     pub(super) ends: Option<(i32, i32)>,
     /// The kernel kills the command if the thread that starts it dies. Its other processes live on.
     pub(super) dies_with_keeper: bool,
-    /// `None`: that of the keeper.
+    /// The user to run as; `None` for the keeper's own.
     pub(super) user: Option<&'a RunUser>,
     pub(super) ignored_signals: &'a [c_long],
     /// The limit on open files, if the keeper has raised its own.
@@ -101,7 +101,7 @@ impl ChildSteps<'_> {
             if self.user.is_some_and(|user| user.become_it().is_err()) {
                 return;
             }
-            // Another user would not keep the signal.
+            // After the change of user, which clears this setting.
             if self.dies_with_keeper
                 && libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) < 0
             {

@@ -42,7 +42,8 @@ pub(super) fn start(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io
     }
     let mut stack = ChildStack(MaybeUninit::uninit());
     let shared = SharedWithChild { steps, error: AtomicI32::new(0) };
-    let (bottom, argument) = ((&raw mut stack).cast::<u8>(), (&raw const shared).cast_mut().cast());
+    let bottom = (&raw mut stack).cast::<u8>();
+    let argument = (&raw const shared).cast_mut().cast();
     // SAFETY: this thread waits until the child has executed its program or ended, so the stack and the argument outlive their use.
     // The child makes only system calls. The keeper has no signal handler that could run in it, but that for a stack overflow.
     let pid = match group {
@@ -95,7 +96,8 @@ fn clone_arguments(group: BorrowedFd<'_>) -> libc::clone_args {
 unsafe fn share_in_cgroup(group: BorrowedFd<'_>, stack: *mut u8, argument: *mut c_void) -> io::Result<i32> {
     let mut arguments = clone_arguments(group);
     arguments.flags |= sharing_flags() as u64;
-    (arguments.stack, arguments.stack_size) = (stack as u64, STACK_BYTES as u64);
+    arguments.stack = stack as u64;
+    arguments.stack_size = STACK_BYTES as u64;
     let result: i64;
     // SAFETY: the child goes on with the same registers on its own stack, and never returns from the call.
     unsafe {

@@ -54,7 +54,8 @@ impl RunCounters {
 
     /// Reads the counters; `None` if the command has ended. Blocks.
     pub fn read(&mut self, table: &MachineProcesses) -> Option<RunReading> {
-        let (members, counted_us) = (self.file("cgroup.procs"), self.cgroup_cpu_us());
+        let members = self.file("cgroup.procs");
+        let counted_us = self.cgroup_cpu_us();
         let members = members.iter().flat_map(|list| list.lines()).filter_map(|pid| pid.parse().ok());
         // With cgroup v1 a thread of the keeper is a member.
         let mut pids: Vec<i32> = members.filter(|pid| *pid > 0 && *pid != self.keeper).collect();
@@ -62,7 +63,8 @@ impl RunCounters {
             self.add_processes(&mut pids, table);
         }
         let of_processes = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();
-        let (cpu_us, now_us) = (counted_us.unwrap_or_else(of_processes), boot_us());
+        let cpu_us = counted_us.unwrap_or_else(of_processes);
+        let now_us = boot_us();
         let counted_bytes = self.file("memory.stat").and_then(|stat| cgroup_memory_bytes(&stat));
         let memory_bytes = counted_bytes.unwrap_or_else(|| pids.iter().filter_map(|pid| pss(*pid)).sum());
         // Checked last: after the end, the cgroup may count for the next run.
@@ -72,7 +74,8 @@ impl RunCounters {
             // A cgroup has counted earlier runs too.
             None => (command.started_boot_us, of_processes()),
         };
-        // A process that ends during a reading is missed once, before its parent has its time. That time is not new.
+        // A process that exits during a reading is missing from the sum until its parent reaps it. Keep the higher total
+        // once, so that its time is not counted again.
         let higher =
             self.last.map(|(_, before)| before).filter(|before| *before > cpu_us && !self.has_dropped);
         self.has_dropped = higher.is_some();
@@ -103,9 +106,9 @@ impl RunCounters {
         };
         let may_be_orphan =
             |process: &ProcfsProcess| self.cgroups.is_empty() && process.parent == self.keeper;
-        let own = all
-            .iter()
-            .filter(|one| one.session == self.command || (may_be_orphan(one) && is_marked(one.pid)));
+        let own = all.iter().filter(|process| {
+            process.session == self.command || (may_be_orphan(process) && is_marked(process.pid))
+        });
         pids.extend(own.map(|process| process.pid));
         procfs::add_descendants(pids, all);
         pids.sort_unstable();

@@ -28,13 +28,13 @@ use super::{
     slot,
 };
 
-/// Pause until processes are killed again that are still there after the end.
+/// The pause between repeated kills of a run that is still there after the lease has ended.
 const AGAIN_MS: u64 = 50;
 
 /// The lease of the machine, and the timer for the next run that it ends.
 #[derive(Debug)]
 pub(super) struct LeaseWatch {
-    /// `None` until the agent has sent one. With the fences that it names.
+    /// The lease with the fences that it names; `None` until the agent has sent one.
     lease: Mutex<Option<(Lease, Vec<u64>)>>,
     /// Set only while `lease` is locked, so that no change is missed.
     timer: OwnedFd,
@@ -111,8 +111,10 @@ fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64]) -> Option<u64> {
 }
 
 fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option<u64> {
-    let (now, fence) = (boot_us() / 1000, run.request.fence);
-    let (ask_ms, freeze_ms) = (lease.stop_ms(u64::MAX), lease.freeze_ms());
+    let now = boot_us() / 1000;
+    let fence = run.request.fence;
+    let ask_ms = lease.stop_ms(u64::MAX);
+    let freeze_ms = lease.freeze_ms();
     orders::log_failure(fence, "ask for a checkpoint of", run.ask_for_checkpoint(now >= ask_ms));
     if run.is_frozen() {
         if now >= freeze_ms {

@@ -149,7 +149,8 @@ fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperS
 
 /// The node's name, with every character replaced that is unsafe in a folder's name.
 fn file_name(node: &str) -> String {
-    let keep = |one: char| if one.is_ascii_alphanumeric() || "-_.".contains(one) { one } else { '_' };
+    let keep =
+        |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '_' };
     node.chars().take(64).map(keep).collect()
 }
 
@@ -244,9 +245,11 @@ fn do_chores(keeper: &Arc<KeeperState>, live: &[Arc<RunProcess>]) -> Duration {
     for run in live {
         fast |= run.logs.enforce();
     }
-    match (fast, live.is_empty()) {
-        (true, _) => FAST_TICK,
-        (false, false) => TICK,
-        (false, true) => IDLE_TICK,
+    if fast {
+        FAST_TICK
+    } else if live.is_empty() {
+        IDLE_TICK
+    } else {
+        TICK
     }
 }

@@ -19,7 +19,7 @@ use super::{
 };
 
 /// How long killed processes may take to die.
-const DEATH: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The live runs, by fence.
 pub(super) type LiveRuns = BTreeMap<u64, Arc<RunProcess>>;
@@ -63,7 +63,7 @@ pub(super) fn has_leftovers(
 
 /// Kills the processes that the run `fence` left behind, until none is alive.
 pub(super) fn kill_leftovers(fence: u64, folder_id: &str, live: &Mutex<LiveRuns>) -> io::Result<()> {
-    let deadline = Instant::now() + DEATH;
+    let deadline = Instant::now() + KILL_TIMEOUT;
     while has_leftovers(fence, folder_id, live, true)? {
         if Instant::now() > deadline {
             return Err(io::Error::other("processes of the run are still alive after SIGKILL"));

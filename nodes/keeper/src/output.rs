@@ -53,7 +53,8 @@ pub(super) struct PipeEnds {
 impl PipeEnds {
     /// Lets a user open the pipes by their names, such as `/dev/stdout`.
     pub(super) fn give_to(&self, user: &RunUser) -> io::Result<()> {
-        let (owner, group) = (Uid::from_raw(user.user), Gid::from_raw(user.group));
+        let owner = Uid::from_raw(user.user);
+        let group = Gid::from_raw(user.group);
         [Some(&self.stdout), self.stderr.as_ref()]
             .into_iter()
             .flatten()
@@ -65,7 +66,8 @@ impl PipeEnds {
 #[derive(Debug, Default)]
 pub(super) struct CommandOutput {
     streams: Vec<OutputStream>,
-    /// While the command's own ends are open here too, its end wakes the thread once, and not once more for each pipe.
+    /// The command's ends of the pipes. Keeping them open means that its exit wakes the thread once, instead of once more per
+    /// pipe.
     ends: Option<PipeEnds>,
     order: Option<OutputOrder>,
 }
@@ -89,7 +91,8 @@ impl CommandOutput {
     pub(super) fn open(
         request: &StartRequest,
     ) -> Result<(CommandOutput, Option<PipeEnds>), CommandStartError> {
-        let (stdout, stderr) = (&request.stdout, &request.stderr);
+        let stdout = &request.stdout;
+        let stderr = &request.stderr;
         let out = open_log(stdout)?;
         let err = (stderr != stdout).then(|| open_log(stderr)).transpose()?;
         let mask = SecretMask::of(&request.env);

@@ -85,8 +85,8 @@ pub fn processes() -> io::Result<Vec<ProcfsProcess>> {
 pub fn add_descendants(tree: &mut Vec<i32>, all: &[ProcfsProcess]) {
     let mut next = 0;
     while let Some(&parent) = tree.get(next) {
-        let children = all.iter().filter(|one| one.parent == parent && !tree.contains(&one.pid));
-        let children: Vec<i32> = children.map(|one| one.pid).collect();
+        let children = all.iter().filter(|process| process.parent == parent && !tree.contains(&process.pid));
+        let children: Vec<i32> = children.map(|process| process.pid).collect();
         tree.extend(children);
         next += 1;
     }

@@ -19,7 +19,7 @@ use super::{
 };
 
 /// How long killed processes may take to die.
-const DEATH: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the processes that a dead keeper's runs left behind, and removes its cgroups.
 pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Result<()> {
@@ -29,7 +29,7 @@ pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Resul
     if inheritance.unfinished.is_empty() || inheritance.boot_id != Some(procfs::boot_id()?) {
         return Ok(());
     }
-    let deadline = Instant::now() + DEATH;
+    let deadline = Instant::now() + KILL_TIMEOUT;
     loop {
         let survivors = survivors(&inheritance.unfinished, folder_id)?;
         if survivors.is_empty() {
@@ -80,29 +80,23 @@ pub(super) fn report_lost(ledger: &mut AttemptLedger, inheritance: &DeadKeeperSt
 fn survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result<Vec<i32>> {
     let own = std::process::id() as i32;
     let all: Vec<ProcfsProcess> =
-        procfs::processes()?.into_iter().filter(|one| !one.zombie && one.pid != own).collect();
+        procfs::processes()?.into_iter().filter(|process| !process.zombie && process.pid != own).collect();
     let marked = |pid: i32| {
         let mark = procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK);
         mark.is_some_and(|mark| mark.split_once(':').is_some_and(|(id, _)| id == folder_id))
     };
     let in_session =
-        |process: &ProcfsProcess| unfinished.iter().any(|attempt| session_of(attempt, process, &all));
-    let first = all.iter().filter(|one| in_session(one) || marked(one.pid));
-    let mut found: Vec<i32> = first.map(|one| one.pid).collect();
-    let mut next = 0;
-    while let Some(&parent) = found.get(next) {
-        let children = all.iter().filter(|one| one.parent == parent && !found.contains(&one.pid));
-        let children: Vec<i32> = children.map(|one| one.pid).collect();
-        found.extend(children);
-        next += 1;
-    }
+        |process: &ProcfsProcess| unfinished.iter().any(|attempt| is_in_session(attempt, process, &all));
+    let first = all.iter().filter(|process| in_session(process) || marked(process.pid));
+    let mut found: Vec<i32> = first.map(|process| process.pid).collect();
+    procfs::add_descendants(&mut found, &all);
     Ok(found)
 }
 
 /// Whether a process is in the session that an attempt's command led. The session id alone proves nothing, since it may have
 /// been reused: the session's leader must have started while the command was spawned. If the leader is gone, the remaining
 /// members keep the id from being reused, so they belong to the attempt if they started after it.
-fn session_of(attempt: &OrphanedAttempt, process: &ProcfsProcess, all: &[ProcfsProcess]) -> bool {
+fn is_in_session(attempt: &OrphanedAttempt, process: &ProcfsProcess, all: &[ProcfsProcess]) -> bool {
     let Some((pid, (before, after), _)) = attempt.spawned else {
         return false;
     };
@@ -110,7 +104,7 @@ fn session_of(attempt: &OrphanedAttempt, process: &ProcfsProcess, all: &[ProcfsP
         return false;
     }
     let tick = procfs::tick_us();
-    match all.iter().find(|one| one.pid == pid as i32) {
+    match all.iter().find(|process| process.pid == pid as i32) {
         Some(leader) => leader.started_boot_us + tick > before && leader.started_boot_us <= after,
         None => process.started_boot_us + tick > before,
     }

@@ -25,7 +25,7 @@ use crate::strict_script::{ScriptOutcome, ScriptState};
 #[derive(Debug)]
 pub(super) struct RunProcess {
     pub(super) request: StartRequest,
-    /// `None`: that of the keeper.
+    /// The user to run as; `None` for the keeper's own.
     pub(super) user: Option<RunUser>,
     pub(super) logs: LogLimit,
     control: Mutex<RunControl>,
@@ -46,7 +46,7 @@ pub(super) struct RunControl {
     pub(super) stop: Option<PendingStop>,
     /// When the run's timeout passes.
     pub(super) timeout_at: Option<Instant>,
-    /// That of the request, unless the agent has replaced it.
+    /// The time limit, from the request or from a later order of the agent.
     pub(super) timeout_ms: Option<u64>,
     /// The value of `TIDEGATE_RUN_MARK`, where there are no cgroups.
     pub(super) mark: Option<String>,
@@ -72,20 +72,20 @@ impl RunProcess {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time that the job's preparation may take. It comes as a variable, which keepers of earlier releases pass by.
+    /// The time limit of the job's preparation. It is sent as a variable, which keepers of earlier releases ignore.
     fn preparation_ms(&self) -> Option<u64> {
         let seconds = self.request.env.get(env_vars::TIDEGATE_PREPARE_TIMEOUT)?;
         seconds.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000))
     }
 
-    /// No limit can pass before this time from the spawn.
+    /// The shortest of the run's time limits, which is when they must first be checked.
     pub(super) fn first_limit_ms(&self) -> Option<u64> {
         let timeout_ms = self.control().timeout_ms;
         timeout_ms.into_iter().chain(self.preparation_ms()).min()
     }
 
-    /// The time until a limit can pass; 0 if one has. That of the command counts from the end of the job's preparation.
-    /// No limit passes while the run is frozen.
+    /// The time until a limit may expire, or 0 if one has. The command's limit counts from the end of the job's preparation.
+    /// Frozen time does not count.
     pub(super) fn time_left_ms(&self) -> Option<u64> {
         if self.is_frozen() {
             return None;

@@ -51,7 +51,8 @@ enum SlotTask {
 impl Slots {
     /// Without slots at first. An idle slot is kept for `keep`.
     pub(super) fn new(keep: Duration) -> Self {
-        let (made, removed) = (AtomicU64::new(0), AtomicU64::new(0));
+        let made = AtomicU64::new(0);
+        let removed = AtomicU64::new(0);
         Self { keep, idle: Mutex::default(), ended: Mutex::default(), made, removed }
     }
 
@@ -84,7 +85,8 @@ impl Slots {
             given: Condvar::new(),
             thread: Mutex::default(),
         });
-        let (keeper, new_slot) = (keeper.clone(), slot.clone());
+        let keeper = keeper.clone();
+        let new_slot = slot.clone();
         let thread = thread::Builder::new().name(format!("slot-{number}")).stack_size(STACK_BYTES);
         match thread.spawn(move || slot::run_slot(&keeper, &new_slot)) {
             Ok(handle) => {

@@ -34,7 +34,7 @@ pub(super) struct SpawnCommand {
     /// Pipes that replace the two log files.
     ends: Option<PipeEnds>,
     is_leased: bool,
-    /// `None`: that of the keeper.
+    /// The user to run as; `None` for the keeper's own.
     user: Option<RunUser>,
 }
 

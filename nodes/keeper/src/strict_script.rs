@@ -51,7 +51,7 @@ pub enum ScriptState {
     None,
     /// It runs, or has failed. bash names the command that failed.
     Incomplete { failed: Option<String> },
-    /// The time is that of its end.
+    /// It succeeded at this time.
     Done(SystemTime),
 }
 
@@ -60,7 +60,7 @@ impl ScriptOutcome {
         Self(file)
     }
 
-    /// That of the preparation of a job, beside the working folder of its run.
+    /// The outcome of a job's preparation, which lies beside the run's working folder.
     pub fn of_preparation(work: &Path) -> Self {
         Self(work.with_file_name("preparation"))
     }

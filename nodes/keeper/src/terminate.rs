@@ -32,7 +32,7 @@ pub(super) fn processes_of(command: Pid, group: Option<&Cgroup>, mark: Option<&s
             family(leader, marked)?
         }
     };
-    // It must hear of the stop before its ranks end, or it would take that for a failure.
+    // A launcher signals its ranks itself. If they ended before it knew of the stop, it would report a failure.
     if is_launcher_of_ranks(leader) {
         let told = family(leader, Vec::new())?;
         all.retain(|pid| !told.contains(pid));
@@ -57,7 +57,11 @@ fn is_launcher_of_ranks(pid: i32) -> bool {
 /// A process, the session that it leads, the processes in `more`, and all their descendants.
 pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     let all = procfs::processes()?;
-    more.extend(all.iter().filter(|one| one.session == leader || one.pid == leader).map(|one| one.pid));
+    more.extend(
+        all.iter()
+            .filter(|process| process.session == leader || process.pid == leader)
+            .map(|process| process.pid),
+    );
     more.sort_unstable();
     more.dedup();
     procfs::add_descendants(&mut more, &all);
@@ -69,7 +73,7 @@ pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
 ///
 /// # Errors
 ///
-/// That of the list, or a refusal of the system. All other processes have got the signal.
+/// The error in `listed`, or a signal that the system refused. All other processes are signalled nevertheless.
 pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     let known: Vec<Pid> = listed.iter().flatten().copied().filter(|pid| *pid != getpid()).collect();
     let StopOrder { mut at_once, deferred } = StopOrder::of(&known);
@@ -83,7 +87,7 @@ pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     }
     // A shell comes first, or it would start its next command.
     at_once.sort_by_key(|one| !leaders.contains(one));
-    result = result.and(outside_groups(&at_once, &groups));
+    result = result.and(terminate_outside_groups(&at_once, &groups));
     if !deferred.is_empty() {
         let waiter = thread::Builder::new().name("deferred-stops".to_owned());
         result = result.and(waiter.spawn(move || send_deferred(deferred)).map(drop));
@@ -91,7 +95,8 @@ pub fn all(leaders: &[Pid], listed: io::Result<Vec<Pid>>) -> io::Result<()> {
     result
 }
 
-/// Without this, a worker that outlives its program would use up the grace period. It returns at the latest when the run is killed.
+/// Signals each spared process once the program that needed it has ended, so that it does not use up the grace period.
+/// Returns at the latest when the run is killed.
 fn send_deferred(deferred: Vec<DeferredStop>) {
     let mut waiting: Vec<_> = deferred.into_iter().map(|stop| (stop, Instant::now())).collect();
     while !waiting.is_empty() {
@@ -105,7 +110,7 @@ fn send_deferred(deferred: Vec<DeferredStop>) {
                 return false;
             };
             let is_due = last_needed.elapsed() >= stop.delay;
-            if is_due && let Err(error) = outside_groups(&[pid], &[]) {
+            if is_due && let Err(error) = terminate_outside_groups(&[pid], &[]) {
                 tracing::warn!(%error, "cannot send SIGTERM to a process whose program has ended");
             }
             !is_due
@@ -122,7 +127,7 @@ fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
 
 /// Sends SIGTERM to these processes, except for those in process groups that have had it: a second signal can interrupt a
 /// program that saves its work.
-fn outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
+fn terminate_outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
     let is_missed = |pid: &&Pid| getpgid(Some(**pid)).is_ok_and(|group| !groups.contains(&group));
     let mut result = Ok(());
     for pid in processes.iter().filter(is_missed) {

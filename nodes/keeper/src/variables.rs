@@ -52,11 +52,12 @@ impl CommandVariables {
     }
 }
 
-/// For names that are new: nothing is replaced.
+/// Appends variables without looking for existing ones of the same name.
 impl<N: AsRef<str>, V: AsRef<str>> Extend<(N, V)> for CommandVariables {
     fn extend<I: IntoIterator<Item = (N, V)>>(&mut self, pairs: I) {
         for (name, value) in pairs {
-            let (name, start) = (name.as_ref(), self.text.len());
+            let name = name.as_ref();
+            let start = self.text.len();
             self.text.extend([name, "=", value.as_ref(), "\0"]);
             self.entries.push(VariableOffsets {
                 name: start,

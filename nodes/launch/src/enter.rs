@@ -1,4 +1,4 @@
-//! The way into a running attempt: starts a command of a person in the surroundings of the attempt.
+//! Starts a user's command inside a running attempt, with the attempt's limits, user, variables and container.
 //!
 //! ```text
 //! controller ── bulk stream ─▶ agent ── pipes, or a terminal ─▶ the command

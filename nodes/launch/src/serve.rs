@@ -24,7 +24,7 @@ use slots::RequestSlots;
 /// How long an instance that retires waits for its open requests, beyond their time limit. Only streams last so long.
 const LAST_STREAMS: Duration = Duration::from_secs(900);
 /// How long the server has to end by itself.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why an instance has failed.
 #[derive(Debug, thiserror::Error)]
@@ -95,24 +95,25 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     ended
 }
 
-/// The path of a socket is short, and that of the folder may be long.
+/// Binds the instance's socket through `/proc/self/fd`, since the folder's path may be too long for a socket.
 fn listen() -> io::Result<UnixListener> {
     let folder = std::fs::File::open(std::env::temp_dir())?;
     UnixListener::bind(format!("/proc/self/fd/{}/{INSTANCE_SOCKET}", folder.as_raw_fd()))
 }
 
-/// The keeper kills what is left.
+/// Asks the server to exit, and waits briefly. The keeper kills what is left.
 async fn end(child: &mut Child) {
     let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) else {
         return;
     };
     if rustix::process::kill_process(pid, rustix::process::Signal::TERM).is_ok() {
-        let _still_there = timeout(LAST_WORDS, child.wait()).await;
+        let _still_there = timeout(EXIT_TIMEOUT, child.wait()).await;
     }
 }
 
 async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> InstanceFailure {
-    let (began, settings) = (Instant::now(), &server.settings);
+    let began = Instant::now();
+    let settings = &server.settings;
     while let Err(why) = server.probe(&settings.readiness).await {
         if began.elapsed().as_secs() >= settings.start_timeout_seconds {
             return InstanceFailure::NotReady(settings.start_timeout_seconds, why.to_string());
@@ -146,7 +147,7 @@ async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> Instan
     }
 }
 
-/// A server that computes may be too busy for a probe, so only its explicit refusal counts then.
+/// Probes until the failure threshold is reached. A timeout does not count while the server is busy with requests.
 async fn until_failing(
     server: &Arc<ModelServer>,
     slots: &RequestSlots,

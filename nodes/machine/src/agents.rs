@@ -51,7 +51,9 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     let vm = rented.as_ref().map(|rented| rented.agent.clone());
     let ended = actix_rt::System::new().block_on(async {
         let (events, arriving) = unbounded_channel();
-        let (running, failed, asking) = (BTreeSet::new(), BTreeMap::new(), Asking::No);
+        let running = BTreeSet::new();
+        let failed = BTreeMap::new();
+        let asking = Asking::No;
         let mut agents =
             Agents { folder: folder.clone(), vm, events, running, failed, asking, next_question: None };
         member.nodes.iter().try_for_each(|node| agents.start(*node))?;
@@ -112,13 +114,15 @@ struct Agents {
 enum Asking {
     No,
     Yes,
-    /// The answer can be older than the new CA.
+    /// The CA was renewed during the request, so another request must follow.
     Again,
 }
 
 impl Agents {
     fn start(&mut self, node: u64) -> anyhow::Result<()> {
-        let (folder, events, vm) = (self.folder.clone(), self.events.clone(), self.vm.clone());
+        let folder = self.folder.clone();
+        let events = self.events.clone();
+        let vm = self.vm.clone();
         let run = move || {
             let began = Instant::now();
             let asking = events.clone();
@@ -143,7 +147,8 @@ impl Agents {
             return Ok(());
         }
         self.asking = Asking::Yes;
-        let (folder, events) = (self.folder.clone(), self.events.clone());
+        let folder = self.folder.clone();
+        let events = self.events.clone();
         let ask = move || drop(events.send(MachineEvent::Standing(refresh(&folder))));
         thread::Builder::new().name("renewal".to_owned()).spawn(ask).context("cannot start a thread")?;
         Ok(())
@@ -151,7 +156,8 @@ impl Agents {
 
     /// Asks the controllers ahead of time whenever their addresses seem to have changed.
     fn watch_addresses(&self) -> anyhow::Result<()> {
-        let (folder, events) = (self.folder.clone(), self.events.clone());
+        let folder = self.folder.clone();
+        let events = self.events.clone();
         let watch = move || {
             while !events.is_closed() {
                 wait_until_moved(&folder);
@@ -209,7 +215,7 @@ impl Agents {
                         Asking::Yes | Asking::Again => self.asking = Asking::Again,
                     },
                     Some(MachineEvent::Standing(standing)) if ending.is_none() => {
-                        if let Some(why) = self.learn(standing) {
+                        if let Some(why) = self.on_standing(standing) {
                             ending = Some(leave(&why)?);
                         }
                     }
@@ -219,7 +225,7 @@ impl Agents {
                         | MachineEvent::CaRenewed
                         | MachineEvent::Standing(_),
                     ) => {}
-                    None => return Err(anyhow!("the agents cannot be watched")),
+                    None => return Err(anyhow!("the supervisor's event channel has closed; restart the worker")),
                 },
             }
         }
@@ -261,12 +267,12 @@ impl Agents {
         Ok(None)
     }
 
-    /// Returns the reason if the machine is no member any more.
-    fn learn(&mut self, standing: Result<MachineStanding, MemberError>) -> Option<String> {
+    /// Handles the controllers' answer, and schedules the next request. Returns the reason if the machine was removed.
+    fn on_standing(&mut self, standing: Result<MachineStanding, MemberError>) -> Option<String> {
         let again = std::mem::replace(&mut self.asking, Asking::No) == Asking::Again;
         let pause = match standing {
             Ok(MachineStanding::Member) if again => Duration::ZERO,
-            // Machines that were started together do not ask together for ever.
+            // Jitter, so that machines that started together do not keep asking at the same time.
             Ok(MachineStanding::Member) => ASK_EVERY.mul_f64(rand::rng().random_range(0.5..1.5)),
             Ok(MachineStanding::Removed(why)) => return Some(why),
             Err(error) => {
@@ -289,7 +295,8 @@ fn leave(why: &str) -> anyhow::Result<AgentsEnd> {
     Ok(AgentsEnd::Left(why.to_owned()))
 }
 
-/// Each agent waits for this signal itself. So does [`Agents::supervise`], which knows by then why they end.
+/// Sends SIGTERM to this process, which each agent handles. [`Agents::supervise`] gets it too, but has recorded the real
+/// reason.
 fn end_agents() -> anyhow::Result<()> {
     kill_process(getpid(), Signal::TERM).context("cannot end the agents")
 }

@@ -1,4 +1,4 @@
-//! Compares this machine's clock with that of the controllers. Certificates have a start and an end.
+//! Compares this machine's clock with the controllers', since a wrong clock makes valid certificates look invalid.
 
 use crate::Notify;
 use crate::error::MemberError;
@@ -11,7 +11,7 @@ const NOTED: Duration = Duration::from_secs(5);
 /// Beyond this difference, a machine does not join. Certificates begin a day before they are made.
 const REFUSED: Duration = Duration::from_secs(3600);
 
-/// Tells a difference, or refuses it if it is large. Without an answer nothing is known.
+/// Warns of clock skew, or fails if it is large. Passes if the controllers do not send their time.
 pub(crate) fn check(client: &Client, note: Notify) -> Result<(), MemberError> {
     client.server_time().map_or(Ok(()), |server| compare(SystemTime::now(), server, note))
 }

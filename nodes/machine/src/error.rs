@@ -5,7 +5,7 @@ use tidegate_client::ClientError;
 /// Why a machine cannot join, run or leave. Each text says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// The machine is not in a state for it.
+    /// The machine's current state does not allow the operation.
     #[error("{0}")]
     Refused(String),
     #[error("{0}")]

@@ -22,7 +22,7 @@ use tidegate_worker::{Accelerator, Capacity, HealthCheckSettings, Machine, remov
 /// How long the controllers may take to answer. Another five seconds may go into their UDP port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// What a machine says about itself, besides what is found out.
+/// What the operator specifies about a machine, in addition to what is detected.
 #[derive(Debug, Default)]
 pub struct JoinOptions {
     /// Default: the host name.
@@ -84,9 +84,10 @@ pub fn join(
     if accelerator.is_some() {
         (machine, answer) = ask(accelerator.as_ref())?;
     }
-    // Only the offer that was taken is worth its warnings.
+    // Print the warnings only now, for the offer that the controllers have accepted.
     offer(folder, machine, &options.node, note)?;
-    let (member, gpus) = (answer.machine, machine.gpus);
+    let member = answer.machine;
+    let gpus = machine.gpus;
     let member = member.ok_or_else(|| anyhow!("the controllers have given this machine no certificates"))?;
     let has_same_nodes =
         |known: &MachineFile| member.nodes.iter().map(|node| node.node).eq(known.nodes.iter().copied());
@@ -113,7 +114,7 @@ pub fn join(
 }
 
 fn counted(Accelerator { kind, devices, profile, .. }: &Accelerator, count: u32) -> String {
-    let which = devices.as_ref().or(profile.as_ref()).map(|it| format!(" ({it})")).unwrap_or_default();
+    let which = devices.as_ref().or(profile.as_ref()).map(|which| format!(" ({which})")).unwrap_or_default();
     let warning = if count == 0 { "warning: " } else { "" };
     format!("{warning}the pool's accelerator is {kind}{which}, and this machine has {count}")
 }
@@ -147,7 +148,7 @@ fn offer(
     if let Some(known) = folder.member()?
         && let [node] = known.nodes[..]
         && let Ok(Capacity { vcpu: had, memory_mib: had_mib, gpu_milli }) =
-            folder.worker(node).map(|it| it.capacity)
+            folder.worker(node).map(|config| config.capacity)
         && (vcpu.is_none() && had != cores
             || memory_mib.is_none() && had_mib != memory
             || gpu_milli > gpus * 1000)
@@ -202,7 +203,7 @@ pub fn ask_to_join(
     }
 }
 
-/// Deletes what a copy has from its original: key, certificates and runs.
+/// Deletes the key, certificates and runs that a cloned machine has inherited from its original.
 fn forget_original(folder: &MachineFolder) -> Result<(), MemberError> {
     let Some(_lock) = folder.lock()? else {
         let how = "end `tidegate worker run` first, for example with `systemctl stop tidegate-worker`";

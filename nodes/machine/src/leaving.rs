@@ -1,4 +1,4 @@
-//! Gives the membership of this machine back.
+//! Ends this machine's membership in its cluster.
 
 use crate::Notify;
 use crate::controller_client::controller_client;
@@ -45,7 +45,9 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
     let client =
         controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, note)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
-    let (request, deadline, mut told) = (RenewRequest { request }, Instant::now() + AGENTS_END, false);
+    let request = RenewRequest { request };
+    let deadline = Instant::now() + AGENTS_END;
+    let mut told = false;
     loop {
         let left = if folder.is_running()? && Instant::now() < deadline {
             client.drain_and_leave(boot(), &request)
@@ -67,7 +69,7 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
 
 /// As [`remove_nodes`], and tells the controllers, so that the runs start elsewhere before the lease ends.
 pub(crate) fn remove_nodes_and_tell(folder: &MachineFolder, member: &MachineFile) -> anyhow::Result<()> {
-    // The key goes with the nodes.
+    // Sign the request first, because removing the nodes deletes the key.
     let prepare = || -> Result<_, MemberError> {
         let client =
             controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, drop)?;

@@ -61,7 +61,8 @@ fn container_variables() -> Vec<String> {
 }
 
 fn await_notice(source: NoticeSource, notify: &watch::Sender<Option<Instant>>) {
-    let (mut ask, mut was_failing) = (source.asker(), false);
+    let mut ask = source.asker();
+    let mut was_failing = false;
     loop {
         let answer = ask();
         match &answer {

@@ -104,7 +104,8 @@ pub(crate) fn has_systemd() -> bool {
 /// The user of the units, if it exists.
 pub(crate) fn service_user() -> Option<FileUser> {
     let id = |which| output(Command::new("id").args([which, USER])).ok()?.trim().parse().ok();
-    let (user, group) = (id("-u")?, id("-g")?);
+    let user = id("-u")?;
+    let group = id("-g")?;
     Some(FileUser { user, group, groups: vec![group] })
 }
 
@@ -135,7 +136,8 @@ pub fn add_service_user() -> anyhow::Result<FileUser> {
     Ok(user)
 }
 
-/// Ids above all that are `given` in lines of `USER:FIRST:COUNT`. `None` if the user has some.
+/// A range of subordinate ids above all in `given`, whose lines are `USER:FIRST:COUNT`; `None` if the user has a range
+/// already.
 fn new_range(given: &str, user: u32) -> Option<String> {
     let mut first = FIRST_SUBORDINATE;
     for line in given.lines() {

@@ -6,7 +6,7 @@ use crate::folder::MachineFolder;
 use tidegate_api::RenewRequest;
 use tidegate_client::{ClientError, ConnectAdvice};
 
-/// The word of the problem that controllers send to a machine that is no member.
+/// The problem type with which controllers answer a machine that is not a member.
 pub(crate) const UNKNOWN: &str = "unknown-machine";
 
 /// What the controllers say about this machine.

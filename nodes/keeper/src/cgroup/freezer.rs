@@ -12,11 +12,16 @@ use std::{
 use super::{members, mounts::Mounts, set};
 
 /// The file that freezes a cgroup, with the values for frozen and thawed.
-type FreezerSwitch = (&'static str, &'static str, &'static str);
+#[derive(Debug, Clone, Copy)]
+struct FreezerSwitch {
+    file: &'static str,
+    frozen: &'static str,
+    thawed: &'static str,
+}
 
-const UNIFIED: FreezerSwitch = ("cgroup.freeze", "1", "0");
+const UNIFIED: FreezerSwitch = FreezerSwitch { file: "cgroup.freeze", frozen: "1", thawed: "0" };
 /// Its processes cannot even die until they are thawed, so it is the second choice.
-const LEGACY: FreezerSwitch = ("freezer.state", "FROZEN", "THAWED");
+const LEGACY: FreezerSwitch = FreezerSwitch { file: "freezer.state", frozen: "FROZEN", thawed: "THAWED" };
 
 /// A cgroup that can be frozen. Its folder exists from the first use on.
 #[derive(Debug)]
@@ -33,7 +38,7 @@ impl Freezer {
         places.into_iter().filter_map(move |(parent, switch)| {
             let folder = parent?.join(name);
             let is_made = fs::create_dir(&folder).is_ok();
-            let works = set(&folder.join(switch.0), switch.2).is_ok();
+            let works = set(&folder.join(switch.file), switch.thawed).is_ok();
             let is_clean = !is_made || fs::remove_dir(&folder).is_ok();
             (works && is_clean).then(|| Self { folder, switch, is_frozen: AtomicBool::new(false) })
         })
@@ -47,11 +52,12 @@ impl Freezer {
         &self.folder
     }
 
-    /// Freezes the processes that the file `procs` lists. One that has moved forks no more, so the rounds end.
+    /// Freezes the processes that the file `procs` lists, and repeats that for new children. This ends, since a frozen
+    /// process cannot fork.
     pub(super) fn freeze(&self, procs: &Path) -> io::Result<()> {
         fs::create_dir_all(&self.folder)?;
         self.is_frozen.store(true, Ordering::Relaxed);
-        set(&self.folder.join(self.switch.0), self.switch.1)?;
+        set(&self.folder.join(self.switch.file), self.switch.frozen)?;
         let own = self.folder.join("cgroup.procs");
         let mut moved = members(&own)?;
         loop {
@@ -73,17 +79,17 @@ impl Freezer {
 
     pub(super) fn thaw(&self) -> io::Result<()> {
         if self.is_frozen.load(Ordering::Relaxed) {
-            set(&self.folder.join(self.switch.0), self.switch.2)?;
+            set(&self.folder.join(self.switch.file), self.switch.thawed)?;
             self.is_frozen.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 }
 
-/// Lets the processes of a cgroup die that have got SIGKILL.
+/// Thaws a v1 freezer, so that its killed processes can exit.
 pub(super) fn release_killed(folder: &Path) -> io::Result<()> {
-    let file = folder.join(LEGACY.0);
-    if file.exists() { set(&file, LEGACY.2) } else { Ok(()) }
+    let file = folder.join(LEGACY.file);
+    if file.exists() { set(&file, LEGACY.thawed) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -110,7 +116,7 @@ mod tests {
             let freeze = || {
                 freezer.freeze(procs.path()).unwrap();
                 let read = |file| fs::read_to_string(freezer.folder.join(file)).unwrap_or_default();
-                while !read("cgroup.events").contains("frozen 1") && read(LEGACY.0) != "FROZEN\n" {
+                while !read("cgroup.events").contains("frozen 1") && read(LEGACY.file) != "FROZEN\n" {
                     std::thread::yield_now();
                 }
             };

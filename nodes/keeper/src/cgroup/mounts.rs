@@ -60,9 +60,11 @@ impl Mounts {
 fn hierarchy(line: &str, groups: &str) -> Option<Hierarchy> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut mount = mount.split(' ').skip(3);
-    let (root, point) = (mount.next()?, mount.next()?);
+    let root = mount.next()?;
+    let point = mount.next()?;
     let mut file_system = file_system.split(' ');
-    let (kind, options) = (file_system.next()?, file_system.nth(1)?);
+    let kind = file_system.next()?;
+    let options = file_system.nth(1)?;
     // `4:memory:/path`, or `0::/path` for the unified hierarchy.
     let mut groups = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);

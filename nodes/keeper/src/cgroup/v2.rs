@@ -67,7 +67,7 @@ fn is_limited(group: &Path) -> bool {
     ["memory.max", "memory.high", "cpu.max"].into_iter().any(has)
 }
 
-/// No cgroup may have the keeper's below it. Has the error of each that was tried.
+/// The keeper may not create its cgroups anywhere. Holds the error for each parent that was tried.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot use cgroup v2: {}. Start Tidegate by one of its own systemd units or as root, and set MemoryMax= and \
@@ -313,7 +313,7 @@ mod tests {
             // The background process outlives its parent, in a session of its own, and ignores SIGTERM.
             assert_eq!(run(&group, "(trap '' TERM; setsid sleep 1000 > /dev/null 2>&1 &) & wait"), 0);
             assert!(group.leftovers().unwrap());
-            let deadline = std::time::Instant::now() + super::super::DEATH;
+            let deadline = std::time::Instant::now() + super::super::KILL_TIMEOUT;
             while group.leftovers().unwrap() {
                 assert!(std::time::Instant::now() < deadline);
                 group.kill().unwrap();

@@ -12,7 +12,7 @@ const SHELLS: [&str; 10] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "
 /// A launcher has this long after its programs to end by itself, with their exit code.
 const LAUNCHER_DELAY: Duration = Duration::from_secs(3);
 
-/// What a process is to the stop of its run.
+/// How a process is treated when its run is stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StopRole {
     /// It handles SIGTERM, so it may save its work.

@@ -22,13 +22,13 @@ use super::{
 
 /// Whether runs without an image can have an overlay. Tries one in a new folder `scratch`, which the caller deletes.
 ///
-/// Only root is asked. Others would need a user namespace, in which `sudo`, `fusermount` and `ssh` stop working.
+/// This needs root. Other users would need a user namespace, in which `sudo`, `fusermount` and `ssh` stop working.
 pub fn can_overlay(scratch: &Path) -> bool {
     let attempt = || {
         let plan = ContainerPlan { changes: scratch.to_owned(), ..ContainerPlan::default() };
         fs::create_dir_all(scratch.join("lower/package/module"))?;
         unshare_mounts()?;
-        // Installers replace folders, which an overlay cannot note everywhere.
+        // Installers replace whole folders, which overlays do not support on every file system.
         let package = lay(&plan, &scratch.join("lower"))?.join("package");
         fs::remove_dir_all(&package).and_then(|()| fs::create_dir(&package))
     };
@@ -51,12 +51,13 @@ pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     if let Some(user) = &plan.user {
         user.become_it().map_err(doing("take the rights of the run's user"))?;
     }
-    // A process that changes its user loses it.
+    // Changing the user has cleared the parent-death signal.
     set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
     std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
 }
 
-/// Covers the directory above the path too. Another attempt may have the path on the host, and would take a mount with it.
+/// Mounts the checkpoint directory on a tmpfs that covers the path's parent. Another attempt may own the path on the host,
+/// and a mount on it would move when that directory is renamed.
 fn mount_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io::Result<()> {
     let part = HostPart::open(directory, path)?;
     mount("tmpfs", path.parent().unwrap_or(path), "tmpfs", MountFlags::empty(), Some(c"mode=755,size=1m"))?;
@@ -71,7 +72,7 @@ pub(super) fn part(plan: &ContainerPlan) -> io::Result<Option<HostPart>> {
         .transpose()
 }
 
-/// What the host mounts later still arrives, such as home folders by the automounter.
+/// Enters a mount namespace that still receives the host's later mounts, such as automounted home folders.
 fn unshare_mounts() -> io::Result<()> {
     // SAFETY: the descriptors stay shared.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
@@ -80,7 +81,8 @@ fn unshare_mounts() -> io::Result<()> {
 
 /// Returns the folder with the environment and its layer. The run's user owns the environment, so no ids are swapped.
 fn lay(plan: &ContainerPlan, environment: &Path) -> io::Result<PathBuf> {
-    let (root, changes) = (environment.to_owned(), plan.changes.join("environment"));
+    let root = environment.to_owned();
+    let changes = plan.changes.join("environment");
     let both = layers::make_root(&ContainerPlan { root, changes, ..ContainerPlan::default() })?;
     plan.user.as_ref().map_or(Ok(()), |user| chown(&both, Some(user.user), Some(user.group)))?;
     Ok(both)

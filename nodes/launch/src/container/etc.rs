@@ -21,7 +21,7 @@ pub(super) struct EtcFiles {
 }
 
 impl EtcFiles {
-    /// That of a user; `None`: that of this process.
+    /// Reads the host's entries for this user, or for the user of this process.
     pub(super) fn of(user: Option<&RunUser>) -> io::Result<Self> {
         let (user, mut groups) = match user {
             Some(user) => ((user.user, user.group), user.groups.clone()),
@@ -92,7 +92,7 @@ fn read(path: &str) -> io::Result<String> {
     }
 }
 
-/// The file may be a link to one that the container does not have.
+/// Deletes a file and writes it anew, since it may be a link whose target the container lacks.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -6,7 +6,7 @@ use std::process::Command;
 use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars::TIDEGATE_HELD_;
 
-/// The beginnings of the variables that glibc takes from programs with raised rights, and those of our allocator.
+/// Prefixes of the variables that glibc strips from setuid programs, and of those that configure our allocator.
 const OF_LIBRARIES: [&str; 14] = [
     "LD_",
     "GLIBC_",

@@ -1,5 +1,5 @@
-//! A file or folder of the host that a container has too. It is opened while the host's files have names, and attached in the
-//! container: there, links in the image can lead to nothing outside.
+//! A file or folder of the host that is bind-mounted into a container. It is opened before the root changes, and attached
+//! afterwards, when links in the image can no longer lead to the host.
 
 use std::{
     fs, io,

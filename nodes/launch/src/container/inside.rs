@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// The container of a running process.
 #[derive(Debug)]
 pub(crate) struct Container {
-    /// `None`: that of the host.
+    /// Its user namespace; `None` if it shares the host's.
     users: Option<OwnedFd>,
     mounts: OwnedFd,
     root: OwnedFd,

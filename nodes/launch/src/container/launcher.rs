@@ -83,7 +83,7 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
         part.attach().map_err(doing("attach a directory of the host"))?;
     }
     own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
-    // It is the run's own, so its files end with the run.
+    // The run gets its own `/dev/shm`, whose files vanish with it.
     let as_the_hosts = || rustix::fs::statvfs("/dev/shm").ok().map(|found| found.f_blocks * found.f_frsize);
     if let Some(bytes) = plan.shared_memory_bytes.or_else(as_the_hosts) {
         layers::limit_shared_memory(bytes).map_err(doing("make `/dev/shm`"))?;
@@ -94,7 +94,7 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     if let Some(user) = &plan.user {
         user.become_it().map_err(doing("take the rights of the run's user"))?;
     }
-    // A process that changes its user loses it.
+    // Changing the user has cleared the parent-death signal.
     set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
     std::env::set_current_dir(&plan.work).map_err(doing("enter the working directory"))
 }

@@ -54,7 +54,8 @@ pub(super) fn advice(error: &io::Error) -> Option<String> {
 /// An ordinary user needs a user namespace for that, and stays the same user in it. As root there, `tar` and `cp -a` would try to
 /// give files to other users, and fail. `pip install` works either way, since the image's files belong to the user.
 pub(super) fn make_namespaces() -> io::Result<()> {
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     let flags = if is_root() { UnshareFlags::NEWNS } else { UnshareFlags::NEWNS | UnshareFlags::NEWUSER };
     // SAFETY: the descriptors stay shared.
     unsafe { unshare_unsafe(flags) }?;
@@ -101,7 +102,7 @@ fn lay(plan: &ContainerPlan, ids: Option<&OwnedFd>, user: Option<(u32, u32)>) ->
             made => made?,
         }
     }
-    // The folder `/` of the container has its mode and owner.
+    // The container's `/` gets the mode and owner of `upper`.
     fs::set_permissions("upper", Permissions::from_mode(0o755))?;
     if let Some((user, group)) = user {
         chown("upper", Some(user), Some(group))?;
@@ -136,7 +137,7 @@ pub(super) fn change_root(root: &Path) -> io::Result<()> {
     match pivot_root(".", ".") {
         // The old root now lies on the new one.
         Ok(()) => unmount(".", UnmountFlags::DETACH)?,
-        // The host's root is the file system from which it has started.
+        // `pivot_root` fails if the host runs from its initramfs.
         Err(rustix::io::Errno::INVAL) => chroot(".")?,
         Err(error) => return Err(error.into()),
     }

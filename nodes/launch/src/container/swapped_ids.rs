@@ -43,8 +43,10 @@ pub(super) fn namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::
 
 /// The table of ids for the system: each line has the first id inside, the first one outside, and their number.
 fn swapped(one: u32, other: u32) -> String {
-    let (low, high) = (one.min(other), one.max(other));
-    let (between, above) = (low.saturating_add(1), high.saturating_add(1));
+    let low = one.min(other);
+    let high = one.max(other);
+    let between = low.saturating_add(1);
+    let above = high.saturating_add(1);
     let ranges = [
         (0, 0, low),
         (low, high, 1),

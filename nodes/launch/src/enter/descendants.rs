@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tidegate_keeper::procfs;
 
 /// How long killed processes may take to die.
-const DEATH: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Makes this process the parent of all descendants whose own parent dies.
@@ -39,13 +39,13 @@ pub(super) fn end_all(grace: Duration) {
     let own = std::process::id().cast_signed();
     let begun = Instant::now();
     let mut told: Vec<i32> = Vec::new();
-    while begun.elapsed() < grace + DEATH {
+    while begun.elapsed() < grace + KILL_TIMEOUT {
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         let all = procfs::processes().unwrap_or_default();
         let mut tree = vec![own];
         procfs::add_descendants(&mut tree, &all);
         tree.remove(0);
-        tree.retain(|pid| all.iter().any(|one| one.pid == *pid && !one.zombie));
+        tree.retain(|pid| all.iter().any(|process| process.pid == *pid && !process.zombie));
         if tree.is_empty() {
             return;
         }

@@ -45,7 +45,7 @@ pub fn serve() -> io::Result<()> {
         let to = Sender::from_owned_fd(io::stdout().as_fd().try_clone_to_owned()?)?;
         serve_on(from, to).await
     });
-    // It may be looking up a name.
+    // Do not wait for a thread that is still resolving a host name.
     runtime.shutdown_background();
     served
 }

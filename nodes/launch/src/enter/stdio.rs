@@ -33,7 +33,7 @@ pub struct CommandStdio {
     pub input: CommandInput,
     /// With a terminal, there is only one.
     pub outputs: Vec<(LogStream, Receiver)>,
-    /// For its size.
+    /// The terminal's master side, for resizing it.
     pub terminal: Option<OwnedFd>,
 }
 
@@ -126,7 +126,7 @@ pub async fn copy_output(
                     return;
                 }
             }
-            // A terminal has an error as its end.
+            // A terminal reports its end as an error, `EIO`.
             Ok(_) | Err(_) => return,
         }
     }

@@ -61,7 +61,8 @@ impl Surroundings {
             .map_err(|error| SurroundingsError::Step("enter the run's limits", error))?;
         // Those of the cgroup hold in any case.
         user.take_limits();
-        let (folder, container) = (entry.folder.clone(), container.map(Arc::new));
+        let folder = entry.folder.clone();
+        let container = container.map(Arc::new);
         let entered = Surroundings { command, user, variables, folder, container };
         // If the run has ended meanwhile, its cgroup may belong to another one.
         if entered.is_running() { Ok(entered) } else { Err(SurroundingsError::Ended) }
@@ -87,7 +88,9 @@ impl Surroundings {
         if let Some(name) = terminal {
             starting.env(env_vars::TERM, name);
         }
-        let (user, container, has_terminal) = (self.user.clone(), self.container.clone(), terminal.is_some());
+        let user = self.user.clone();
+        let container = self.container.clone();
+        let has_terminal = terminal.is_some();
         let begin = move || {
             begin_session(has_terminal)?;
             container.as_ref().map_or(Ok(()), |container| container.enter())?;

@@ -32,7 +32,7 @@ pub(super) struct Failure {
     /// Such as `n7, host gpu2`.
     pub(super) node: String,
     pub(super) end: RankEnd,
-    /// It may only follow from the failure of a rank, as that of `mpirun` does.
+    /// Whether it may be a mere consequence of a rank's failure, as a failure of `mpirun` is.
     pub(super) may_follow: bool,
 }
 

@@ -25,8 +25,11 @@ pub(super) fn shell_on(name: &str) -> io::Result<Command> {
 }
 
 fn renamed(name: &str) -> Command {
-    let (user, group, name) = (geteuid(), getegid(), name.to_owned());
-    let (users, groups) = (format!("{user} {user} 1"), format!("{group} {group} 1"));
+    let user = geteuid();
+    let group = getegid();
+    let name = name.to_owned();
+    let users = format!("{user} {user} 1");
+    let groups = format!("{group} {group} 1");
     let write = |file: &CStr, text: &str| {
         rustix::io::write(open(file, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?, text.as_bytes())
     };

@@ -39,7 +39,7 @@ pub(super) fn network(addresses: &[String]) -> Option<String> {
         let mask = interface.netmask?.as_sockaddr_in()?.ip();
         let network = interface.address?.as_sockaddr_in()?.ip() & mask;
         let has_all =
-            addresses.iter().all(|address| address.parse::<Ipv4Addr>().is_ok_and(|it| it & mask == network));
+            addresses.iter().all(|address| address.parse::<Ipv4Addr>().is_ok_and(|ip| ip & mask == network));
         has_all.then(|| format!("{network}/{}", mask.to_bits().count_ones()))
     })
 }

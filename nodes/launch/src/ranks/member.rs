@@ -53,9 +53,12 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
 
 /// Tries to connect until the first instance is ready.
 async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubLink, HubUnreachable> {
-    let (address, port) = (plan.first_address(), plan.port.saturating_sub(HUB_PORT_BELOW));
+    let address = plan.first_address();
+    let port = plan.port.saturating_sub(HUB_PORT_BELOW);
     let began = Instant::now();
-    let (mut unreachable_since, mut reported, mut pause) = (None, false, PAUSE);
+    let mut unreachable_since = None;
+    let mut reported = false;
+    let mut pause = PAUSE;
     loop {
         let tried = time::timeout(CONNECT, greet(plan, key.clone(), host, port)).await;
         let error = match tried.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
@@ -94,7 +97,8 @@ struct HubUnreachable {
 }
 
 fn unreachable(plan: &RanksPlan, port: u16, error: io::Error) -> HubUnreachable {
-    let (from, to) = (plan.own_address().to_owned(), plan.first_address().to_owned());
+    let from = plan.own_address().to_owned();
+    let to = plan.first_address().to_owned();
     HubUnreachable { instance: plan.instance, from, to, port, error }
 }
 

@@ -119,7 +119,7 @@ impl MpiInstance {
         all.push((env_vars::TIDEGATE_RANKS_FOLDER, self.folder.display().to_string()));
         all.push((TIDEGATE_RANKS_LAUNCHER, self.launcher.display().to_string()));
         all.extend(DEFAULT_HOSTS.map(|name| (name, hosts.display().to_string())));
-        // Its own support for Slurm takes instances on one host for one node.
+        // Turn off Open MPI's Slurm support, which would treat instances on one host as one node.
         all.extend(
             ["OMPI_MCA_ras", "OMPI_MCA_plm", "PRTE_MCA_ras", "PRTE_MCA_plm"]
                 .map(|name| (name, "^slurm".to_owned())),
@@ -161,7 +161,8 @@ pub(super) fn for_step(hosts: &Path, ranks: u32, line: &str) -> Command {
     command
 }
 
-/// If so, and a daemon cannot get a host name of its own, the collectives `han` of Open MPI 5 hang.
+/// Whether several instances are on one host. Open MPI 5's collectives `han` then hang, unless each daemon has its own host
+/// name.
 fn shares_hosts(plan: &RanksPlan) -> bool {
     plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len()
 }

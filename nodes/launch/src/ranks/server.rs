@@ -125,7 +125,8 @@ impl Switch {
         loop {
             if self.hub.has_begun() {
                 // Before the ranks hear that they may start.
-                (first_rank, report_at) = (None, None);
+                first_rank = None;
+                report_at = None;
             }
             self.deliver();
             if !own_open || self.hub.is_complete() {
@@ -224,7 +225,8 @@ async fn accept(
                 continue;
             }
         };
-        let (key, events) = (key.clone(), events.clone());
+        let key = key.clone();
+        let events = events.clone();
         links.spawn(async move {
             let proven = time::timeout(PROOF, prove(stream, key, count)).await;
             drop(permit);
@@ -239,7 +241,8 @@ async fn accept(
     while links.join_next().await.is_some() {}
 }
 
-/// Why the hub's address is not its own. The others would take the refusals of another host for a hub that is not ready yet.
+/// Returns an explanation if the hub's address belongs to another host. The other instances would mistake that host's
+/// refusals for a hub that is not ready yet.
 async fn leads_elsewhere(address: &str, port: u16) -> Option<String> {
     let error = time::timeout(PROOF, TcpStream::connect((address, port))).await.ok()?.err()?;
     (error.kind() == io::ErrorKind::ConnectionRefused).then(|| {

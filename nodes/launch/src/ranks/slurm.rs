@@ -27,7 +27,7 @@ const REST: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlurmPlan {
     pub settings: SlurmSettings,
-    /// Those that name the job and its element.
+    /// The `SLURM_*` variables that identify the job and its array element.
     pub variables: BTreeMap<String, String>,
     /// The run's share of each instance.
     pub cpus: u32,
@@ -56,8 +56,8 @@ enum SlurmError {
     Unreached(String),
 }
 
-/// Is one of the processes of a batch script: `script`, `srun`, `task`, or the `ssh` of `mpirun`. Blocks, and writes its errors
-/// to the run's log. This process must then end in the same way.
+/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, or the `ssh` of `mpirun`. Blocks, and writes
+/// errors to the run's log. The caller must exit as the result says.
 pub fn run_slurm_part(part: &str, words: &[String]) -> RankEnd {
     let run = || -> Result<RankEnd, SlurmError> {
         let job = SlurmAllocation::read()?;

@@ -332,7 +332,9 @@ impl InstanceWork {
             self.end = end;
         }
         if !self.ending {
-            let (instance, process, node) = (self.plan.instance, role.to_string(), self.node.clone());
+            let instance = self.plan.instance;
+            let process = role.to_string();
+            let node = self.node.clone();
             let may_follow = *role == ProcessPurpose::Program("mpirun");
             self.gang.tell(ToHub::Failed(Failure { instance, process, node, end, may_follow }));
             self.stop_all();

@@ -87,7 +87,8 @@ async fn attend(socket: UnixStream, slots: Arc<RequestSlots>, server: Arc<ModelS
 }
 
 async fn read_request(socket: &mut BufReader<UnixStream>) -> io::Result<(HttpRequest, Vec<u8>)> {
-    let (mut head, mut body) = (None, Vec::new());
+    let mut head = None;
+    let mut body = Vec::new();
     loop {
         match timeout(NEXT_PIECE, read_message(socket)).await?? {
             ToInstance::Request(request) => head = Some(request),

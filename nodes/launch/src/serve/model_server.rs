@@ -64,14 +64,16 @@ impl ModelServer {
         let is_contained = image.is_some();
         let (words, folder) = image.filter(|_| words.is_empty()).unwrap_or((words, String::new()));
         let (program, arguments) = words.split_first().ok_or(InstanceFailure::NoCommand)?;
-        let (mut command, port) = (Command::new(program), OnceLock::new());
+        let mut command = Command::new(program);
+        let port = OnceLock::new();
         command.args(arguments).env(AML_APP_ROOT, env::current_dir().map_err(doing("find its directory"))?);
         if !folder.is_empty() {
             command.current_dir(folder);
         }
         if !settings.tells_port {
-            // Otherwise the requests would go to another program.
-            let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|it| it.local_addr());
+            // Check that the ports are free, or requests would reach another program.
+            let bind =
+                |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|socket| socket.local_addr());
             for route in [&settings.scoring, &settings.readiness.route, &settings.liveness.route] {
                 let free = bind(route.port).map_err(|_| InstanceFailure::PortInUse(route.port))?;
                 command.env(TIDEGATE_PORT, port.get_or_init(|| free.port()).to_string());
@@ -117,11 +119,13 @@ impl ModelServer {
         // A server with one thread would stay with this connection.
         let request = request.header("connection", "close").config();
         let request = request.timeout_global(Some(Duration::from_secs(probe.timeout))).build();
-        let (path, limit) = (probe.route.path.clone(), probe.timeout);
+        let path = probe.route.path.clone();
+        let limit = probe.timeout;
         let version = tokio::task::spawn_blocking(move || match request.call() {
             Ok(answer) if answer.status().as_u16() < 400 => Ok(answer.version()),
             Ok(answer) => {
-                let (status, mut said) = (answer.status().as_u16(), Vec::new());
+                let status = answer.status().as_u16();
+                let mut said = Vec::new();
                 // The status has decided already.
                 let _cut_off = answer.into_body().into_reader().take(SHOWN_BYTES).read_to_end(&mut said);
                 Err(ProbeFailure::Refused(path, status, String::from_utf8_lossy(&said).trim().to_owned()))
@@ -187,8 +191,10 @@ impl ModelServer {
         body: Vec<u8>,
     ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
         let ServerRoute { port, path } = &self.settings.scoring;
-        let query =
-            head.path_and_query.strip_prefix("/score").filter(|it| it.is_empty() || it.starts_with('?'));
+        let query = head
+            .path_and_query
+            .strip_prefix("/score")
+            .filter(|rest| rest.is_empty() || rest.starts_with('?'));
         let path = query.map_or_else(|| head.path_and_query.clone(), |query| format!("{path}{query}"));
         let mut request = Request::builder().method(head.method.as_str()).uri(self.url(*port, &path)?);
         for (name, value) in head.headers {
@@ -207,8 +213,8 @@ impl ModelServer {
 
 /// Makes a folder that has the model's files, and the model under `name`, as Azure ML has it for a local folder.
 fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf> {
-    let (folder, files) =
-        (env::temp_dir().join("model"), if model.is_dir() { model } else { model.parent().unwrap_or(model) });
+    let folder = env::temp_dir().join("model");
+    let files = if model.is_dir() { model } else { model.parent().unwrap_or(model) };
     fs::create_dir(&folder)?;
     for entry in fs::read_dir(files)? {
         let entry = entry?;

@@ -18,9 +18,20 @@ const LOAD_WINDOW: Duration = Duration::from_secs(2);
 pub(super) struct RequestSlots {
     free: Arc<Semaphore>,
     count: u32,
-    /// Whether the instance is ready, and whether it is stopping.
-    pub(super) phase: watch::Sender<(bool, bool)>,
+    pub(super) phase: watch::Sender<SlotsPhase>,
     meter: Mutex<LoadMeter>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct SlotsPhase {
+    is_ready: bool,
+    is_stopping: bool,
+}
+
+impl SlotsPhase {
+    fn takes_requests(self) -> bool {
+        self.is_ready && !self.is_stopping
+    }
 }
 
 struct LoadMeter {
@@ -30,8 +41,8 @@ struct LoadMeter {
     since: Instant,
     /// Earlier values of `total`.
     samples: VecDeque<(Instant, Duration)>,
-    /// For each request at the server, when it last got something.
-    progress: BTreeMap<u64, Instant>,
+    /// For each request at the server, since when it has waited for the server; `None` while it waits for its caller.
+    progress: BTreeMap<u64, Option<Instant>>,
     last_number: u64,
 }
 
@@ -39,7 +50,8 @@ impl LoadMeter {
     fn add(&mut self, requests: i32) {
         let now = Instant::now();
         self.total += (now - self.since) * self.open;
-        (self.since, self.open) = (now, self.open.saturating_add_signed(requests));
+        self.since = now;
+        self.open = self.open.saturating_add_signed(requests);
     }
 }
 
@@ -56,10 +68,9 @@ impl Drop for CountedRequest {
 pub(super) struct ComputedRequest(Arc<RequestSlots>, u64);
 
 impl ComputedRequest {
-    /// `false` while it waits for its caller, which is no fault of the server.
+    /// Records whether the request waits for the server or for its caller. Only the former counts towards a stuck server.
     pub(super) fn waits_for_server(&self, waits: bool) {
-        let far = Duration::from_secs(if waits { 0 } else { 1 << 20 });
-        self.0.meter().progress.insert(self.1, Instant::now() + far);
+        self.0.meter().progress.insert(self.1, waits.then(Instant::now));
     }
 }
 
@@ -71,7 +82,8 @@ impl Drop for ComputedRequest {
 
 impl RequestSlots {
     pub(super) fn new(count: u32) -> Self {
-        let (since, total) = (Instant::now(), Duration::ZERO);
+        let since = Instant::now();
+        let total = Duration::ZERO;
         let samples = [(since, total)].into();
         let meter = LoadMeter { open: 0, total, since, samples, progress: BTreeMap::new(), last_number: 0 };
         let free = Arc::new(Semaphore::new(count as usize));
@@ -98,21 +110,25 @@ impl RequestSlots {
         let mut phase = self.phase.subscribe();
         tokio::select! {
             biased;
-            _ = phase.wait_for(|(is_ready, is_stopping)| !is_ready || *is_stopping) => None,
+            _ = phase.wait_for(|phase| !phase.takes_requests()) => None,
             slot = self.free.clone().acquire_owned() => slot.ok(),
         }
     }
 
     /// A slot, if one is free and no request waits for it.
     pub(super) fn take_free(&self) -> Option<OwnedSemaphorePermit> {
-        let (is_ready, is_stopping) = *self.phase.borrow();
-        self.free.clone().try_acquire_owned().ok().filter(|_| is_ready && !is_stopping)
+        if !self.phase.borrow().takes_requests() {
+            return None;
+        }
+        self.free.clone().try_acquire_owned().ok()
     }
 
     pub(super) fn report(&self) -> InstanceReport {
-        let ((is_ready, is_stopping), mut meter) = (*self.phase.borrow(), self.meter());
+        let SlotsPhase { is_ready, is_stopping } = *self.phase.borrow();
+        let mut meter = self.meter();
         meter.add(0);
-        let (now, total) = (meter.since, meter.total);
+        let now = meter.since;
+        let total = meter.total;
         while meter.samples.get(1).is_some_and(|(at, _)| now - *at >= LOAD_WINDOW) {
             meter.samples.pop_front();
         }
@@ -123,16 +139,16 @@ impl RequestSlots {
     }
 
     pub(super) fn set_ready(&self, is_ready: bool) {
-        self.phase.send_modify(|phase| phase.0 = is_ready);
+        self.phase.send_modify(|phase| phase.is_ready = is_ready);
     }
 
     pub(super) fn stop(&self) {
-        self.phase.send_modify(|phase| phase.1 = true);
+        self.phase.send_modify(|phase| phase.is_stopping = true);
     }
 
     pub(super) async fn stopping(&self) {
         // The sender is ours, so this cannot fail.
-        drop(self.phase.subscribe().wait_for(|phase| phase.1).await);
+        drop(self.phase.subscribe().wait_for(|phase| phase.is_stopping).await);
     }
 
     /// Returns when no request has a slot.
@@ -146,7 +162,7 @@ impl RequestSlots {
 
     /// Returns when a request has got nothing from the server for this time.
     pub(super) async fn stuck(&self, patience: Duration) {
-        while !self.meter().progress.values().any(|last| last.elapsed() > patience) {
+        while !self.meter().progress.values().flatten().any(|last| last.elapsed() > patience) {
             sleep(Duration::from_millis(500)).await;
         }
     }

@@ -172,7 +172,7 @@ impl AgentAttempt {
 }
 
 impl AttemptStage {
-    /// The name for logs. `Debug` would also print the command's variables, which may be secrets.
+    /// The name for logs. `Debug` would also print a whole command or report.
     pub(super) fn name(&self) -> &'static str {
         match self {
             AttemptStage::Waiting => "waiting",

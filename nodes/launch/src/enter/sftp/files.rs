@@ -17,6 +17,36 @@ use super::{
     attributes::{Attributes, describe, long_name},
 };
 
+// The types of requests.
+const OPEN: u8 = 3;
+const CLOSE: u8 = 4;
+const READ: u8 = 5;
+const WRITE: u8 = 6;
+const LSTAT: u8 = 7;
+const FSTAT: u8 = 8;
+const SETSTAT: u8 = 9;
+const FSETSTAT: u8 = 10;
+const OPENDIR: u8 = 11;
+const READDIR: u8 = 12;
+const REMOVE: u8 = 13;
+const MKDIR: u8 = 14;
+const RMDIR: u8 = 15;
+const REALPATH: u8 = 16;
+const STAT: u8 = 17;
+const RENAME: u8 = 18;
+const READLINK: u8 = 19;
+const SYMLINK: u8 = 20;
+const EXTENDED: u8 = 200;
+
+// The flags of `OPEN`.
+const FLAG_READ: u32 = 1;
+const FLAG_WRITE: u32 = 2;
+const FLAG_APPEND: u32 = 4;
+const FLAG_CREATE: u32 = 8;
+const FLAG_TRUNCATE: u32 = 0x10;
+const FLAG_EXCLUSIVE: u32 = 0x20;
+
+// The types of replies.
 const HANDLE: u8 = 102;
 const DATA: u8 = 103;
 const NAME: u8 = 104;
@@ -47,60 +77,63 @@ impl Files {
     pub(super) fn carry_out(&mut self, kind: u8, mut reader: SshValues<'_>) -> io::Result<Reply> {
         let reader = &mut reader;
         match kind {
-            3 => self.open_file(reader),
-            4 => {
+            OPEN => self.open_file(reader),
+            CLOSE => {
                 self.open.remove(&number(reader)?).ok_or_else(unknown)?;
                 Ok(Reply::Done)
             }
-            5 => {
-                let (file, offset) = (self.file(reader)?, reader.u64()?);
+            READ => {
+                let file = self.file(reader)?;
+                let offset = reader.u64()?;
                 let mut bytes = vec![0; (reader.u32()? as usize).min(MAX_READ)];
                 match file.read_at(&mut bytes, offset)? {
                     0 => Err(io::ErrorKind::UnexpectedEof.into()),
                     count => Ok(Reply::Message(DATA, Message::default().bytes(&bytes[..count]))),
                 }
             }
-            6 => {
-                let (file, offset) = (self.file(reader)?, reader.u64()?);
+            WRITE => {
+                let file = self.file(reader)?;
+                let offset = reader.u64()?;
                 done(file.write_all_at(reader.bytes()?, offset))
             }
-            7 => attributes(&fs::symlink_metadata(path(reader)?)?),
-            8 => attributes(&self.file(reader)?.metadata()?),
-            9 => {
+            LSTAT => attributes(&fs::symlink_metadata(path(reader)?)?),
+            FSTAT => attributes(&self.file(reader)?.metadata()?),
+            SETSTAT => {
                 let path = path(reader)?;
                 done(Attributes::read(reader)?.give_to_path(path))
             }
-            10 => {
+            FSETSTAT => {
                 let file = self.file(reader)?;
                 done(Attributes::read(reader)?.give_to(file))
             }
-            11 => {
+            OPENDIR => {
                 let path = path(reader)?;
                 let folder = Handle::Folder(path.to_owned(), fs::read_dir(path)?, vec!["..", "."]);
                 Ok(self.keep(folder))
             }
-            12 => self.list(reader),
-            13 => done(fs::remove_file(path(reader)?)),
-            14 => {
+            READDIR => self.list(reader),
+            REMOVE => done(fs::remove_file(path(reader)?)),
+            MKDIR => {
                 let path = path(reader)?;
                 let mode = Attributes::read(reader)?.permissions.unwrap_or(0o777);
                 done(DirBuilder::new().mode(mode).create(path))
             }
-            15 => done(fs::remove_dir(path(reader)?)),
-            16 => real_path(path(reader)?),
-            17 => attributes(&fs::metadata(path(reader)?)?),
-            18 => {
-                let (from, to) = (path(reader)?, path(reader)?);
+            RMDIR => done(fs::remove_dir(path(reader)?)),
+            REALPATH => real_path(path(reader)?),
+            STAT => attributes(&fs::metadata(path(reader)?)?),
+            RENAME => {
+                let from = path(reader)?;
+                let to = path(reader)?;
                 // Unlike the extension, this must not replace a file.
                 if fs::symlink_metadata(to).is_ok() {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
                 done(fs::rename(from, to))
             }
-            19 => Ok(one_name(fs::read_link(path(reader)?)?.as_os_str())),
+            READLINK => Ok(one_name(fs::read_link(path(reader)?)?.as_os_str())),
             // OpenSSH sends the target first, although the draft names the link first.
-            20 => done(symlink(path(reader)?, path(reader)?)),
-            200 => self.extension(reader),
+            SYMLINK => done(symlink(path(reader)?, path(reader)?)),
+            EXTENDED => self.extension(reader),
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
@@ -115,13 +148,19 @@ impl Files {
     }
 
     fn open_file(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
-        let (path, flags) = (path(reader)?, reader.u32()?);
+        let path = path(reader)?;
+        let flags = reader.u32()?;
         let mode = Attributes::read(reader)?.permissions.unwrap_or(0o666);
         let has = |flag: u32| flags & flag != 0;
         let mut options = OpenOptions::new();
-        options.read(has(1)).write(has(2)).append(has(4)).truncate(has(0x10) && has(2)).mode(mode);
+        options
+            .read(has(FLAG_READ))
+            .write(has(FLAG_WRITE))
+            .append(has(FLAG_APPEND))
+            .truncate(has(FLAG_TRUNCATE) && has(FLAG_WRITE))
+            .mode(mode);
         // Exclusive creation is of no use without creation.
-        options.create(has(8)).create_new(has(8) && has(0x20));
+        options.create(has(FLAG_CREATE)).create_new(has(FLAG_CREATE) && has(FLAG_EXCLUSIVE));
         Ok(self.keep(Handle::File(options.open(path)?)))
     }
 
@@ -143,7 +182,8 @@ impl Files {
         let Some(Handle::Folder(path, entries, first)) = self.open.get_mut(&number(reader)?) else {
             return Err(unknown());
         };
-        let (mut count, mut names) = (0, Message::default());
+        let mut count = 0;
+        let mut names = Message::default();
         while count < ENTRIES as u32 {
             let name = match first.pop() {
                 Some(name) => name.into(),

@@ -15,6 +15,25 @@ use super::{
     packets::Outgoing,
 };
 
+// Message numbers, from RFC 4250.
+const SERVICE_REQUEST: u8 = 5;
+const SERVICE_ACCEPT: u8 = 6;
+const USERAUTH_REQUEST: u8 = 50;
+const USERAUTH_SUCCESS: u8 = 52;
+const GLOBAL_REQUEST: u8 = 80;
+const REQUEST_FAILURE: u8 = 82;
+const CHANNEL_OPEN: u8 = 90;
+const CHANNEL_OPEN_CONFIRMATION: u8 = 91;
+const CHANNEL_OPEN_FAILURE: u8 = 92;
+const CHANNEL_WINDOW_ADJUST: u8 = 93;
+const CHANNEL_DATA: u8 = 94;
+const CHANNEL_EXTENDED_DATA: u8 = 95;
+const CHANNEL_EOF: u8 = 96;
+const CHANNEL_CLOSE: u8 = 97;
+const CHANNEL_REQUEST: u8 = 98;
+const CHANNEL_SUCCESS: u8 = 99;
+const CHANNEL_FAILURE: u8 = 100;
+
 const WINDOW: u32 = INPUT_WINDOW as u32;
 /// Editors open a channel for each connection that they forward.
 const MAX_CHANNELS: usize = 1000;
@@ -51,15 +70,15 @@ impl Channels {
     pub(super) fn handle(&mut self, message: &[u8], out: &mut Outgoing) -> io::Result<()> {
         let mut reader = SshValues(message);
         match reader.byte()? {
-            5 => out.push(&Message::new(6).bytes(reader.bytes()?).0),
+            SERVICE_REQUEST => out.push(&Message::new(SERVICE_ACCEPT).bytes(reader.bytes()?).0),
             // A controller has let this client in, so any login succeeds.
-            50 => out.push(&Message::new(52).0),
-            80 => {
+            USERAUTH_REQUEST => out.push(&Message::new(USERAUTH_SUCCESS).0),
+            GLOBAL_REQUEST => {
                 reader.bytes()?;
-                if reader.flag()? { out.push(&Message::new(82).0) } else { Ok(()) }
+                if reader.flag()? { out.push(&Message::new(REQUEST_FAILURE).0) } else { Ok(()) }
             }
-            90 => self.open(reader, out),
-            93 => {
+            CHANNEL_OPEN => self.open(reader, out),
+            CHANNEL_WINDOW_ADJUST => {
                 let window = &self.channel(&mut reader)?.output.window;
                 let more = reader.u32()? as usize;
                 if window.available_permits() + more > u32::MAX as usize {
@@ -68,19 +87,19 @@ impl Channels {
                 window.add_permits(more);
                 Ok(())
             }
-            kind @ (94 | 95) => {
+            kind @ (CHANNEL_DATA | CHANNEL_EXTENDED_DATA) => {
                 let channel = self.channel(&mut reader)?;
-                if kind == 95 {
+                if kind == CHANNEL_EXTENDED_DATA {
                     reader.u32()?;
                 }
                 channel.take(reader.bytes()?)
             }
-            96 => {
+            CHANNEL_EOF => {
                 self.channel(&mut reader)?.give(ChannelInput::End);
                 Ok(())
             }
-            97 => self.close(reader.u32()?, out),
-            98 => self.request(reader, out),
+            CHANNEL_CLOSE => self.close(reader.u32()?, out),
+            CHANNEL_REQUEST => self.request(reader, out),
             _ => Ok(()),
         }
     }
@@ -91,7 +110,10 @@ impl Channels {
     }
 
     fn open(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
-        let (kind, theirs, window, max) = (reader.text()?, reader.u32()?, reader.u32()?, reader.u32()?);
+        let kind = reader.text()?;
+        let theirs = reader.u32()?;
+        let window = reader.u32()?;
+        let max = reader.u32()?;
         let target = match kind {
             "session" => None,
             "direct-tcpip" => {
@@ -133,15 +155,18 @@ impl Channels {
     fn close(&mut self, number: u32, out: &mut Outgoing) -> io::Result<()> {
         let Some(channel) = self.open.remove(&number) else { return Ok(()) };
         channel.output.window.close();
-        if channel.is_closed { Ok(()) } else { out.push(&Message::new(97).u32(channel.theirs).0) }
+        if channel.is_closed { Ok(()) } else { out.push(&Message::new(CHANNEL_CLOSE).u32(channel.theirs).0) }
     }
 
     fn request(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
         let channel = self.channel(&mut reader)?;
-        let (kind, wants_reply) = (reader.text()?, reader.flag()?);
+        let kind = reader.text()?;
+        let wants_reply = reader.flag()?;
         let is_done = channel.carry_out(kind, reader)?;
         if wants_reply {
-            out.push(&Message::new(if is_done { 99 } else { 100 }).u32(channel.theirs).0)
+            out.push(
+                &Message::new(if is_done { CHANNEL_SUCCESS } else { CHANNEL_FAILURE }).u32(channel.theirs).0,
+            )
         } else {
             Ok(())
         }
@@ -166,16 +191,16 @@ impl Channels {
             }
             ChannelEvent::Taken(count) => channel.give_room(count as u32, out),
             ChannelEvent::Output { is_error: false, bytes } => {
-                out.push(&Message::new(94).u32(theirs).bytes(&bytes).0)
+                out.push(&Message::new(CHANNEL_DATA).u32(theirs).bytes(&bytes).0)
             }
             ChannelEvent::Output { is_error: true, bytes } => {
-                out.push(&Message::new(95).u32(theirs).u32(1).bytes(&bytes).0)
+                out.push(&Message::new(CHANNEL_EXTENDED_DATA).u32(theirs).u32(1).bytes(&bytes).0)
             }
-            ChannelEvent::EndOfOutput => out.push(&Message::new(96).u32(theirs).0),
+            ChannelEvent::EndOfOutput => out.push(&Message::new(CHANNEL_EOF).u32(theirs).0),
             ChannelEvent::Exited(code) => {
-                let status = Message::new(98).u32(theirs).bytes(b"exit-status").flag(false);
+                let status = Message::new(CHANNEL_REQUEST).u32(theirs).bytes(b"exit-status").flag(false);
                 out.push(&status.u32(code.cast_unsigned()).0)?;
-                out.push(&Message::new(96).u32(theirs).0)?;
+                out.push(&Message::new(CHANNEL_EOF).u32(theirs).0)?;
                 channel.close(out)
             }
             ChannelEvent::Closed => channel.close(out),
@@ -184,18 +209,25 @@ impl Channels {
 }
 
 fn refuse(theirs: u32, code: u32, reason: &str, out: &mut Outgoing) -> io::Result<()> {
-    out.push(&Message::new(92).u32(theirs).u32(code).bytes(reason.as_bytes()).bytes(b"").0)
+    out.push(&Message::new(CHANNEL_OPEN_FAILURE).u32(theirs).u32(code).bytes(reason.as_bytes()).bytes(b"").0)
 }
 
 impl Channel {
     fn confirm(&self, number: u32, out: &mut Outgoing) -> io::Result<()> {
-        out.push(&Message::new(91).u32(self.theirs).u32(number).u32(self.room).u32(PIECE_BYTES as u32).0)
+        out.push(
+            &Message::new(CHANNEL_OPEN_CONFIRMATION)
+                .u32(self.theirs)
+                .u32(number)
+                .u32(self.room)
+                .u32(PIECE_BYTES as u32)
+                .0,
+        )
     }
 
     /// The client still has to close it too.
     fn close(&mut self, out: &mut Outgoing) -> io::Result<()> {
         self.is_closed = true;
-        out.push(&Message::new(97).u32(self.theirs).0)
+        out.push(&Message::new(CHANNEL_CLOSE).u32(self.theirs).0)
     }
 
     fn give(&self, input: ChannelInput) {
@@ -220,13 +252,14 @@ impl Channel {
         }
         let more = std::mem::take(&mut self.taken);
         self.room += more;
-        out.push(&Message::new(93).u32(self.theirs).u32(more).0)
+        out.push(&Message::new(CHANNEL_WINDOW_ADJUST).u32(self.theirs).u32(more).0)
     }
 
     /// Carries out a request. Returns false if it is not known or not possible.
     fn carry_out(&mut self, kind: &str, mut reader: SshValues<'_>) -> io::Result<bool> {
         let size = |reader: &mut SshValues<'_>| -> io::Result<TerminalSize> {
-            let (columns, rows) = (reader.u32()?, reader.u32()?);
+            let columns = reader.u32()?;
+            let rows = reader.u32()?;
             let short = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
             Ok(TerminalSize { rows: short(rows), columns: short(columns) })
         };

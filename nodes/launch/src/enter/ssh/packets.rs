@@ -63,7 +63,8 @@ impl Incoming {
             return Err(wrong(format!("a packet has {length} bytes")));
         }
         self.length = Some(length);
-        let (whole, tag) = (LENGTH_BYTES + length, if self.key.is_some() { TAG_BYTES } else { 0 });
+        let whole = LENGTH_BYTES + length;
+        let tag = if self.key.is_some() { TAG_BYTES } else { 0 };
         if self.bytes.len() < whole + tag {
             return Ok(None);
         }
@@ -75,7 +76,8 @@ impl Incoming {
         let padding = usize::from(body[0]);
         let content =
             body.get(1..(length.saturating_sub(padding))).ok_or_else(|| wrong("a packet is all padding"))?;
-        (self.number, self.length) = (self.number.wrapping_add(1), None);
+        self.number = self.number.wrapping_add(1);
+        self.length = None;
         Ok(Some(content.to_vec()))
     }
 }

@@ -123,7 +123,8 @@ impl SlurmAllocation {
     }
 
     fn add_variables(&mut self) {
-        let (plan, settings) = (&self.plan, &self.slurm.settings);
+        let plan = &self.plan;
+        let settings = &self.slurm.settings;
         let number = |number: u32| Some(number.to_string());
         let tasks =
             settings.ntasks.or(settings.ntasks_per_node).and(number(settings.tasks(plan.instances())));
@@ -159,7 +160,7 @@ impl SlurmAllocation {
     }
 }
 
-/// Slurm's variables, from the endings of all names that have one value.
+/// Makes `SLURM_*` variables. Each entry has names without that prefix, separated by spaces, and their common value.
 pub(super) fn named<const N: usize>(
     values: [(&'static str, Option<String>); N],
 ) -> impl Iterator<Item = (String, String)> {

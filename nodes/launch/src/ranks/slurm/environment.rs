@@ -29,7 +29,7 @@ impl ShellLimits {
         Self { soft: LIMITS.map(|resource| getrlimit(resource).current), mask: mask.as_raw_mode() }
     }
 
-    /// As far as this node's hard limits allow.
+    /// Applies the limits to this process, as far as the node's hard limits allow.
     pub(super) fn adopt(self) -> io::Result<()> {
         umask(Mode::from_raw_mode(self.mask));
         for (resource, wanted) in LIMITS.into_iter().zip(self.soft) {
@@ -50,11 +50,11 @@ pub(super) struct ScriptStart {
 
 impl ScriptStart {
     pub(super) fn read(job: &SlurmAllocation) -> io::Result<Self> {
-        // They may have secrets, so no file has them.
+        // Read the variables from the launcher's process: they may hold secrets, so they are in no file.
         let text = fs::read(format!("/proc/{}/environ", job.launcher))?;
         let text = String::from_utf8_lossy(&text);
         let all = text.split('\0').filter_map(|entry| entry.split_once('='));
-        // They number instances, and programs would prefer them to the numbers of tasks.
+        // Drop the variables that number instances, which programs would prefer to Slurm's task numbers.
         let kept = all
             .filter(|(name, _)| ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(name));
         let variables = kept

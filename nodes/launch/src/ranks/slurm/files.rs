@@ -11,7 +11,8 @@ use super::{SlurmError, environment::Variables};
 /// Fills in `%j` and the like, from the variables of the script or of a task.
 pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
     let get = |name: &str| variables.get(&format!("SLURM{name}")).cloned();
-    let (mut name, mut rest) = (String::new(), pattern);
+    let mut name = String::new();
+    let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('%') {
         let (width, letters) = after.split_at(after.bytes().take_while(u8::is_ascii_digit).count());
         let value = match letters.chars().next() {
@@ -39,7 +40,7 @@ pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
     name + rest
 }
 
-/// Also makes the folder: an empty or ignored one is not uploaded.
+/// Opens an output file, and creates its folder, which was not uploaded with the code if it was empty or ignored.
 pub(super) fn create(path: &str, append: bool) -> Result<File, SlurmError> {
     let create = || -> io::Result<File> {
         Path::new(path).parent().map_or(Ok(()), fs::create_dir_all)?;

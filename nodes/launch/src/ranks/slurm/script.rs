@@ -21,7 +21,8 @@ use crate::ranks::RankEnd;
 pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     // The script gets the signal itself, and may print more.
     let mut terminate = signal(SignalKind::terminate())?;
-    let (settings, variables) = (&job.slurm.settings, ScriptStart::read(job)?.variables);
+    let settings = &job.slurm.settings;
+    let variables = ScriptStart::read(job)?.variables;
     let mut output = settings.output.as_deref();
     if let Some(folder) = &settings.chdir {
         env::set_current_dir(folder)
@@ -34,7 +35,8 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         file.inspect_err(|error| eprintln!("tidegate: {error}; the output is only in the run's log")).ok()
     };
     let error = settings.error.as_deref().filter(|error| Some(*error) != output);
-    let (output_file, error_file) = (open(output), open(error));
+    let output_file = open(output);
+    let error_file = open(error);
     let ((stdout, to_stdout), (stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
     // One pipe keeps the order of the lines in the file.
     let to_stderr =

@@ -137,7 +137,7 @@ fn describe(
     Ok(tasks)
 }
 
-/// Returns `mpirun`, if that starts them.
+/// Starts a supervisor for each task. Returns the process of `mpirun` if the step uses MPI.
 fn start_supervisors(
     job: &SlurmAllocation,
     step: &JobStep,
@@ -172,7 +172,8 @@ async fn accept(
         let (to, mut from) = channel::open(stream, key, Side::Hub).await?;
         Ok::<_, io::Error>((from.receive::<usize>().await?, (to, from)))
     };
-    let (mut links, mut proofs) = (std::collections::BTreeMap::new(), tokio::task::JoinSet::new());
+    let mut links = std::collections::BTreeMap::new();
+    let mut proofs = tokio::task::JoinSet::new();
     while links.len() < count {
         tokio::select! {
             accepted = listener.accept(), if proofs.len() < server::UNPROVEN_MAX => {
@@ -202,7 +203,8 @@ async fn hear(rank: usize, mut from: SealedReceiver, events: mpsc::Sender<StepEv
 
 fn pass_signals_on(events: &mpsc::Sender<StepEvent>) -> io::Result<()> {
     for number in SIGNALS {
-        let (mut signals, events) = (signal(SignalKind::from_raw(number))?, events.clone());
+        let mut signals = signal(SignalKind::from_raw(number))?;
+        let events = events.clone();
         tokio::spawn(async move {
             while signals.recv().await.is_some() {
                 if number == libc::SIGTERM {
@@ -218,7 +220,8 @@ fn pass_signals_on(events: &mpsc::Sender<StepEvent>) -> io::Result<()> {
 /// Reads a piece of input for each permit, so that it is read only as fast as a task takes it.
 fn read_input(mut input: File, events: mpsc::Sender<StepEvent>) -> Arc<Semaphore> {
     let wanted = Arc::new(Semaphore::new(1));
-    let (permits, runtime) = (wanted.clone(), tokio::runtime::Handle::current());
+    let permits = wanted.clone();
+    let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(permit) = runtime.block_on(permits.acquire()) {
@@ -241,7 +244,9 @@ async fn supervise(
     input: Arc<Semaphore>,
 ) -> io::Result<i32> {
     let after = |seconds| (seconds > 0).then(|| Instant::now() + Duration::from_secs(seconds));
-    let (mut kill_at, mut highest, mut pieces) = (after(step.time), 0, 0);
+    let mut kill_at = after(step.time);
+    let mut highest = 0;
+    let mut pieces = 0;
     let width = (tasks.len() - 1).to_string().len();
     while tasks.iter().any(|task| task.to.is_some()) {
         let event = tokio::select! {
@@ -258,8 +263,11 @@ async fn supervise(
                 }
             }
             StepEvent::From(_, FromTask::Took(count)) => {
-                input.add_permits(usize::from(count > pieces));
-                pieces = pieces.max(count);
+                // The fastest task sets the pace.
+                if count > pieces {
+                    pieces = count;
+                    input.add_permits(1);
+                }
             }
             StepEvent::From(rank, FromTask::Output { is_error, mut text }) => {
                 if step.label {

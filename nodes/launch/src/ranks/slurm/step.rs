@@ -17,7 +17,7 @@ use super::{
 };
 use crate::ranks::{mpi, own_variables};
 
-/// Options that ask for what every step is like, or that Slurm itself does not use within a job.
+/// Options that are accepted silently: every step behaves so anyway, or Slurm too ignores them within a job.
 const AS_ALWAYS: &str =
     "exact exclusive unbuffered quiet verbose job-name partition account qos jobid external-launcher";
 /// Options on which no result depends.
@@ -62,14 +62,15 @@ impl JobStep {
     pub(super) fn read(job: &SlurmAllocation, words: &[String]) -> Result<JobStep, SlurmError> {
         let (options, command) = slurm_options(words, true)?;
         command.first().ok_or(SlurmError::NoCommand)?;
-        let (settings, variables) = (&job.slurm.settings, own_variables());
+        let settings = &job.slurm.settings;
+        let variables = own_variables();
         let mut step = JobStep {
             command: command.to_vec(),
             folder: env::current_dir()?,
             candidates: (0..job.plan.instances()).collect(),
             cpus_per_task: settings.cpus_per_task.unwrap_or(1),
             gpus_per_task: settings.gpus_per_task.unwrap_or(0),
-            // The step that calls it has the CPUs.
+            // A nested step shares the CPUs of the step that starts it.
             overlaps: variables.contains_key("SLURM_STEP_ID") || variables.contains_key("SLURM_OVERLAP"),
             variables,
             ..JobStep::default()
@@ -108,7 +109,7 @@ impl JobStep {
         let number = || value.parse::<u32>().map_err(|_| option.invalid("a whole number"));
         let file =
             (value != "all").then(|| if value == "none" { "/dev/null".to_owned() } else { value.clone() });
-        let is_among = |names: &str| names.split(' ').any(|it| it == *name);
+        let is_among = |names: &str| names.split(' ').any(|known| known == *name);
         match *name {
             "nodes" => self.nodes = Some(option.count()?),
             "ntasks" => self.tasks = option.count()?,
@@ -127,8 +128,9 @@ impl JobStep {
             "exclude" => {
                 for name in value.split(',') {
                     // Of instances that share a host, each mention excludes one.
-                    let first =
-                        instances_named(job, name)?.into_iter().find(|it| self.candidates.contains(it));
+                    let first = instances_named(job, name)?
+                        .into_iter()
+                        .find(|instance| self.candidates.contains(instance));
                     self.candidates.retain(|instance| Some(*instance) != first);
                 }
             }
@@ -152,8 +154,9 @@ impl JobStep {
             "export" => {
                 if !value.split(',').any(|item| item.eq_ignore_ascii_case("all")) {
                     let start = ScriptStart::read(job)?.variables;
-                    self.variables
-                        .retain(|name, _| start.contains_key(name) || value.split(',').any(|it| it == name));
+                    self.variables.retain(|name, _| {
+                        start.contains_key(name) || value.split(',').any(|item| item == name)
+                    });
                 }
                 let set = value.split(',').filter_map(|item| item.split_once('='));
                 self.variables.extend(set.map(|(name, value)| (name.to_owned(), value.to_owned())));

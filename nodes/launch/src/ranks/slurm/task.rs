@@ -35,7 +35,7 @@ pub(super) const SIGNALS: [i32; 5] =
 pub(super) struct StepTask {
     pub(super) command: Vec<String>,
     pub(super) folder: String,
-    /// Those of `srun`, and what its instance had at first.
+    /// The variables of `srun`. `start` has those with which the script began on its instance.
     pub(super) variables: Variables,
     pub(super) start: ScriptStart,
     /// The variables that tell the task its place in the step.
@@ -46,7 +46,7 @@ pub(super) struct StepTask {
     pub(super) is_daemon: bool,
 }
 
-/// What follows the task.
+/// What `srun` sends to a supervisor after the [`StepTask`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ToTask {
     /// Empty at the end.
@@ -54,7 +54,7 @@ pub(super) enum ToTask {
     Signal(i32),
 }
 
-/// What follows the rank.
+/// What a supervisor sends to `srun` after its rank.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromTask {
     Output {
@@ -82,7 +82,8 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
         let end = match start(job, &task) {
             Ok(child) => watch_task(child, pieces, &to, Duration::from_millis(job.plan.grace_ms)).await?,
             Err(error) => {
-                let (program, node) = (&task.command[0], &job.nodes[job.plan.instance as usize]);
+                let program = &task.command[0];
+                let node = &job.nodes[job.plan.instance as usize];
                 let text = format!("srun: error: cannot start {program} on {node}: {error}\n").into_bytes();
                 tell(&to, FromTask::Output { is_error: true, text }).await?;
                 RankEnd::Code(error.raw_os_error().unwrap_or(1))
