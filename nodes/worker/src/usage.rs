@@ -87,7 +87,7 @@ impl NodeMeter {
                 usage.cpu_milli.add(Some(reading.cpu_milli), millis);
                 usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
                 meter.pids = reading.pids;
-                meter.gpu_millis = meter.gpu_millis + millis;
+                meter.gpu_millis += millis;
             }
             self.attempts.insert(fence, meter);
         }
