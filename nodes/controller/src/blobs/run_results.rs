@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::NodeId;
-use tidegate_scheduler::message::{FromWorker, Report};
+use tidegate_scheduler::message::{FromWorker, Phase, Report};
 use tidegate_store::{BlobStore, FolderTree};
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::link::Link;
@@ -32,7 +32,7 @@ pub(crate) fn store(
         return handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) });
     }
     actix_rt::spawn(async move {
-        match store_with_retries(&report, blobs, &link, &handles).await {
+        match store_with_retries(node, &report, blobs, &link, &handles).await {
             Ok(()) => match checked(report, &handles).await {
                 Some(report) => {
                     handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) })
@@ -51,6 +51,7 @@ pub(crate) fn store(
 
 /// Tries again while the disk is full. The link stays open meanwhile, because the node's other runs need it.
 async fn store_with_retries(
+    node: NodeId,
     report: &Report,
     blobs: Vec<Vec<u8>>,
     link: &Link,
@@ -60,6 +61,10 @@ async fn store_with_retries(
         match store_once(report, blobs.clone(), &handles.blobs).await {
             Err(reason) if reason.is_disk_full() => {
                 handles.blobs.not_stored(&reason, 0);
+                // An agent leaves this phase out if the report follows at once.
+                let message =
+                    FromWorker::Phase { fence: report.fence, phase: Phase::Finalizing, at: report.ended };
+                handles.core.input(Input::Worker { node, message });
                 tokio::time::sleep(RETRY_AFTER).await;
                 // The node sends the report again on a new link, and to a new leader.
                 if link.close_reason().is_some() || !handles.leadership.borrow().leading {
