@@ -101,7 +101,7 @@ pub struct State {
     pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
     #[serde(default)]
     pub(crate) webhooks: webhooks::Webhooks,
-    /// See [`State::skipped_entries`].
+    /// The last entry before the latest restore, and the first one after it.
     #[serde(default)]
     pub(crate) skipped: (u64, u64),
     #[serde(default)]
