@@ -64,6 +64,18 @@ pub struct JobSettings {
     /// that has recently started a run with the same hashes.
     #[serde(default)]
     pub locality: Vec<u64>,
+    /// The runs with which it should not share a node. It has no effect on a gang.
+    #[serde(default)]
+    pub spread: Option<NodeSpread>,
+}
+
+/// Keeps runs apart, so that the loss of one node stops few of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSpread {
+    /// Of the nodes where it fits, the run takes one with the fewest runs of this group.
+    pub group: u64,
+    /// If each of them has such a run, it waits for a new node, provided that the pool can get one.
+    pub grows_pool: bool,
 }
 
 /// The place of a run in a tree of runs.

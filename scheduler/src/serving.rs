@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 
 /// The longest pause between the starts of instances that fail.
 const LONGEST_PAUSE: Millis = Millis::seconds(600);
+/// The same for a deployment that has worked, and has no ready instance left.
+const LONGEST_PAUSE_WHEN_DOWN: Millis = Millis::seconds(10);
 
 /// How many instances a deployment may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +166,8 @@ impl DeploymentFacts {
     /// doubles.
     fn is_backing_off(&self) -> bool {
         let (count, ago) = self.failures;
-        count.checked_sub(2).is_some_and(|more| ago < Millis(1000 << more.min(20)).min(LONGEST_PAUSE))
+        let is_up = self.instances.iter().any(|instance| instance.phase == InstancePhase::Ready);
+        let longest = if is_up || self.proven.is_none() { LONGEST_PAUSE } else { LONGEST_PAUSE_WHEN_DOWN };
+        count.checked_sub(2).is_some_and(|more| ago < Millis(1000 << more.min(20)).min(longest))
     }
 }

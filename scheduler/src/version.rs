@@ -137,6 +137,10 @@ pub const SCHEDULES: u32 = 3;
 
 /// From this version on workspaces have endpoints and deployments.
 pub const ENDPOINTS: u32 = 3;
+/// From this version on runs can be spread over nodes.
+pub const NODE_SPREAD: u32 = 4;
+/// From this version on all controllers can read an endpoint's allowed origins, and a deployment's `port` and `spread`.
+pub const SERVER_SETTINGS: u32 = 4;
 /// From this version on `apply` refuses to start a gang across several domains if it requires a single one.
 pub const GANG_DOMAINS: u32 = 3;
 /// From this version on the use of a run that names no team counts for the team of its pool.

@@ -168,7 +168,8 @@ asset_kinds! {
         ..USUAL
     };
 
-    /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last that worked.
+    /// A model that serves an endpoint, named `ENDPOINT.NAME`. The server keeps the latest version, and the last one before it
+    /// that worked.
     DEPLOYMENT, DeploymentKind = AssetKind {
         name: "deployment",
         plural: "deployments",

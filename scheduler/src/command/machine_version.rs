@@ -19,6 +19,7 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
+            ClientCommand::SubmitJob(job) if job.settings.spread.is_some() => version::NODE_SPREAD,
             ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
             ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,

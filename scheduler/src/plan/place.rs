@@ -4,6 +4,7 @@
 //! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
 
 mod skipping;
+mod spreading;
 
 use super::excluded_nodes::excluded_nodes;
 use super::gang;
@@ -27,6 +28,7 @@ use crate::state::elements::Waiting;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 use skipping::KnownFits;
+use spreading::SpreadChoice;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Places the runs of one pool during a pass. Its result borrows from the queue for `'q`.
@@ -45,6 +47,8 @@ pub(super) struct PoolPlacement<'a, 'q> {
     /// Caches the nodes that are barred to a run, by its expected time and the hash of its required labels.
     barred: BTreeMap<(Millis, u64), BTreeSet<NodeId>>,
     known: KnownFits,
+    /// How many runs of each spread group this pass has put on each node.
+    spread: BTreeMap<(u64, NodeId), usize>,
     unplaced: Unplaced<'q>,
 }
 
@@ -112,6 +116,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             reservations,
             barred: BTreeMap::new(),
             known: KnownFits::default(),
+            spread: BTreeMap::new(),
             unplaced,
         }
     }
@@ -359,13 +364,26 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let most = most.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
         let barred = &self.barred[&barred];
         let avoided = self.avoided(run, barred);
+        let spread = self.situation.state.settings(run).and_then(|settings| settings.spread);
         for placed in 0..most {
+            let choice = spread.map(|spread| self.spread_choice(run, spread, &need, barred));
+            let crowded = match choice {
+                Some(SpreadChoice::NewNode) => {
+                    self.unplaced.first_single.get_or_insert(run);
+                    self.unplaced.apart += 1;
+                    // It is not blocked: later runs with the same demand may take the room that it leaves.
+                    group.remaining = 0;
+                    return PlaceResult::Placed(placed);
+                }
+                Some(SpreadChoice::Without(crowded)) => Some(crowded),
+                None => None,
+            };
             let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
-                avoided.iter().chain([barred]).find_map(|without| nodes.best_fit(&need, without))
+                crowded.iter().chain(&avoided).chain([barred]).find_map(|without| nodes.best_fit(&need, without))
             });
             let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
             let (node, devices) = self
-                .best_by_locality(run, &need, node, avoided.as_ref().unwrap_or(barred))
+                .best_by_locality(run, &need, node, crowded.as_ref().or(avoided.as_ref()).unwrap_or(barred))
                 .unwrap_or((node, devices));
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.element(self.situation.state, run, is_suspect) else {
@@ -376,6 +394,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 return PlaceResult::Blocked(placed);
             };
             self.taken.push(undo);
+            if let Some(spread) = spread {
+                *self.spread.entry((spread.group, node)).or_default() += 1;
+            }
             plan.commands.push(PlanCommand::Start { slot: Slot { run, element }, node, devices });
         }
         PlaceResult::Placed(most)

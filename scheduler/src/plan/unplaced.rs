@@ -51,6 +51,8 @@ pub(super) struct Unplaced<'a> {
     pub(super) placed: NeedCounts,
     /// How many unplaced elements outside gangs the pool may request nodes for.
     pub(super) singles: u64,
+    /// How many of these wait for a node each, to be apart from other runs of their group.
+    pub(super) apart: u64,
     /// In the order of their first runs, each with its team and the rank of that run.
     pub(super) gangs: Vec<(&'a str, Rank, BlockedGangs<'a>)>,
     /// The first of these gangs that the workspace may run.
@@ -107,7 +109,8 @@ impl<'a> Unplaced<'a> {
         most: u64,
     ) -> u64 {
         let elements = self.singles_within(state, limit);
-        self.queue.map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, most))
+        let packed = self.queue.map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, most));
+        packed.max(self.apart.min(elements).min(most))
     }
 
     /// Begins a walk over the gangs that the workspace may run.

@@ -94,6 +94,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     attempts if !attempts.is_empty(),
     tree if !tree.is_empty(),
     locality if !locality.is_empty(),
+    spread if spread.is_some(),
 });
 
 layout!(Assignment always {

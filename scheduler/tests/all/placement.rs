@@ -3,7 +3,7 @@
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{self, Fork};
-use tidegate_scheduler::job::Job;
+use tidegate_scheduler::job::{Job, NodeSpread};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::Millis;
@@ -212,4 +212,43 @@ fn among_equal_nodes_a_run_prefers_one_with_its_data_and_then_its_environment() 
         assert_ne!(start(&mut cluster, "i", &[images]), a, "no run waits for the node with its data");
         cluster.check();
     }
+}
+
+fn submit_spread(cluster: &mut ManualCluster, name: &str, count: u32, grows_pool: bool) {
+    let mut job = Job::from(run(name, count, vcpu(1)));
+    job.settings.spread = Some(NodeSpread { group: 7, grows_pool });
+    cluster.execute(ClientCommand::SubmitJob(Box::new(job))).unwrap();
+}
+
+#[test]
+fn a_group_spreads_evenly_over_the_nodes_that_the_pool_allows() {
+    for (min, max, grows_pool, expected) in
+        [(0, 9, true, &[1, 1, 1, 1][..]), (0, 2, true, &[2, 2]), (0, 1, true, &[4]), (2, 9, false, &[2, 2])]
+    {
+        let mut cluster = ManualCluster::new();
+        cluster.apply_pool(pool("main", 8, min, max));
+        submit_spread(&mut cluster, "a", 3, grows_pool);
+        submit_spread(&mut cluster, "b", 1, grows_pool);
+        let counts: Vec<_> = cluster.core.state().nodes().map(|(_, node)| node.attempts.len()).collect();
+        assert_eq!(counts, expected, "{}", cluster.layout());
+        cluster.check();
+    }
+}
+
+#[test]
+fn a_run_of_a_group_waits_for_the_successor_of_an_evicted_node_and_holds_up_no_other() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 8, 0, 2));
+    submit_spread(&mut cluster, "a", 1, true);
+    submit_spread(&mut cluster, "b", 1, true);
+    let staying = cluster.attempt_of("a").0;
+    cluster.evict(cluster.attempt_of("b").0.0, Millis::seconds(30));
+    cluster.execute(ClientCommand::Cancel(select("b", None))).unwrap();
+    submit_spread(&mut cluster, "c", 1, true);
+    cluster.submit(run("other", 1, vcpu(1)));
+    assert_eq!(cluster.attempt_of("other").0, staying);
+    cluster.end_stopped();
+    cluster.advance(Millis::seconds(1));
+    assert_ne!(cluster.attempt_of("c").0, staying, "{}", cluster.layout());
+    cluster.check();
 }
