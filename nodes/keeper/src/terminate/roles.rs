@@ -26,6 +26,8 @@ enum StopRole {
     /// It ends by itself after its program. A `tee` must pass on the last lines. A `timeout` would send a second signal, and
     /// shorten the grace period to its `--kill-after`.
     Follower,
+    /// The supervisor of an instance. It stops the model's server itself, once the open requests are answered.
+    Supervisor,
     Other,
 }
 
@@ -40,6 +42,7 @@ impl StopRole {
             "timeout" => Self::Follower,
             "tee" if reads_pipe() => Self::Follower,
             _ if SHELLS.contains(&image.word(0)) => Self::Other,
+            _ if image.word(1) == "inside" && image.word(2) == "serve" => Self::Supervisor,
             _ if is_loader(&image) => Self::Loader,
             _ if is_launcher(&image) => Self::Launcher,
             _ if image.handles(SIGTERM) => Self::Saver,
@@ -120,10 +123,13 @@ fn deferred(process: ProcfsProcess, role: StopRole, roles: &StopRoles) -> Option
     (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY })
 }
 
-/// The program that may save, if `process` is one of its workers or was started by one.
+/// The supervisor above `process`; or the program that may save, if `process` is one of its workers or was started by one.
 fn served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
     let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
     let ancestry: Vec<_> = upwards.take(roles.len()).collect();
+    if let Some((supervisor, _)) = ancestry.iter().skip(1).find(|(_, role)| *role == StopRole::Supervisor) {
+        return Some(*supervisor);
+    }
     // Below a loader, a handler is that of a decoder or a download, which saves nothing.
     let loader = ancestry.iter().position(|(_, role)| *role == StopRole::Loader).unwrap_or(0);
     let saver = loader + ancestry[loader..].iter().position(|(_, role)| *role == StopRole::Saver)?;
