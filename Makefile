@@ -108,8 +108,8 @@ python-package: program $(PYTHON_TOOLS)
 	mkdir -p $$packages/bin; ln -sf $(abspath $(TARGET))/debug/tidegate $$packages/bin
 
 lint-python: $(PYTHON_TOOLS)
-	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml ../tests/trainers ../examples/trainers
-	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml ../tests/trainers ../examples/trainers
+	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging ../tests/azureml ../tests/serving ../tests/trainers ../examples/trainers
+	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging ../tests/azureml ../tests/serving ../tests/trainers ../examples/trainers
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
 	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
 	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
@@ -265,7 +265,7 @@ deb: $(DEB_PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(DEB_PROGRAM)' '$(TARGET)'
 
-bench: $(STORES) $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(STORES) $(SERVERS) $(TOOLS)/bin/nginx ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
 	cargo build --release --locked -p tidegate -p tidegate-bench
@@ -335,11 +335,11 @@ $(TYPESCRIPT):
 		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
 
 # A package is only unpacked: installing it would start its server for the whole network.
-$(SERVERS):
+$(SERVERS) $(TOOLS)/bin/nginx:
 	mkdir -p $(TOOLS)/bin $(TOOLS)/$(@F)
 	cd $(TOOLS)/$(@F) && if { apt-get download -qq $(@F) || { apt-get update -qq && apt-get download -qq $(@F); }; } && \
 		dpkg-deb --extract $(@F)_*.deb .; then \
-		cp usr/bin/$(@F) $@; \
+		cp usr/*bin/$(@F) $@; \
 	else \
 		echo "Debian's $(@F) cannot be fetched; tests that need it are skipped" >&2; \
 	fi

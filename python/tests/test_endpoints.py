@@ -27,6 +27,9 @@ def test_a_model_is_deployed_asked_and_deleted(client: tidegate.LocalServer, fol
     with pytest.raises(tidegate.Refused, match="500"):
         endpoint.invoke({})
     assert endpoint.status()["deployments"][0]["errors"] == 1
+    client.deploy("twice", set={"scale_settings.max_instances": 2}, allow_origin=["https://a.example"], in_place=True)
+    assert endpoint.status()["deployments"][0]["max_instances"] == 2
+    assert endpoint.rollback()["deployments"][0]["max_instances"] == 1
     assert endpoint.set_traffic({})["traffic"] == {}
     with pytest.raises(tidegate.Refused, match="no deployment with traffic"):
         endpoint.invoke({"x": 2})

@@ -18,7 +18,7 @@ from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
 from ._submit import JobSource, SubmitOptions, command_line, opened
 from .data import DataCalls
-from .endpoint import Endpoint
+from .endpoint import Endpoint, option_words
 from .errors import Refused
 from .run import Run
 from .types import EndpointStatus, NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
@@ -182,8 +182,11 @@ class Calls(DataCalls[Mode]):
 
     @call
     async def deploy(self, /, model: str | os.PathLike[str], *, folder: Folder = None, **options: object) -> Endpoint[Mode]:
-        """Serves a model, as `tidegate deploy` does in `folder`, and waits until it is ready. The keywords are its options."""
-        given = [f"--{key.replace('_', '-')}={value}" for key, value in options.items() if value is not None]
+        """Serves a model, as `tidegate deploy` does in `folder`, and waits until it is ready. The keywords are its options.
+
+        `command` is the line that starts a server of your own. A list repeats an option, and so does a dict, as `KEY=VALUE`.
+        """
+        given = [word for key, value in options.items() for word in option_words(key, value)]
         made = await self._link.program(["deploy", *given, "--", os.fspath(model)], folder=folder, has_keywords=True)
         return Endpoint(self._mode, self._link, made["name"], made["key"])
 

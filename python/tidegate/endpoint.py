@@ -10,6 +10,16 @@ from ._modes import HasCalls, Mode, call, stream
 from .types import EndpointStatus
 
 
+def option_words(keyword: str, value: object) -> list[str]:
+    """A keyword of `client.deploy` as options of `tidegate deploy`."""
+    option = f"--{keyword.replace('_', '-')}"
+    if value is None or isinstance(value, bool):
+        return [option] if value else []
+    if isinstance(value, Mapping):
+        return [f"{option}={key}={item if isinstance(item, str) else json.dumps(item)}" for key, item in value.items()]
+    return [f"{option}={item}" for item in (value if isinstance(value, (list, tuple)) else [value])]
+
+
 class Endpoint(HasCalls[Mode]):
     """The handle of an endpoint, from `client.deploy` or `client.endpoint`."""
 
@@ -62,6 +72,11 @@ class Endpoint(HasCalls[Mode]):
         return await self._link.ask(
             "POST", f"{self._path}/traffic", body={key: dict(it) for key, it in given.items() if it is not None}
         )
+
+    @call
+    async def rollback(self, deployment: str | None = None) -> EndpointStatus:
+        """Goes back to the last earlier version that worked, and waits until it serves."""
+        return await self._link.program(["endpoint", "rollback", *option_words("deployment", deployment), "--", self.name])
 
     @call
     async def create_key(self) -> str:

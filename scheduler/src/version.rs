@@ -139,7 +139,7 @@ pub const SCHEDULES: u32 = 3;
 pub const ENDPOINTS: u32 = 3;
 /// From this version on runs can be spread over nodes.
 pub const NODE_SPREAD: u32 = 4;
-/// From this version on all controllers can read an endpoint's allowed origins, and a deployment's `port` and `spread`.
+/// From this version on all controllers can read an endpoint's allowed origins, and a deployment's `spread`.
 pub const SERVER_SETTINGS: u32 = 4;
 /// From this version on `apply` refuses to start a gang across several domains if it requires a single one.
 pub const GANG_DOMAINS: u32 = 3;

@@ -29,8 +29,8 @@ SOAK_FILTER.flaml-cancer := $(call soak_modules,flaml)
 SOAK_FILTER.others := all() $(foreach part,$(SOAK_PLACES),and not ($(SOAK_FILTER.$(part))))
 
 SOAK_NEXTEST_PARTS := $(addprefix soak-,$(SOAK_PLACES) others)
-SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-trainers $(SOAK_NEXTEST_PARTS)
-.PHONY: soak test-kubernetes test-trainers $(SOAK_PARTS)
+SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-trainers soak-serving $(SOAK_NEXTEST_PARTS)
+.PHONY: soak test-kubernetes test-trainers test-serving $(SOAK_PARTS)
 
 # The control plane of Kubernetes, from conda-forge.
 KUBERNETES := $(TOOLS)/kubernetes/installed
@@ -53,6 +53,7 @@ soak-portal: $(PROGRAM) $(PORTAL_TOOLS) ## Test the portal with 100,000 runs, an
 
 soak-kubernetes: test-kubernetes ## Run `make test-kubernetes`
 soak-trainers: test-trainers ## Run `make test-trainers`
+soak-serving: test-serving ## Run `make test-serving`
 soak-crashes: ## Give real processes random faults, for SOAK_MINUTES
 soak-faults: ## Test partitions, slow networks, full disks and paused controllers
 soak-replicas: ## Test fail-overs, restarts, backups and large data on several controllers
@@ -104,6 +105,15 @@ test-trainers: program $(TOOLS)/trainers/installed ## Evict trainings with the r
 $(TOOLS)/trainers/installed: tests/requirements-trainers.txt | $(PYTHON_TOOLS)
 	rm -rf $(@D)
 	micromamba create --yes --prefix $(@D) --override-channels --channel conda-forge python=3.12 pip pytorch-cpu=2.13.0 >/dev/null
+	$(INSTALL_REQUIREMENTS)
+	touch $@
+
+test-serving: program $(TOOLS)/serving/installed ## Deploy llama.cpp and FastAPI, and call them with OpenAI's client (ONLY=llama selects some)
+	TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/serving/bin/pytest -p no:cacheprovider tests/serving -k '$(ONLY)'
+
+$(TOOLS)/serving/installed: tests/requirements-serving.txt | $(PYTHON_TOOLS)
+	rm -rf $(@D)
+	micromamba create --yes --prefix $(@D) --override-channels --channel conda-forge python=3.12 pip 'llama.cpp=*=cpu*' >/dev/null
 	$(INSTALL_REQUIREMENTS)
 	touch $@
 

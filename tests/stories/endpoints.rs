@@ -2,6 +2,7 @@
 
 mod azure_files;
 mod changes;
+mod commands;
 mod every_caller;
 mod rig;
 mod servers;
@@ -54,9 +55,10 @@ fn deploy_prints_a_curl_that_works_and_wakes_the_model_from_zero() -> Result<()>
     said(&format!("endpoint revoke m {id}"))?;
     assert!(ask(&curl)?.stdout.contains("revoked"));
     assert_eq!(said("endpoint invoke m --data {}")?.stdout.trim(), "\"two\"");
+    assert_eq!(ask(&again.replace("/score", "/invocations"))?.stdout.trim(), "\"two\"");
     let metrics = cluster.caller()?.send("GET /metrics", b"")?.body;
     for line in [
-        "deployment=\"default\",status=\"200\"} 5",
+        "deployment=\"default\",status=\"200\"} 6",
         "deployment=\"\",status=\"401\"} 2",
         "cold_start_seconds_count",
     ] {

@@ -195,9 +195,9 @@ class Connection(BaseHTTPRequestHandler):
 
     def route(self, request: AMLRequest) -> AMLResponse | None:
         """`None` if the answer has been streamed."""
-        if request.path not in ("/", "/score"):
+        if request.path not in ("/", "/score", "/invocations"):
             return error_answer(404, "The requested URL was not found on the server. Requests go to /score.")
-        if request.method not in ("GET", "HEAD", "OPTIONS") and (request.method, request.path) != ("POST", "/score"):
+        if request.method not in ("GET", "HEAD", "OPTIONS") and (request.method != "POST" or request.path == "/"):
             return error_answer(405, "The method is not allowed for the requested URL.")
         if request.path == "/":
             return AMLResponse("Healthy", 200)

@@ -91,6 +91,7 @@ fn by_role() -> Vec<Route> {
             assets::data::files::copy, assets::data::files::remove,
             endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
             endpoints::remove_deployment,
+            endpoints::rollback::roll_back,
         ],
         InWorkspace(Operator) => [
             pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

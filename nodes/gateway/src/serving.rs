@@ -1,5 +1,10 @@
 //! Routes the requests of online endpoints to their instances.
 
+mod access;
+mod answer;
+mod cors;
 mod exchange;
+mod headers;
+mod openai;
 pub(crate) mod proxy;
 mod samples;

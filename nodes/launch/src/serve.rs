@@ -3,11 +3,15 @@
 //! Every request of the instance comes by here, so this is where concurrency is limited and load is measured.
 
 mod calls;
+mod forward;
+mod http;
 mod model_server;
+mod progress;
 mod slots;
 
 use std::{io, os::fd::AsRawFd, sync::Arc, time::Duration};
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidegate_os::env_vars::TIDEGATE_INSTANCE;
 use tidegate_wire::serve::{INSTANCE_SOCKET, InstanceSettings, ServerProbe};
 use tokio::{
@@ -21,10 +25,12 @@ pub use calls::{read_message, write_message};
 use model_server::{ModelServer, ProbeFailure};
 use slots::RequestSlots;
 
-/// How long an instance that retires waits for its open requests, beyond their time limit. Only streams last so long.
+/// How long an instance that retires waits for its open requests, beyond their time limit. Only streams and WebSockets last so long.
 const LAST_STREAMS: Duration = Duration::from_secs(900);
 /// How long the server has to end by itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the log says why the instance is not ready yet.
+const EXPLAIN_EVERY: Duration = Duration::from_secs(30);
 
 /// Why an instance has failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +51,9 @@ pub enum InstanceFailure {
     NotReady(u64, String),
     #[error("the model's server has failed its liveness probe {0} times in a row: {1}")]
     Dead(u32, String),
-    #[error("the model's server is stuck: a request has got nothing from it for {0} s")]
+    #[error(
+        "the model's server is stuck: it has a request for each of its slots, and has sent nothing for {0} s"
+    )]
     Stuck(u64),
 }
 
@@ -63,13 +71,9 @@ pub fn supervise(command: Vec<String>) -> Result<(), InstanceFailure> {
     let settings = settings.map_err(doing("read the settings of the instance"))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .max_blocking_threads(settings.concurrency as usize + 4)
         .build()
         .map_err(doing("start its runtime"))?;
-    let ended = runtime.block_on(run(command, settings));
-    // A thread may wait for a server that is stuck.
-    runtime.shutdown_background();
-    ended
+    runtime.block_on(run(command, settings))
 }
 
 async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), InstanceFailure> {
@@ -77,6 +81,11 @@ async fn run(command: Vec<String>, settings: InstanceSettings) -> Result<(), Ins
     let listener = listen().map_err(doing("make the socket of the instance"))?;
     let slots = Arc::new(RequestSlots::new(settings.concurrency));
     let (server, mut child) = ModelServer::start(command, settings)?;
+    // Each request takes two descriptors here. The server keeps the usual limit.
+    let most = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }) {
+        eprintln!("tidegate: the instance cannot raise its limit on open files: {error}");
+    }
     let server = Arc::new(server);
     tokio::spawn(calls::accept(listener, slots.clone(), server.clone()));
     let ended = tokio::select! {
@@ -111,12 +120,17 @@ async fn end(child: &mut Child) {
     }
 }
 
-async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> InstanceFailure {
+async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFailure {
     let began = Instant::now();
+    let mut explained = began;
     let settings = &server.settings;
     while let Err(why) = server.probe(&settings.readiness).await {
         if began.elapsed().as_secs() >= settings.start_timeout_seconds {
             return InstanceFailure::NotReady(settings.start_timeout_seconds, why.to_string());
+        }
+        if explained.elapsed() > EXPLAIN_EVERY {
+            explained = Instant::now();
+            eprintln!("tidegate: the instance is not ready yet: {why}");
         }
         // A quick start is noticed quickly, and a slow one does not fill the server's log.
         sleep((began.elapsed() / 20).clamp(Duration::from_millis(10), Duration::from_millis(400))).await;
@@ -125,7 +139,7 @@ async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> Instan
     slots.set_ready(true);
     let readiness = async {
         loop {
-            let (count, why) = until_failing(server, slots, &settings.readiness).await;
+            let (count, why) = until_failing(server, &settings.readiness).await;
             eprintln!(
                 "tidegate: the instance takes no requests, after {count} failed readiness probes: {why}"
             );
@@ -140,26 +154,28 @@ async fn keep_probing(server: &Arc<ModelServer>, slots: &RequestSlots) -> Instan
     };
     // A request that is somewhat late is no reason to load the model again.
     let patience = server.request_timeout() * 2 + Duration::from_secs(10);
+    let stuck = async {
+        while !server.progress.is_stuck(patience) {
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
     tokio::select! {
         failure = readiness => failure,
-        (count, why) = until_failing(server, slots, &settings.liveness) => InstanceFailure::Dead(count, why),
-        () = slots.stuck(patience) => InstanceFailure::Stuck(patience.as_secs()),
+        (count, why) = until_failing(server, &settings.liveness) => InstanceFailure::Dead(count, why),
+        () = stuck => InstanceFailure::Stuck(patience.as_secs()),
     }
 }
 
 /// Probes until the failure threshold is reached. A timeout does not count while the server is busy with requests.
-async fn until_failing(
-    server: &Arc<ModelServer>,
-    slots: &RequestSlots,
-    probe: &ServerProbe,
-) -> (u32, String) {
+async fn until_failing(server: &ModelServer, probe: &ServerProbe) -> (u32, String) {
+    let is_busy = || server.progress.is_busy(server.request_timeout());
     let mut failed = 0;
     loop {
         sleep(Duration::from_secs(probe.period)).await;
-        let was_busy = slots.is_busy();
+        let was_busy = is_busy();
         match server.probe(probe).await {
             Ok(()) => failed = 0,
-            Err(ProbeFailure::Late(..)) if was_busy || slots.is_busy() => {}
+            Err(ProbeFailure::Late(..)) if was_busy || is_busy() => {}
             Err(why) if failed + 1 >= probe.failure_threshold => return (failed + 1, why.to_string()),
             Err(_) => failed += 1,
         }

@@ -45,8 +45,10 @@ names! {
     TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
     /// Internal: the settings of an instance of a deployment, and the start program of a run's image, as JSON.
     TIDEGATE_INSTANCE, TIDEGATE_IMAGE_COMMAND;
-    /// Set for the server of a deployment: the port to listen on, the model's directory, the code's directory, the scoring script.
-    TIDEGATE_PORT, AZUREML_MODEL_DIR, AML_APP_ROOT, AZUREML_ENTRY_SCRIPT;
+    /// Set for the server of a deployment: the model's directory, the code's directory, the scoring script.
+    AZUREML_MODEL_DIR, AML_APP_ROOT, AZUREML_ENTRY_SCRIPT;
+    /// Set for the command or image of a deployment: the port to listen on, and the model's directory.
+    TIDEGATE_PORT, TIDEGATE_MODEL_DIR;
     /// Set for a run: a directory for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
     /// Set for a run with mounts: the directory that has each by its name. Batch AI had the last two.

@@ -32,9 +32,11 @@ const SCHEMA: MapSchema = MapSchema {
         "identity",
         "location",
         "public_network_access",
+        "tidegate",
     ],
     read_only: &["id", "kind", "provisioning_state", "scoring_uri", "openapi_uri", "owner"],
 };
+const OWN: MapSchema = MapSchema { known: &["allowed_origins"], read_only: &[] };
 
 /// Percent by the name of a deployment.
 pub type TrafficShares = BTreeMap<String, u32>;
@@ -50,6 +52,8 @@ pub struct EndpointSpec {
     pub mirror_traffic: Option<TrafficShares>,
     /// The pool of the deployments that name none.
     pub compute: Option<String>,
+    /// The origins of the web pages that may call it, in lower case. `*` stands for all.
+    pub allowed_origins: Vec<String>,
     /// All keys, as they were written.
     pub keys: Value,
     pub warnings: Vec<SpecError>,
@@ -84,9 +88,33 @@ impl EndpointSpec {
             traffic: fields.read("traffic", |field| shares(field, true))?,
             mirror_traffic: fields.read("mirror_traffic", |field| shares(field, false))?,
             compute: fields.text("compute")?,
+            allowed_origins: fields.read("tidegate", allowed_origins)?.unwrap_or_default(),
             keys: root.node.to_json(),
             warnings: without_effect(&fields, &unused),
         })
+    }
+}
+
+fn allowed_origins(own: &Field<'_>) -> Result<Vec<String>, SpecError> {
+    let fields = own.read_map(&OWN)?;
+    let Some(origins) = fields.get("allowed_origins") else { return Ok(Vec::new()) };
+    origins.list()?.iter().map(origin).collect()
+}
+
+/// An origin as a browser sends it.
+fn origin(field: &Field<'_>) -> Result<String, SpecError> {
+    let written = field.text()?.to_ascii_lowercase();
+    let is_plain = |part: &str| {
+        !part.is_empty()
+            && part.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter))
+    };
+    match written.trim_end_matches('/').split_once("://") {
+        Some((scheme, host)) if is_plain(scheme) && is_plain(host) => {
+            let usual_port = if scheme == "https" { ":443" } else { ":80" };
+            Ok(format!("{scheme}://{}", host.trim_end_matches(usual_port)))
+        }
+        _ if written == "*" => Ok(written),
+        _ => Err(field.invalid("an origin without a path, such as https://chat.example.org, or `*` for all")),
     }
 }
 

@@ -6,9 +6,10 @@
 //! | `Offer`, with a whole request | the answer, as below, if a slot is free at once; otherwise `Declined` |
 //! | `Reserve` | `Reserved`, when a slot is free |
 //! | then `Request`, `Data`…, `End` | `Answer`, `Data`…, `End`; or `Broken` at any time |
+//! | `Data`…, after an `Answer` with status 101 | `Data`…, `End`: the bytes of a WebSocket |
 //!
 //! A request that has to wait is not sent before it has the slot. So a controller can ask several instances, take the first slot,
-//! and never have a request computed twice. It gives up a place in the queue by dropping the stream.
+//! and never have a request computed twice. It gives up a place in the queue, or a request, by dropping the stream.
 
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +71,7 @@ pub struct InstanceSettings {
     pub concurrency: u32,
     pub request_timeout_ms: u64,
     pub start_timeout_seconds: u64,
-    /// The server chooses its port, and writes it to a file.
+    /// The server is the built-in one for scoring scripts. It chooses its port, and writes it to a file.
     pub tells_port: bool,
     pub scoring: ServerRoute,
     pub readiness: ServerProbe,
@@ -79,6 +80,9 @@ pub struct InstanceSettings {
     pub model_name: String,
     /// Where the program of an image finds the model.
     pub model_mount: String,
+    /// The deployment names no path for probes, so they try `/health` first and accept a server that knows neither path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub guesses_health_path: bool,
 }
 
 /// A path of the model's server. Port 0 is a free one.
@@ -96,4 +100,14 @@ pub struct ServerProbe {
     pub timeout: u64,
     pub failure_threshold: u32,
     pub success_threshold: u32,
+}
+
+/// The path and query of a URL, if it is at this host and port. Both the instance and the controller rewrite redirects with it.
+pub fn path_at_host(url: &[u8], host: &str) -> Option<Vec<u8>> {
+    let rest = ["http://", "https://", "//"].iter().find_map(|scheme| url.strip_prefix(scheme.as_bytes()))?;
+    match rest.strip_prefix(host.as_bytes())? {
+        path @ [b'/', ..] => Some(path.to_vec()),
+        query @ ([] | [b'?' | b'#', ..]) => Some([b"/".as_slice(), query].concat()),
+        _ => None,
+    }
 }

@@ -379,7 +379,11 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 None => None,
             };
             let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
-                crowded.iter().chain(&avoided).chain([barred]).find_map(|without| nodes.best_fit(&need, without))
+                crowded
+                    .iter()
+                    .chain(&avoided)
+                    .chain([barred])
+                    .find_map(|without| nodes.best_fit(&need, without))
             });
             let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
             let (node, devices) = self

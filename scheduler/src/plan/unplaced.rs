@@ -109,7 +109,9 @@ impl<'a> Unplaced<'a> {
         most: u64,
     ) -> u64 {
         let elements = self.singles_within(state, limit);
-        let packed = self.queue.map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, most));
+        let packed = self
+            .queue
+            .map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, most));
         packed.max(self.apart.min(elements).min(most))
     }
 

@@ -72,7 +72,10 @@ fn a_deployment_that_has_worked_and_is_down_pauses_briefly() {
     let starts = |facts| decided(&DeploymentFacts { failures: (99, Millis::seconds(10)), ..facts });
     assert_eq!(starts(deployment(2, 2, 1, &[])), "start 2 of build 2, stop []");
     assert_eq!(starts(deployment(2, 2, 1, &[(2, Ready)])), "start 0 of build 2, stop []");
-    assert_eq!(starts(DeploymentFacts { proven: None, ..deployment(2, 2, 1, &[]) }), "start 0 of build 2, stop []");
+    assert_eq!(
+        starts(DeploymentFacts { proven: None, ..deployment(2, 2, 1, &[]) }),
+        "start 0 of build 2, stop []"
+    );
 }
 
 /// A deployment with its users, nodes and leaders. Builds that 3 divides do not start.

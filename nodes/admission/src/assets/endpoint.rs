@@ -21,8 +21,9 @@ impl Submissions<'_> {
     pub async fn admit_instance(
         &self,
         spec: &DeploymentSpec,
-        request: CommandRequest,
+        mut request: CommandRequest,
     ) -> Result<AdmittedCommand, AdmissionError> {
+        self.drop_size_of_pool(&mut request).await?;
         let mut job = self.admit_command(request.clone()).await?.pinned;
         let settings = instance_settings(spec, &job);
         let server = match &spec.command {
@@ -46,6 +47,26 @@ impl Submissions<'_> {
         self.admit_command(CommandRequest { job, ..request }).await
     }
 
+    /// Azure ML's files always have an `instance_type`. Beside a pool it must be the pool's size, and then adds nothing.
+    async fn drop_size_of_pool(&self, request: &mut CommandRequest) -> Result<(), AdmissionError> {
+        let Some(pool) = request.job.pool().map(str::to_owned) else { return Ok(()) };
+        let named = request.job.resources.as_mut().and_then(|resources| resources.instance_type.take());
+        let Some(named) = named else { return Ok(()) };
+        let workspace = request.workspace.clone();
+        let size = self.admission.controller.read(move |core| {
+            let (_, found) = core.state().find_pool(core.state().workspace(&workspace)?, &pool)?;
+            Some(found.settings.size.name.clone())
+        });
+        match size.await? {
+            Some(size) if !size.eq_ignore_ascii_case(&named) => Err(refuse(
+                "resources.instance_type",
+                format!("the pool's size is {size}, not {named:.100}; remove `instance_type` or `compute`"),
+            )),
+            // The core refuses a pool that does not exist.
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that the scoring server has something to serve. An MLflow model brings its environment, if the file names none.
     async fn check_files(&self, spec: &DeploymentSpec, job: &mut CommandJob) -> Result<(), AdmissionError> {
         if let Some(script) = &spec.script {
@@ -67,7 +88,7 @@ impl Submissions<'_> {
         let Some(folder) =
             model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len())
         else {
-            let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`, by `--script` or `code_configuration`";
+            let why = "this is no MLflow model, since it has no file `MLmodel`; give it a scoring script with `init()` and `run()`, by `--script` or `code_configuration`, or a server, by `-- COMMAND` or `tidegate.command`";
             return if spec.script.is_some() { Ok(()) } else { Err(refuse("model", why)) };
         };
         let name = format!("{folder}conda.yaml");
@@ -141,5 +162,8 @@ fn instance_settings(spec: &DeploymentSpec, job: &CommandJob) -> InstanceSetting
         liveness: probe("liveness_route", spec.liveness),
         model_name: place.folder.clone().unwrap_or_else(|| "model".to_owned()),
         model_mount: format!("{mount}/{name}/{version}"),
+        guesses_health_path: spec.command.is_some()
+            && routes.is_null()
+            && spec.keys["tidegate"]["health_path"].is_null(),
     }
 }

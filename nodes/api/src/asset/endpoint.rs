@@ -69,7 +69,7 @@ pub struct DeploymentStatus {
     pub mean_latency_micros: u64,
     /// The requests that wait at this controller.
     pub waiting: u32,
-    /// Why the server has not been able to start or stop its instances for a minute or more.
+    /// Why the server has not been able to start or stop its instances for a minute or more, and whether all share a node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

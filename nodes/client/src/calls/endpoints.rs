@@ -36,6 +36,11 @@ impl Client {
         self.delete(&format!("/deployments/{}", segment(name)), &[])
     }
 
+    /// Applies the former version of the deployment `ENDPOINT.NAME` again.
+    pub fn roll_back_deployment(&self, name: &str) -> Result<EndpointStatus, ClientError> {
+        self.post(&format!("/deployments/{}/rollback", segment(name)), &[], &serde_json::json!({}))
+    }
+
     /// Sends a request with the user's token to the server in use, and returns the status and the body as it arrives. It is never
     /// repeated, since a model may have computed it.
     pub fn invoke(

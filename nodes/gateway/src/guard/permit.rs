@@ -109,7 +109,7 @@ impl Permit {
     }
 
     /// Waits until the right is lost, and returns why.
-    async fn lost(self) -> ApiError {
+    pub(crate) async fn lost(self) -> ApiError {
         loop {
             sleep(RECHECK_INTERVAL).await;
             if let Err(problem) = self.check().await {

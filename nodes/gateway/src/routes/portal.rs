@@ -60,7 +60,9 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 /// Compresses JSON that is complete. Streams stay as they are, so that each event arrives at once.
 async fn compressed(response: HttpResponse) -> Result<HttpResponse, ApiError> {
     let is_long = matches!(response.body().size(), BodySize::Sized(COMPRESSED_FROM..));
-    if !is_long || !has_type(response.headers(), "application/json") {
+    // The server of a model may have compressed its answer itself.
+    let is_encoded = response.headers().contains_key(header::CONTENT_ENCODING);
+    if !is_long || is_encoded || !has_type(response.headers(), "application/json") {
         return Ok(response);
     }
     let (mut head, body) = response.into_parts();

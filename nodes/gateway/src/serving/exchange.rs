@@ -3,9 +3,11 @@
 use super::samples::RequestSample;
 use crate::app::App;
 use crate::problem::{ApiError, ApiResult};
+use actix_web::dev::Payload;
 use actix_web::web::{self, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::{BlobData, MAX_DATA};
 use tidegate_wire::peer::{HttpRequest, HttpResponse};
 use tidegate_wire::serve::{FromInstance, ToInstance};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A request that waits looks so often for another instance.
@@ -194,6 +197,43 @@ impl Exchange {
         Ok(Some(piece.into()))
     }
 
+    /// Copies bytes both ways after an upgrade, until one side closes or neither has sent any within the time limit.
+    pub(super) async fn tunnel(mut self, mut from_caller: Payload, to_caller: mpsc::Sender<Bytes>) {
+        self.status.0 = self.status.1;
+        let limit = Duration::from_millis(self.limits.timeout_ms);
+        let Some((BulkStream { send, recv }, _)) = &mut self.slot else { return };
+        let last_byte = Cell::new(Instant::now());
+        let inwards = async {
+            while let Some(Ok(bytes)) = from_caller.next().await {
+                for piece in bytes.chunks(MAX_DATA) {
+                    // If the instance has closed, its last bytes are still passed on.
+                    if send.message(&ToInstance::Data(BlobData(piece.to_vec()))).await.is_ok() {
+                        last_byte.set(Instant::now());
+                    }
+                }
+            }
+            // Dropping the stream would discard what is still on its way.
+            let _closed = send.delivered().await;
+        };
+        let outwards = async {
+            while let Ok(FromInstance::Data(BlobData(piece))) = recv.message().await
+                && to_caller.send(piece.into()).await.is_ok()
+            {
+                last_byte.set(Instant::now());
+            }
+        };
+        let idle = async {
+            while let Some(left) = limit.checked_sub(last_byte.get().elapsed()) {
+                sleep(left).await;
+            }
+        };
+        tokio::select! {
+            () = inwards => {}
+            () = outwards => {}
+            () = idle => {}
+        }
+    }
+
     async fn next(&mut self) -> ApiResult<FromInstance> {
         let limit = self.limits.timeout_ms;
         let Some((stream, _)) = &mut self.slot else { return Err(self.fail(502, "was not asked")) };
@@ -207,7 +247,9 @@ impl Exchange {
             }
             Err(_) => Err(self.fail(
                 504,
-                format!("gave no answer within {limit} ms (`request_settings.request_timeout_ms`)"),
+                format!(
+                    "gave no answer within {limit} ms (`--timeout`, or `request_settings.request_timeout_ms`)"
+                ),
             )),
         }
     }

@@ -1,84 +1,72 @@
 //! Answers `/serve/WORKSPACE/ENDPOINT/...`: checks the key, chooses the deployment, and passes request and answer on.
 
+use super::access::{EndpointAccess, ServedAddress};
 use super::exchange::Exchange;
+use super::headers::{self, is_websocket};
+use super::{answer, cors, openai};
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
-use crate::guard::{CallerCredential, Permit, RouteNeed};
-use crate::problem::{ApiError, ApiResult, bad_request, no_leader, not_found, too_large, unauthorized};
+use crate::guard::Permit;
+use crate::problem::{ApiError, ApiResult, bad_request, no_leader, not_found, too_large};
 use crate::request_memory;
 use actix_web::dev::Payload;
-use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
-use actix_web::web::{self, Bytes, BytesMut};
+use actix_web::web::{self, Bytes};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
-use futures_util::stream;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::shares::{ShareHolder, budgets};
 use tidegate_api::DEPLOYMENT_HEADER;
 use tidegate_reconcile::serving::stored::StoredEndpoint;
-use tidegate_reconcile::serving::table::{RoutedDeployment, RoutingTable};
-use tidegate_scheduler::access::AccessRole;
+use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedEndpoint, RoutingTable};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
-use tidegate_store::Digest;
-use tidegate_wire::bulk::BlobData;
-use tidegate_wire::peer;
 
 /// The beginning of the paths of all endpoints, and of all their keys.
 pub(crate) const SERVED_PATH: &str = "/serve/";
 pub(crate) const KEY_PREFIX: &str = "tgk_";
 
-/// An answer of a known length up to this is sent in one piece.
-const WHOLE_ANSWER: u64 = 1 << 20;
-
-/// Headers of one connection, and those that belong to this server's origin.
-const NOT_PASSED: [&str; 13] = [
-    "connection",
-    "keep-alive",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-    "expect",
-    "host",
-    "content-length",
-    "authorization",
-    "proxy-authorization",
-    "cookie",
-    "set-cookie",
-];
+/// A request whose caller was let in.
+pub(super) struct AdmittedCall<'a> {
+    app: &'a web::Data<App>,
+    permit: &'a Permit,
+    workspace: &'a str,
+    pub(super) request: &'a HttpRequest,
+    payload: Payload,
+    /// The body, once it has been read.
+    body: Option<Bytes>,
+}
 
 pub(crate) async fn answer(app: web::Data<App>, request: &HttpRequest, body: Payload) -> HttpResponse {
     let rest = request.uri().path().strip_prefix(SERVED_PATH).unwrap_or_default();
-    let mut parts = rest.splitn(3, '/');
-    let [workspace, name, path] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    let (workspace, rest) = rest.split_once('/').unwrap_or((rest, ""));
+    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
     let table = app.serving.table();
-    let refuse = |problem: ApiError, body| {
+    let named = table.endpoints.get(&AssetKey::new(workspace, AssetKind::ENDPOINT, name));
+    if named.is_none() && name != openai::ROOT {
+        return refuse(&unknown_endpoint(&app, workspace, name), body);
+    }
+    let address =
+        ServedAddress { table: &table, workspace, named, path: if named.is_some() { path } else { rest } };
+    if cors::is_preflight(request) {
         abandon(body);
-        problem.error_response()
+        return cors::answer_preflight(request, &address.endpoints());
+    }
+    let (mut response, endpoints) = match address.authenticate(&app, request).await {
+        Ok(access) => (answer_admitted(&app, &address, &access, request, body).await, access.endpoints),
+        Err(problem) => (refuse(&problem, body), address.endpoints()),
     };
-    let Some(endpoint) = table.endpoints.get(&AssetKey::new(workspace, AssetKind::ENDPOINT, name)) else {
-        return refuse(unknown_endpoint(&app, workspace, name), body);
-    };
-    let mut is_routed = false;
-    let response = match authenticate(&app, &endpoint.stored, request).await {
-        Ok((permit, user)) => {
-            let answer = async |body| match route(&table, &endpoint.stored, request) {
-                Ok((deployment, mirrors)) => {
-                    is_routed = true;
-                    ask_deployment(app.clone(), deployment, mirrors, (request, path), body).await
-                }
-                Err(problem) => refuse(problem, body),
-            };
-            permit.pass(user.as_deref(), (request.headers(), body), true, answer).await
-        }
-        Err(problem) => refuse(problem, body),
-    };
+    cors::mark(request, &endpoints, response.headers_mut());
+    let Some(endpoint) = named else { return openai::reword_error(response) };
     // A deployment counts its own requests.
-    if !is_routed {
+    if !response.headers().contains_key(DEPLOYMENT_HEADER) {
         endpoint.meter.count(response.status().as_u16(), Duration::ZERO);
     }
     response
+}
+
+fn refuse(problem: &ApiError, body: Payload) -> HttpResponse {
+    abandon(body);
+    problem.error_response()
 }
 
 fn unknown_endpoint(app: &App, workspace: &str, name: &str) -> ApiError {
@@ -88,25 +76,101 @@ fn unknown_endpoint(app: &App, workspace: &str, name: &str) -> ApiError {
     not_found(format!("there is no endpoint `{name:.100}` in the workspace `{workspace:.100}`"))
 }
 
-async fn ask_deployment(
-    app: web::Data<App>,
-    deployment: Chosen,
-    mirrors: Vec<Chosen>,
-    (request, path): (&HttpRequest, &str),
-    mut body: Payload,
+async fn answer_admitted(
+    app: &web::Data<App>,
+    address: &ServedAddress<'_>,
+    access: &EndpointAccess<'_>,
+    request: &HttpRequest,
+    body: Payload,
 ) -> HttpResponse {
-    let named = HeaderValue::from_str(&deployment.stored.name);
-    let passed = pass(app, deployment, mirrors, (request, path), &mut body).await;
-    let mut response = passed.unwrap_or_else(|problem| {
-        abandon(body);
-        problem.error_response()
-    });
-    let headers = response.headers_mut();
-    named.into_iter().for_each(|name| drop(headers.insert(HeaderName::from_static(DEPLOYMENT_HEADER), name)));
-    // The portal has this origin too, so nothing that a model answers may act as a page of it.
-    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
+    let permit = &access.permit;
+    let answer = async |payload| {
+        // The payload of a WebSocket is the rest of its connection.
+        let body = is_websocket(request).then(Bytes::new);
+        let mut call = AdmittedCall { app, permit, workspace: address.workspace, request, payload, body };
+        let answered = match address.named {
+            Some(endpoint) => call.ask(address, endpoint).await,
+            None => Box::pin(openai::answer(&mut call, address, &access.endpoints)).await,
+        };
+        answered.unwrap_or_else(|problem| refuse(&problem, call.payload))
+    };
+    permit.pass(access.user.as_deref(), (request.headers(), body), true, answer).await
+}
+
+impl AdmittedCall<'_> {
+    /// Lets a deployment of the endpoint answer. An error means that none was chosen.
+    pub(super) async fn ask(&mut self, address: &ServedAddress<'_>, endpoint: &RoutedEndpoint) -> ApiResult {
+        if self.request.method() == "CONNECT" {
+            return Err(bad_request("an endpoint makes no tunnels"));
+        }
+        let (deployment, mirrors) = route(address.table, &endpoint.stored, self.request)?;
+        let named = HeaderValue::from_str(&deployment.stored.name);
+        let passed = self.pass(deployment, mirrors, address.path).await;
+        let mut response = passed.unwrap_or_else(|problem| refuse(&problem, self.payload.take()));
+        let headers = response.headers_mut();
+        named
+            .into_iter()
+            .for_each(|name| drop(headers.insert(HeaderName::from_static(DEPLOYMENT_HEADER), name)));
+        // The portal has this origin too, so nothing that a model answers may act as a page of it.
+        headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        Ok(response)
+    }
+
+    async fn pass(&mut self, deployment: Chosen, mut mirrors: Vec<Chosen>, path: &str) -> ApiResult {
+        let prefix = format!("{SERVED_PATH}{}/{}", self.workspace, deployment.stored.endpoint.name);
+        let head = headers::for_server(self.app, self.request, &prefix, path);
+        let mut exchange = Exchange::enter(self.app.clone(), deployment)?;
+        let body = self.body(exchange.limits.body_bytes).await.map_err(|problem| match problem.status {
+            400 => exchange.fail(400, format!("did not get the whole request: {}", problem.detail)),
+            413 => exchange.fail(413, format!("refuses this request: {}", problem.detail)),
+            _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
+        })?;
+        // A copy of a handshake would hold a slot, and never get a message.
+        if is_websocket(self.request) {
+            mirrors.clear();
+        }
+        for mut copy in
+            mirrors.into_iter().filter_map(|mirror| Exchange::enter(self.app.clone(), mirror).ok())
+        {
+            let (head, body) = (head.clone(), body.clone());
+            // Its failures show in the metrics of its deployment.
+            actix_rt::spawn(async move {
+                copy.send(head, &body).await?;
+                drop(body);
+                while copy.piece().await?.is_some() {}
+                ApiResult::Ok(())
+            });
+        }
+        let head = exchange.send(head, &body).await?;
+        let response = headers::for_caller(self.request, &prefix, &head);
+        match head.status {
+            101 if is_websocket(self.request) => {
+                Ok(answer::tunnel(response, exchange, self.payload.take(), self.permit.clone()))
+            }
+            ..200 => Err(exchange.fail(502, "gave a malformed answer")),
+            _ => answer::with_body(response, exchange, self.request, &head).await,
+        }
+    }
+
+    /// The whole body, if it has at most `limit` bytes.
+    pub(super) async fn body(&mut self, limit: u64) -> ApiResult<Bytes> {
+        let too_long = || too_large(format!("a body may have up to {limit} bytes (`tidegate.max_body`)"));
+        if let Some(body) = &self.body {
+            return if body.len() as u64 > limit { Err(too_long()) } else { Ok(body.clone()) };
+        }
+        let share = (&budgets::ENDPOINT_BODIES, ShareHolder::Workspace(self.workspace.to_owned()));
+        self.payload = paced(self.payload.take());
+        let body = request_memory::receive(
+            share,
+            self.request.headers(),
+            &mut self.payload,
+            limit as usize,
+            &too_long,
+        )
+        .await?;
+        Ok(self.body.insert(body).clone())
+    }
 }
 
 type Chosen = Arc<RoutedDeployment>;
@@ -153,143 +217,4 @@ fn route(
 /// What a ticket names that stands for its user at one endpoint.
 pub(crate) fn ticket_target(workspace: &str, endpoint: &str) -> String {
     format!("{SERVED_PATH}{workspace}/{endpoint}")
-}
-
-/// The checked right of a request, and the user against whose rate it counts.
-async fn authenticate(
-    app: &web::Data<App>,
-    endpoint: &StoredEndpoint,
-    request: &HttpRequest,
-) -> ApiResult<(Permit, Option<String>)> {
-    let header = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let given =
-        header.and_then(|it| it.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let (given, name) = (given.map_or("", |(_, key)| key.trim()), &endpoint.key.name);
-    if !given.is_empty() {
-        let (credential, need) = credential(app, endpoint, request, given)?;
-        let permit = Permit::new(app.clone(), credential, need, Some(endpoint.key.workspace.clone()));
-        match permit.check().await {
-            Err(problem) if problem.status == 401 => {}
-            checked => return checked.map(|user| (permit, user)),
-        }
-    }
-    let what = if given.is_empty() {
-        "the request has no header `Authorization: Bearer KEY`"
-    } else {
-        "the key is wrong, or was revoked"
-    };
-    Err(unauthorized(&if endpoint.spec.takes_keys {
-        format!("{what}; `tidegate endpoint key {name}` makes a key")
-    } else {
-        format!("{what}; endpoint {name} takes only the tokens of users")
-    }))
-}
-
-/// What the secret `given` is, and what its user needs.
-fn credential(
-    app: &App,
-    endpoint: &StoredEndpoint,
-    request: &HttpRequest,
-    given: &str,
-) -> ApiResult<(CallerCredential, RouteNeed)> {
-    if let Some((id, _)) = given.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_')) {
-        let key = CallerCredential::EndpointKey {
-            endpoint: endpoint.key.clone(),
-            id: id.to_owned(),
-            digest: Digest::of(given.as_bytes()),
-        };
-        // A key is a right of its own, which does not end with the role of the endpoint's owner.
-        return Ok((key, RouteNeed::User));
-    }
-    app.guard.check_host(request.headers())?;
-    let sessions = &app.guard.sessions;
-    let secret = match sessions.open_ticket(given) {
-        Ok((grant, target)) if target == ticket_target(&endpoint.key.workspace, &endpoint.key.name) => {
-            sessions.key(&grant)?
-        }
-        _ => given.to_owned(),
-    };
-    Ok((
-        CallerCredential::Bearer(Some(format!("Bearer {secret}"))),
-        RouteNeed::InWorkspace(AccessRole::Contributor),
-    ))
-}
-
-async fn pass(
-    app: web::Data<App>,
-    deployment: Chosen,
-    mirrors: Vec<Chosen>,
-    (request, path): (&HttpRequest, &str),
-    body: &mut Payload,
-) -> ApiResult {
-    let head = head_of(request, path)?;
-    let mut exchange = Exchange::enter(app.clone(), deployment)?;
-    let body = read_body(&mut exchange, request, body).await?;
-    for mut copy in mirrors.into_iter().filter_map(|mirror| Exchange::enter(app.clone(), mirror).ok()) {
-        let (head, body) = (head.clone(), body.clone());
-        // Its failures show in the metrics of its deployment.
-        actix_rt::spawn(async move {
-            copy.send(head, &body).await?;
-            drop(body);
-            while copy.piece().await?.is_some() {}
-            ApiResult::Ok(())
-        });
-    }
-    let answer = exchange.send(head, &body).await?;
-    let mut response =
-        HttpResponse::build(StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY));
-    let length = answer.headers.iter().find(|(name, _)| name == "content-length");
-    let length = length.and_then(|(_, value)| str::from_utf8(&value.0).ok()?.parse::<u64>().ok());
-    // A model must not tell clients where the controllers are.
-    let is_passed = |name: &str| !NOT_PASSED.contains(&name) && !name.starts_with("tidegate-");
-    for (name, value) in answer.headers.into_iter().filter(|(name, _)| is_passed(name)) {
-        response.append_header((name, value.0));
-    }
-    if length.is_some_and(|length| length <= WHOLE_ANSWER) {
-        let mut whole = BytesMut::new();
-        while let Some(piece) = exchange.piece().await? {
-            whole.extend_from_slice(&piece);
-            if whole.len() as u64 > WHOLE_ANSWER {
-                return Err(exchange.fail(502, "gave a malformed answer"));
-            }
-        }
-        return Ok(response.body(whole));
-    }
-    Ok(response.streaming(stream::try_unfold(exchange, |mut exchange| async move {
-        let piece = exchange.piece().await;
-        if piece.is_err() {
-            // The connection breaks with the error, and the pieces before it must be out by then.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        piece.map(|piece| piece.map(|piece| (piece, exchange))).map_err(|problem| problem.0)
-    })))
-}
-
-fn head_of(request: &HttpRequest, path: &str) -> ApiResult<peer::HttpRequest> {
-    let headers = request.headers().iter().filter(|(name, _)| !NOT_PASSED.contains(&name.as_str()));
-    let headers: Vec<_> =
-        headers.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into()))).collect();
-    if request.method() == "CONNECT" {
-        return Err(bad_request("an endpoint makes no tunnels"));
-    }
-    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-    Ok(peer::HttpRequest {
-        method: request.method().to_string(),
-        path_and_query: format!("/{path}{query}"),
-        headers,
-    })
-}
-
-async fn read_body(exchange: &mut Exchange, request: &HttpRequest, body: &mut Payload) -> ApiResult<Bytes> {
-    let limit = exchange.limits.body_bytes as usize;
-    let share =
-        (&budgets::ENDPOINT_BODIES, ShareHolder::Workspace(exchange.deployment.stored.key.workspace.clone()));
-    let too_long = || too_large(format!("takes bodies of up to {limit} bytes (`tidegate.max_body`)"));
-    *body = paced(body.take());
-    let received = request_memory::receive(share, request.headers(), body, limit, &too_long).await;
-    received.map_err(|problem| match problem.status {
-        400 => exchange.fail(400, format!("did not get the whole request: {}", problem.detail)),
-        413 => exchange.fail(413, &problem.detail),
-        _ => exchange.fail(429, format!("has no room for this request: {}", problem.detail)),
-    })
 }

@@ -88,6 +88,7 @@ fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Op
         ("POST", "/endpoints/e/traffic", json!({"traffic": {}}), Some("contributor")),
         ("POST", "/endpoints/e/keys", nothing(), Some("contributor")),
         ("DELETE", "/endpoints/e/keys/none", Value::Null, Some("contributor")),
+        ("POST", "/deployments/e.d/rollback", Value::Null, Some("contributor")),
         ("DELETE", "/deployments/e.d", Value::Null, Some("contributor")),
         ("DELETE", "/endpoints/e", Value::Null, Some("contributor")),
         ("POST", "/models/m/dry-run", json!({"definition": {}}), Some("contributor")),

@@ -8,11 +8,15 @@ use tidegate_wire::peer::HttpRequest;
 use tidegate_wire::serve::{FromInstance, INSTANCE_FRAME_BYTES, ToInstance};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
-    net::{UnixListener, UnixStream},
+    net::{UnixListener, UnixStream, unix::OwnedReadHalf},
     time::{sleep, timeout},
 };
 
-use super::{model_server::ModelServer, slots::RequestSlots};
+use super::{
+    forward::{CallerSocket, forward},
+    model_server::ModelServer,
+    slots::RequestSlots,
+};
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// A controller has the whole request before it asks for a slot. One that is silent for this time is gone.
@@ -55,38 +59,31 @@ pub(super) async fn accept(listener: UnixListener, slots: Arc<RequestSlots>, ser
 }
 
 async fn attend(socket: UnixStream, slots: Arc<RequestSlots>, server: Arc<ModelServer>) -> io::Result<()> {
-    let mut socket = BufReader::new(socket);
-    let (held, (head, body)) = match read_message(&mut socket).await? {
-        ToInstance::Watch => return report(socket.into_inner(), &slots).await,
+    let (from, to) = socket.into_split();
+    let mut socket = CallerSocket { from: BufReader::new(from), to };
+    let (held, request) = match read_message(&mut socket.from).await? {
+        ToInstance::Watch => return report(socket, &slots).await,
         ToInstance::Offer(head, body) => match slots.take_free() {
             Some(slot) => ((slot, slots.count()), (head, body.0)),
-            None => return write_message(&mut socket, &FromInstance::Declined).await,
+            None => return write_message(&mut socket.to, &FromInstance::Declined).await,
         },
         ToInstance::Reserve { is_repeated } => {
             let counted = (!is_repeated).then(|| slots.count());
             let slot = tokio::select! {
                 slot = slots.reserve() => slot,
-                _left = socket.read_u8() => None,
+                _left = socket.from.read_u8() => None,
             };
             let Some(slot) = slot else { return Ok(()) };
             let held = (slot, counted.unwrap_or_else(|| slots.count()));
-            write_message(&mut socket, &FromInstance::Reserved).await?;
-            (held, read_request(&mut socket).await?)
+            write_message(&mut socket.to, &FromInstance::Reserved).await?;
+            (held, read_request(&mut socket.from).await?)
         }
         _ => return Err(io::ErrorKind::InvalidData.into()),
     };
-    let socket = socket.into_inner().into_std()?;
-    socket.set_nonblocking(false)?;
-    socket.set_write_timeout(Some(NEXT_PIECE * 2))?;
-    // The slot is free when the server has finished, whether or not the caller has waited.
-    tokio::task::spawn_blocking(move || {
-        let _held = held;
-        server.forward(head, body, &slots.compute(), socket)
-    })
-    .await?
+    forward(&server, held, request, socket).await
 }
 
-async fn read_request(socket: &mut BufReader<UnixStream>) -> io::Result<(HttpRequest, Vec<u8>)> {
+async fn read_request(socket: &mut BufReader<OwnedReadHalf>) -> io::Result<(HttpRequest, Vec<u8>)> {
     let mut head = None;
     let mut body = Vec::new();
     loop {
@@ -99,8 +96,8 @@ async fn read_request(socket: &mut BufReader<UnixStream>) -> io::Result<(HttpReq
     }
 }
 
-async fn report(mut socket: UnixStream, slots: &RequestSlots) -> io::Result<()> {
-    let (mut from, mut to) = socket.split();
+async fn report(socket: CallerSocket, slots: &RequestSlots) -> io::Result<()> {
+    let CallerSocket { mut from, mut to } = socket;
     let listening = async {
         while let ToInstance::Retire = read_message(&mut from).await? {
             slots.stop();

@@ -1,46 +1,56 @@
-//! The HTTP server of a model: its process, and the requests to it.
+//! The HTTP server of a model: its process, the connections to it, and its probes.
 
 use std::{
-    env, fs,
-    io::{self, Read, Write},
+    env, fs, io,
     net::{Ipv4Addr, TcpListener},
-    os::unix::{fs::symlink, net::UnixStream},
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
-use tidegate_os::env_vars::{AML_APP_ROOT, AZUREML_MODEL_DIR, TIDEGATE_IMAGE_COMMAND, TIDEGATE_PORT};
-use tidegate_transport::frame;
+use tidegate_os::env_vars::{
+    AML_APP_ROOT, AZUREML_MODEL_DIR, TIDEGATE_IMAGE_COMMAND, TIDEGATE_MODEL_DIR, TIDEGATE_PORT,
+};
 use tidegate_wire::{
     bulk::BlobData,
-    peer::{HttpRequest, HttpResponse},
-    serve::{FromInstance, INSTANCE_FRAME_BYTES, InstanceSettings, ServerProbe, ServerRoute},
+    peer::HttpRequest,
+    serve::{InstanceSettings, ServerProbe},
 };
-use tokio::process::{Child, Command};
-use ureq::http::{Request, Version};
+use tokio::{
+    io::{AsyncWriteExt, BufReader},
+    net::{
+        TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    process::{Child, Command},
+    time::{Instant, timeout},
+};
 
-use super::{InstanceFailure, doing, slots::ComputedRequest};
+use super::{
+    InstanceFailure, doing,
+    http::{encode_head, read_head},
+    progress::ServerProgress,
+};
 
 /// Where a server that chooses its port writes it, in the run's temporary folder.
 const PORT_FILE: &str = "tidegate-port";
 /// Shorter than the time after which any common server closes an idle connection.
 const IDLE_CONNECTION: Duration = Duration::from_millis(900);
 /// So much of the answer to a failed probe is shown.
-const SHOWN_BYTES: u64 = 120;
+const SHOWN_BYTES: usize = 120;
+/// The most bytes of an answer that are read at once.
+const READ_BYTES: usize = 32 << 10;
+/// Most servers of language models answer here once the model is loaded.
+const USUAL_HEALTH_PATH: &str = "/health";
 
 /// Why the server has not passed a probe at a path.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProbeFailure {
-    #[error(transparent)]
-    NotSent(#[from] io::Error),
     #[error("GET {0} got no answer within {1} s")]
     Late(String, u64),
     #[error("GET {0} got no answer ({1})")]
-    Unanswered(String, ureq::Error),
+    Unanswered(String, io::Error),
     #[error("GET {0} got status {1}, with {2:?}")]
     Refused(String, u16, String),
 }
@@ -49,9 +59,23 @@ pub(super) struct ModelServer {
     pub(super) settings: InstanceSettings,
     /// The port of the routes that name none.
     port: OnceLock<u16>,
-    client: ureq::Agent,
-    /// The server speaks HTTP/1.0, and closes each connection without saying so.
-    closes: AtomicBool,
+    pub(super) progress: ServerProgress,
+    /// Connections without a request, and since when.
+    idle: Mutex<Vec<(Instant, ServerConnection)>>,
+}
+
+pub(super) struct ServerConnection {
+    pub(super) from: BufReader<OwnedReadHalf>,
+    pub(super) to: OwnedWriteHalf,
+    pub(super) port: u16,
+}
+
+impl ServerConnection {
+    /// Whether the server has neither closed it nor sent more than its answer.
+    fn is_quiet(&self) -> bool {
+        let read = self.from.get_ref().try_read(&mut [0]);
+        self.from.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
 }
 
 impl ModelServer {
@@ -81,20 +105,14 @@ impl ModelServer {
             if let Some(model) = env::var_os(AZUREML_MODEL_DIR) {
                 let mount = is_contained.then_some(Path::new(&settings.model_mount));
                 let folder = lay_out(Path::new(&model), &settings.model_name, mount);
-                command.env(AZUREML_MODEL_DIR, folder.map_err(doing("offer the model to the server"))?);
+                let folder = folder.map_err(doing("offer the model to the server"))?;
+                command.env(AZUREML_MODEL_DIR, &folder).env(TIDEGATE_MODEL_DIR, &folder);
             }
         }
         let child = command.spawn().map_err(|error| io::Error::other(format!("{program}: {error}")));
-        let client = ureq::Agent::config_builder()
-            .proxy(None)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .allow_non_standard_methods(true)
-            .max_idle_age(IDLE_CONNECTION)
-            .max_idle_connections(settings.concurrency as usize + 2)
-            .max_idle_connections_per_host(settings.concurrency as usize + 2);
+        let progress = ServerProgress::new(settings.concurrency);
         Ok((
-            Self { settings, port, client: client.build().into(), closes: false.into() },
+            Self { settings, port, progress, idle: Mutex::default() },
             child.map_err(doing("start the server"))?,
         ))
     }
@@ -103,7 +121,8 @@ impl ModelServer {
         Duration::from_millis(self.settings.request_timeout_ms)
     }
 
-    fn url(&self, port: u16, path: &str) -> io::Result<String> {
+    /// Connects to the port of a route, or takes an idle connection to it.
+    pub(super) async fn connect(&self, port: u16) -> io::Result<ServerConnection> {
         let told = || {
             let port = fs::read_to_string(env::temp_dir().join(PORT_FILE)).ok()?.trim().parse().ok()?;
             Some(*self.port.get_or_init(|| port))
@@ -111,103 +130,72 @@ impl ModelServer {
         let port = Some(port).filter(|port| *port != 0).or(self.port.get().copied()).or_else(told);
         let port =
             port.ok_or_else(|| io::Error::other("it does not listen yet, so `init()` has not returned"))?;
-        Ok(format!("http://127.0.0.1:{port}/{}", path.trim_start_matches('/')))
-    }
-
-    pub(super) async fn probe(self: &Arc<Self>, probe: &ServerProbe) -> Result<(), ProbeFailure> {
-        let request = self.client.get(self.url(probe.route.port, &probe.route.path)?);
-        // A server with one thread would stay with this connection.
-        let request = request.header("connection", "close").config();
-        let request = request.timeout_global(Some(Duration::from_secs(probe.timeout))).build();
-        let path = probe.route.path.clone();
-        let limit = probe.timeout;
-        let version = tokio::task::spawn_blocking(move || match request.call() {
-            Ok(answer) if answer.status().as_u16() < 400 => Ok(answer.version()),
-            Ok(answer) => {
-                let status = answer.status().as_u16();
-                let mut said = Vec::new();
-                // The status has decided already.
-                let _cut_off = answer.into_body().into_reader().take(SHOWN_BYTES).read_to_end(&mut said);
-                Err(ProbeFailure::Refused(path, status, String::from_utf8_lossy(&said).trim().to_owned()))
-            }
-            Err(ureq::Error::Timeout(_)) => Err(ProbeFailure::Late(path, limit)),
-            Err(error) => Err(ProbeFailure::Unanswered(path, error)),
-        });
-        self.closes.store(version.await.map_err(io::Error::other)?? == Version::HTTP_10, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Sends a request to the server, and each piece of its answer to `socket` at once. Blocks.
-    pub(super) fn forward(
-        &self,
-        head: HttpRequest,
-        body: Vec<u8>,
-        computed: &ComputedRequest,
-        mut socket: UnixStream,
-    ) -> io::Result<()> {
-        let mut send = |messages: &[FromInstance]| {
-            let mut bytes = Vec::new();
-            for message in messages {
-                bytes.extend(frame::encode(message, INSTANCE_FRAME_BYTES).map_err(io::Error::other)?);
-            }
-            computed.waits_for_server(false);
-            socket.write_all(&bytes).map(|()| computed.waits_for_server(true))
-        };
-        computed.waits_for_server(true);
-        let (answer, body) = match self.call(head, body) {
-            Ok(answer) => answer.into_parts(),
-            Err(error) => return send(&[FromInstance::Broken(error.to_string())]),
-        };
-        let headers =
-            answer.headers.iter().map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().into())));
-        let mut ready = vec![FromInstance::Answer(HttpResponse {
-            status: answer.status.as_u16(),
-            headers: headers.collect(),
-        })];
-        let mut left = body.content_length();
-        let (mut body, mut buffer) =
-            (body.into_reader(), vec![0; left.unwrap_or(u64::MAX).clamp(1, 64 << 10) as usize]);
-        loop {
-            // An answer of known length goes in one write if it is short.
-            if left.is_none() || ready.len() > 1 && left != Some(0) {
-                send(&std::mem::take(&mut ready))?;
-            }
-            match body.read(&mut buffer) {
-                Ok(0) => break ready.push(FromInstance::End),
-                Err(error) => break ready.push(FromInstance::Broken(error.to_string())),
-                Ok(count) => {
-                    left = left.map(|left| left.saturating_sub(count as u64));
-                    ready.push(FromInstance::Data(BlobData(buffer[..count].to_vec())));
-                }
-            }
+        if let Some(idle) = self.take_idle(port) {
+            return Ok(idle);
         }
-        send(&ready)
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await;
+        let stream = stream.map_err(|error| io::Error::other(format!("127.0.0.1:{port}: {error}")))?;
+        stream.set_nodelay(true)?;
+        let (from, to) = stream.into_split();
+        Ok(ServerConnection { from: BufReader::with_capacity(READ_BYTES, from), to, port })
+    }
+
+    fn take_idle(&self, port: u16) -> Option<ServerConnection> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(|(since, connection)| since.elapsed() < IDLE_CONNECTION && connection.is_quiet());
+        let newest = idle.iter().rposition(|(_, connection)| connection.port == port)?;
+        Some(idle.remove(newest).1)
+    }
+
+    pub(super) fn keep(&self, connection: ServerConnection) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((Instant::now(), connection));
     }
 
     /// `/score` is the scoring route, and any other path is the server's own.
-    fn call(
-        &self,
-        head: HttpRequest,
-        body: Vec<u8>,
-    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
-        let ServerRoute { port, path } = &self.settings.scoring;
-        let query = head
-            .path_and_query
-            .strip_prefix("/score")
-            .filter(|rest| rest.is_empty() || rest.starts_with('?'));
-        let path = query.map_or_else(|| head.path_and_query.clone(), |query| format!("{path}{query}"));
-        let mut request = Request::builder().method(head.method.as_str()).uri(self.url(*port, &path)?);
-        for (name, value) in head.headers {
-            request = request.header(name, value.0);
+    pub(super) fn path_of(&self, asked: &str) -> String {
+        match asked.strip_prefix("/score").filter(|rest| rest.is_empty() || rest.starts_with('?')) {
+            Some(query) => format!("/{}{query}", self.settings.scoring.path.trim_start_matches('/')),
+            None => format!("/{}", asked.trim_start_matches('/')),
         }
-        if self.closes.load(Ordering::Relaxed) {
-            request = request.header("connection", "close");
+    }
+
+    pub(super) async fn probe(&self, probe: &ServerProbe) -> Result<(), ProbeFailure> {
+        if !self.settings.guesses_health_path {
+            return self.probe_at(&probe.route.path, probe).await;
         }
-        if body.is_empty() && !["POST", "PUT", "PATCH"].contains(&head.method.as_str()) {
-            self.client.run(request.body(())?)
-        } else {
-            self.client.run(request.body(body)?)
+        for path in [USUAL_HEALTH_PATH, &probe.route.path] {
+            match self.probe_at(path, probe).await {
+                // The server is up, and has no such route.
+                Err(ProbeFailure::Refused(_, 400..500 | 501, _)) => {}
+                verdict => return verdict,
+            }
         }
+        Ok(())
+    }
+
+    async fn probe_at(&self, path: &str, probe: &ServerProbe) -> Result<(), ProbeFailure> {
+        let path = format!("/{}", path.trim_start_matches('/'));
+        let answer = timeout(Duration::from_secs(probe.timeout), self.get(probe.route.port, &path)).await;
+        match answer {
+            Ok(Ok((..400, _))) => Ok(()),
+            Ok(Ok((status, said))) => Err(ProbeFailure::Refused(path, status, said)),
+            Ok(Err(error)) => Err(ProbeFailure::Unanswered(path, error)),
+            Err(_) => Err(ProbeFailure::Late(path, probe.timeout)),
+        }
+    }
+
+    /// Returns the status, and the beginning of the body.
+    async fn get(&self, port: u16, path: &str) -> io::Result<(u16, String)> {
+        let ServerConnection { mut from, mut to, port } = self.connect(port).await?;
+        // A server with one thread would stay with this connection.
+        let headers = vec![("connection".to_owned(), BlobData(b"close".to_vec()))];
+        let request = HttpRequest { method: "GET".to_owned(), path_and_query: path.to_owned(), headers };
+        to.write_all(&encode_head(&request, port, 0)).await?;
+        let (head, mut body) = read_head(&mut from, &request.method).await?;
+        // The status has decided already.
+        let mut said = body.piece(&mut from).await.ok().flatten().unwrap_or_default();
+        said.truncate(SHOWN_BYTES);
+        Ok((head.status, String::from_utf8_lossy(&said).trim().to_owned()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The slots of an instance, the queue before them, and the load that both make.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -9,7 +9,7 @@ use std::{
 use tidegate_wire::serve::InstanceReport;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, sleep},
+    time::Instant,
 };
 
 /// The load is the mean over about this time.
@@ -41,9 +41,6 @@ struct LoadMeter {
     since: Instant,
     /// Earlier values of `total`.
     samples: VecDeque<(Instant, Duration)>,
-    /// For each request at the server, since when it has waited for the server; `None` while it waits for its caller.
-    progress: BTreeMap<u64, Option<Instant>>,
-    last_number: u64,
 }
 
 impl LoadMeter {
@@ -64,28 +61,15 @@ impl Drop for CountedRequest {
     }
 }
 
-/// A request that the server has.
-pub(super) struct ComputedRequest(Arc<RequestSlots>, u64);
-
-impl ComputedRequest {
-    /// Records whether the request waits for the server or for its caller. Only the former counts towards a stuck server.
-    pub(super) fn waits_for_server(&self, waits: bool) {
-        self.0.meter().progress.insert(self.1, waits.then(Instant::now));
-    }
-}
-
-impl Drop for ComputedRequest {
-    fn drop(&mut self) {
-        self.0.meter().progress.remove(&self.1);
-    }
-}
+/// A slot, and the load of the request that has it.
+pub(super) type HeldSlot = (OwnedSemaphorePermit, CountedRequest);
 
 impl RequestSlots {
     pub(super) fn new(count: u32) -> Self {
         let since = Instant::now();
         let total = Duration::ZERO;
         let samples = [(since, total)].into();
-        let meter = LoadMeter { open: 0, total, since, samples, progress: BTreeMap::new(), last_number: 0 };
+        let meter = LoadMeter { open: 0, total, since, samples };
         let free = Arc::new(Semaphore::new(count as usize));
         Self { free, count, phase: watch::Sender::default(), meter: Mutex::new(meter) }
     }
@@ -97,12 +81,6 @@ impl RequestSlots {
     pub(super) fn count(self: &Arc<Self>) -> CountedRequest {
         self.meter().add(1);
         CountedRequest(self.clone())
-    }
-
-    pub(super) fn compute(self: &Arc<Self>) -> ComputedRequest {
-        let mut meter = self.meter();
-        meter.last_number += 1;
-        ComputedRequest(self.clone(), meter.last_number)
     }
 
     /// Waits for a slot, in the order of arrival. `None` once the instance takes no requests.
@@ -154,16 +132,5 @@ impl RequestSlots {
     /// Returns when no request has a slot.
     pub(super) async fn emptied(&self) {
         drop(self.free.acquire_many(self.count).await);
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        !self.meter().progress.is_empty()
-    }
-
-    /// Returns when a request has got nothing from the server for this time.
-    pub(super) async fn stuck(&self, patience: Duration) {
-        while !self.meter().progress.values().flatten().any(|last| last.elapsed() > patience) {
-            sleep(Duration::from_millis(500)).await;
-        }
     }
 }

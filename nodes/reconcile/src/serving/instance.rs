@@ -16,6 +16,9 @@ const LOST_AFTER: Duration = Duration::from_secs(10);
 /// An instance reports every 250 ms.
 const SILENT_AFTER: Duration = Duration::from_millis(300);
 
+/// An instance that stays ready for this time works, even if it gets no request.
+const WORKS_AFTER: Duration = Duration::from_secs(10);
+
 pub struct WatchedInstance {
     pub node: NodeId,
     pub fence: Fence,
@@ -31,7 +34,8 @@ struct HeardOfInstance {
     /// The open requests of other controllers at that time.
     others: u32,
     unlinked_since: Option<Instant>,
-    was_ready: bool,
+    first_ready: Option<Instant>,
+    has_served: bool,
     at: Option<Instant>,
 }
 
@@ -59,7 +63,12 @@ impl WatchedInstance {
     }
 
     pub fn was_ready(&self) -> bool {
-        self.heard().was_ready
+        self.heard().first_ready.is_some()
+    }
+
+    /// Whether it has taken a request, or has stayed ready for a while. Its failure is then no failure to start.
+    pub(super) fn has_served(&self) -> bool {
+        self.heard().has_served
     }
 
     /// Its last report is overdue, so a request that is sent to it may be lost.
@@ -111,9 +120,17 @@ async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: wat
         while let (Ok(FromInstance::Status(report)), Some(link)) = (recv.message().await, weak.upgrade()) {
             let others = report.open.saturating_sub(link.own.load(Ordering::Relaxed));
             let mut heard = link.heard();
-            let was_ready = heard.was_ready || report.is_ready;
-            *heard =
-                HeardOfInstance { report, others, unlinked_since: None, was_ready, at: Some(Instant::now()) };
+            let first_ready = heard.first_ready.or(report.is_ready.then(Instant::now));
+            let has_lasted = first_ready.is_some_and(|since| since.elapsed() > WORKS_AFTER);
+            let has_served = heard.has_served || report.is_ready && (report.load > 0 || has_lasted);
+            *heard = HeardOfInstance {
+                report,
+                others,
+                unlinked_since: None,
+                first_ready,
+                has_served,
+                at: Some(Instant::now()),
+            };
         }
     };
     tokio::select! {

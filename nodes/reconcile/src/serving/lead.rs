@@ -20,9 +20,10 @@ use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::AssetKey;
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset, RunSelector};
 use tidegate_scheduler::ids::Slot;
-use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::job::{Ending, NodeSpread};
 use tidegate_scheduler::serving::{DeploymentFacts, InstanceFacts, InstancePhase, RecentNeed};
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::version::NODE_SPREAD;
 use tidegate_spec::OnDisconnect;
 use tokio::time::Instant;
 
@@ -84,23 +85,14 @@ async fn advance(
     };
     let decision = facts.decide(now, need);
     for (instance, phase) in decision.stop.iter().map(|at| open[*at]) {
-        match &instance.link {
-            Some(link) if phase == InstancePhase::Ready => link.retire(),
-            _ => {
-                let run = RunSelector {
-                    workspace: stored.key.workspace.clone(),
-                    run: instance.name.clone(),
-                    element: None,
-                };
-                app.controller.ask(None, ClientCommand::Cancel(run)).await?;
-            }
-        }
+        stop(app, stored, instance, phase).await?;
     }
     let mut jobs = Vec::new();
-    for _ in 0..decision.start {
-        let (suffix, version) =
-            (format!("{:08x}", rand::random::<u32>()), stored.version_of(Some(decision.build)));
-        match admit(app, stored, version.unwrap_or(stored.latest()), stored.run_name(&suffix)).await {
+    let staying = count_staying(&facts, decision.build);
+    for position in staying..staying + decision.start {
+        let suffix = format!("{:08x}", rand::random::<u32>());
+        let version = stored.version_of(Some(decision.build)).unwrap_or(stored.latest());
+        match admit(app, stored, version, stored.run_name(&suffix), position).await {
             Ok(job) => jobs.push(job),
             Err(problem) if problem.is_transient() => return Err(problem),
             Err(problem) => {
@@ -127,6 +119,32 @@ async fn advance(
     Ok(())
 }
 
+async fn stop(
+    app: &Services,
+    stored: &StoredDeployment,
+    instance: &RoutedInstance,
+    phase: InstancePhase,
+) -> ReconcileResult<()> {
+    match &instance.link {
+        Some(link) if phase == InstancePhase::Ready => link.retire(),
+        _ => {
+            let run = RunSelector {
+                workspace: stored.key.workspace.clone(),
+                run: instance.name.clone(),
+                element: None,
+            };
+            app.controller.ask(None, ClientCommand::Cancel(run)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// How many instances of a build neither stop nor move.
+fn count_staying(facts: &DeploymentFacts, build: u64) -> u32 {
+    let live = facts.instances.iter().filter(|instance| instance.phase != InstancePhase::Stopping);
+    live.filter(|instance| instance.build == build && !instance.must_move).count() as u32
+}
+
 fn facts_of(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
     let link = instance.link.as_ref();
     let must_move =
@@ -144,6 +162,9 @@ async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResul
     }
     for (instance, entry) in deployment.instances.iter().zip(&stored.ledger.instances) {
         let Some(run) = instance.run else { continue };
+        if run.ending.is_some() && instance.has_served {
+            ledger.failures = 0;
+        }
         match run.ending {
             None => ledger.instances.push(entry.clone()),
             Some(Ending::Failed) => {
@@ -189,12 +210,14 @@ fn note_failure(
     ledger.failure = Some(DeploymentFailure { run: run.map(str::to_owned), reason, at: Timestamp::of(now) });
 }
 
-/// The command that submits an instance. It is tried out, so that a refusal gets into the ledger with its reason.
+/// The command that submits an instance beside `position` others. It is tried out, so that a refusal gets into the ledger
+/// with its reason.
 async fn admit(
     app: &Services,
     stored: &StoredDeployment,
     version: &DeploymentVersion,
     name: String,
+    position: u32,
 ) -> ReconcileResult<ClientCommand> {
     let owner = &version.pinned.owner;
     if user_created(&app.controller, owner) != version.pinned.owner_created {
@@ -209,7 +232,15 @@ async fn admit(
     job.set_tag(tidegate_api::DEPLOYMENT_TAG, &stored.name);
     let mut request = CommandRequest::new(&stored.key.workspace, &name, job);
     request.experiment = Some(stored.endpoint.name.clone());
-    let job = Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit_command(request).await?.job;
+    let mut job =
+        Submissions::new(&app.admission, owner, SubmitPurpose::Run).admit_command(request).await?.job;
+    if version.spec.spreads && app.controller.read(|core| core.state().version()).await? >= NODE_SPREAD {
+        job.settings.spread = Some(NodeSpread {
+            group: stored.spread_group(version.build),
+            // An instance beyond the minimum is there for load, so it must start soon and is not worth a node of its own.
+            grows_pool: position < version.spec.scale.min,
+        });
+    }
     let by = Requester { user: owner.clone(), from: format!("deployment {}", stored.key.name) };
     app.try_out(&by, ClientCommand::SubmitJob(job.clone())).await?;
     Ok(ClientCommand::SubmitJob(job).requested_by(Some(by)))

@@ -104,8 +104,7 @@ impl StoredDeployment {
             // This is the job as it was stored, so a release that writes jobs in another way replaces no instance.
             let stored_job = serde_json::to_vec(&pinned.get("job")).map_err(internal)?;
             let pinned = PinnedInstance::deserialize(pinned).map_err(internal)?;
-            let digest = Digest::of(&stored_job);
-            let build = digest.as_bytes()[..6].iter().fold(0, |build, byte| build << 8 | u64::from(*byte));
+            let build = short_digest(&stored_job);
             let spec = DeploymentSpec::from_json(&keys, None).map_err(internal)?;
             Ok(DeploymentVersion { version: version.version.clone(), build, spec, pinned })
         };
@@ -130,6 +129,19 @@ impl StoredDeployment {
 
     pub fn version_of(&self, build: Option<u64>) -> Option<&DeploymentVersion> {
         self.versions.iter().find(|it| Some(it.build) == build)
+    }
+
+    /// The last version before the latest that has worked. It is the only earlier one that is kept.
+    pub fn former(&self) -> Option<&DeploymentVersion> {
+        let proven = self.ledger.proven?;
+        let earlier = &self.versions[1..];
+        // Once the latest has worked too, the ledger no longer names the one that was kept.
+        earlier.iter().find(|version| version.build == proven).or(earlier.last())
+    }
+
+    /// Each build spreads by itself, since its instances replace those of the others.
+    pub(super) fn spread_group(&self, build: u64) -> u64 {
+        short_digest(self.key.name.as_bytes()) ^ build
     }
 
     pub fn is_rejected(&self) -> bool {
@@ -159,6 +171,10 @@ impl StoredDeployment {
         let named = self.serving().spec.collector.as_ref()?.data.clone();
         Some(named.unwrap_or_else(|| self.run_name("requests")))
     }
+}
+
+fn short_digest(bytes: &[u8]) -> u64 {
+    Digest::of(bytes).as_bytes()[..6].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 fn keys_of(version: &AssetVersion) -> ReconcileResult<Value> {

@@ -62,6 +62,8 @@ pub struct RoutedInstance {
     /// `None` if there is no such run.
     pub(super) run: Option<InstanceRun>,
     pub link: Option<Arc<WatchedInstance>>,
+    /// What its link has said, which outlasts the link.
+    pub(super) has_served: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -220,6 +222,7 @@ fn with_runs(
                 name,
                 build: *build,
                 link: None,
+                has_served: false,
             }
         };
         stored.ledger.instances.iter().map(instance).collect()
@@ -234,9 +237,13 @@ fn linked(
     known: Option<&RoutedDeployment>,
 ) -> RoutedDeployment {
     for instance in &mut instances {
+        let earlier =
+            known.and_then(|known| known.instances.iter().find(|earlier| earlier.name == instance.name));
+        let link = earlier.and_then(|earlier| earlier.link.as_ref());
+        instance.has_served =
+            earlier.is_some_and(|earlier| earlier.has_served) || link.is_some_and(|link| link.has_served());
         let Some((node, fence)) = instance.run.and_then(|run| run.place) else { continue };
-        let mut links = known.iter().flat_map(|it| &it.instances).flat_map(|it| &it.link);
-        let link = links.find(|link| link.fence == fence).cloned();
+        let link = link.filter(|link| link.fence == fence).cloned();
         instance.link = Some(link.unwrap_or_else(|| WatchedInstance::open(controller, node, fence)));
     }
     RoutedDeployment { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default(), instances }

@@ -53,6 +53,7 @@ const OWN: MapSchema = MapSchema {
     known: &[
         "command",
         "health_path",
+        "spread",
         "idle_time",
         "start_timeout",
         "start_wait",
@@ -86,6 +87,8 @@ pub struct DeploymentSpec {
     /// The command of a server of its own, and the path that says whether it is well.
     pub command: Option<String>,
     pub health_path: String,
+    /// Whether instances go to different nodes where the pool allows it.
+    pub spreads: bool,
     pub model: ModelPlace,
     pub scale: ScaleRules,
     pub limits: RequestLimits,
@@ -153,14 +156,7 @@ impl DeploymentSpec {
         if let Some(field) = fields.get("environment") {
             job["environment"] = json!(EnvironmentRef::read(&field, folder)?);
         }
-        for key in ["environment_variables", "compute", "queue_settings"] {
-            fields.get(key).into_iter().for_each(|field| job[key] = field.node.to_json());
-        }
-        for key in OF_JOB {
-            own.and_then(|own| own.get(key))
-                .into_iter()
-                .for_each(|field| job["tidegate"][key] = field.node.to_json());
-        }
+        copy_job_keys(&fields, own, &mut job);
         let unused = [
             ("app_insights_enabled", "`/metrics` has requests, errors and latency"),
             ("egress_public_network_access", "instances have the network of their nodes"),
@@ -169,14 +165,16 @@ impl DeploymentSpec {
         let (readiness, liveness) =
             (settings::probe(&fields, "readiness_probe")?, settings::probe(&fields, "liveness_probe")?);
         let patience = |it: ProbeSpec| it.initial_delay + it.period * u64::from(it.failure_threshold);
+        let usual_start = if command.is_some() { 1800 } else { 600 };
         Ok(DeploymentSpec {
             name: fields.text("name")?,
             endpoint: fields.text("endpoint_name")?,
             job: CommandJob::from_json(&job).map_err(|error| in_deployment(&error, root))?,
             health_path: text(own, "health_path")?.unwrap_or_else(|| "/".to_owned()),
+            spreads: own.and_then(|own| own.get("spread")).map_or(Ok(true), |field| field.boolean())?,
             scale: settings::scale(&fields, own, limits.concurrency, &mut warnings)?,
             start_timeout_seconds: settings::seconds(own, "start_timeout")?
-                .unwrap_or(patience(readiness).max(patience(liveness)).max(600)),
+                .unwrap_or(patience(readiness).max(patience(liveness)).max(usual_start)),
             collector: fields
                 .read("data_collector", |it| settings::collector(it, own, &mut warnings))?
                 .flatten(),
@@ -200,6 +198,17 @@ impl DeploymentSpec {
             key if key.starts_with("inputs.model") => "model",
             key => key,
         }
+    }
+}
+
+fn copy_job_keys(fields: &Fields<'_>, own: Option<&Fields<'_>>, job: &mut Value) {
+    for key in ["environment_variables", "compute", "queue_settings"] {
+        fields.get(key).into_iter().for_each(|field| job[key] = field.node.to_json());
+    }
+    for key in OF_JOB {
+        own.and_then(|own| own.get(key))
+            .into_iter()
+            .for_each(|field| job["tidegate"][key] = field.node.to_json());
     }
 }
 

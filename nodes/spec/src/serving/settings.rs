@@ -29,6 +29,24 @@ const LOGGING: MapSchema = schema(&["capture_headers"]);
 const MOST_INSTANCES: i64 = 200;
 const DAY_MS: i64 = 86_400_000;
 
+/// The defaults of a scoring script or an image, which follow Azure ML's.
+const SCORING_LIMITS: RequestLimits = RequestLimits {
+    concurrency: 1,
+    timeout_ms: 5000,
+    queue_wait_ms: 30_000,
+    start_wait_ms: 120_000,
+    queue: 100,
+    body_bytes: 10 << 20,
+};
+/// A command often serves a language model. OpenAI's clients wait ten minutes for one.
+const COMMAND_LIMITS: RequestLimits = RequestLimits {
+    timeout_ms: 600_000,
+    queue_wait_ms: 600_000,
+    start_wait_ms: 600_000,
+    queue: 1000,
+    ..SCORING_LIMITS
+};
+
 /// What a request may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestLimits {
@@ -87,13 +105,16 @@ pub(super) fn limits(fields: &Fields<'_>, own: Option<&Fields<'_>>) -> Result<Re
         let bytes = field.text()?.parse().map(MemorySize::bytes).ok().filter(|bytes| *bytes <= 256 << 20);
         bytes.ok_or_else(|| field.invalid("an amount such as 10Mi, up to 256Mi"))
     });
+    let usual =
+        if own.is_some_and(|own| own.get("command").is_some()) { COMMAND_LIMITS } else { SCORING_LIMITS };
     Ok(RequestLimits {
-        concurrency: number(settings, "max_concurrent_requests_per_instance", (1, 1000))?.unwrap_or(1) as u32,
-        timeout_ms: number(settings, "request_timeout_ms", (1, DAY_MS))?.unwrap_or(5000),
-        queue_wait_ms: number(settings, "max_queue_wait_ms", (1, DAY_MS))?.unwrap_or(30_000),
-        start_wait_ms: seconds(own, "start_wait")?.unwrap_or(120) * 1000,
-        queue: number(own, "max_queue", (1, 1000))?.unwrap_or(100) as u32,
-        body_bytes: body.transpose()?.unwrap_or(10 << 20),
+        concurrency: number(settings, "max_concurrent_requests_per_instance", (1, 1000))?
+            .map_or(usual.concurrency, |count| count as u32),
+        timeout_ms: number(settings, "request_timeout_ms", (1, DAY_MS))?.unwrap_or(usual.timeout_ms),
+        queue_wait_ms: number(settings, "max_queue_wait_ms", (1, DAY_MS))?.unwrap_or(usual.queue_wait_ms),
+        start_wait_ms: seconds(own, "start_wait")?.map_or(usual.start_wait_ms, |seconds| seconds * 1000),
+        queue: number(own, "max_queue", (1, 1000))?.map_or(usual.queue, |count| count as u32),
+        body_bytes: body.transpose()?.unwrap_or(usual.body_bytes),
     })
 }
 

@@ -39,7 +39,8 @@ impl PoolPlacement<'_, '_> {
     fn group_members_on(&self, node: NodeId, group: u64) -> usize {
         let state = self.situation.state;
         let fences = state.node(node).into_iter().flat_map(|node| node.attempts.iter());
-        let staying = fences.filter_map(|fence| state.attempt(*fence)).filter(|attempt| attempt.stopping.is_none());
+        let staying =
+            fences.filter_map(|fence| state.attempt(*fence)).filter(|attempt| attempt.stopping.is_none());
         let spreads = staying.filter_map(|attempt| state.settings(attempt.slot.run)?.spread);
         let planned = self.spread.get(&(group, node)).copied().unwrap_or(0);
         planned + spreads.filter(|spread| spread.group == group).count()

@@ -1,7 +1,9 @@
 //! `tidegate endpoint`: online endpoints, their traffic and keys, and requests to them.
 
+mod changes;
 pub(crate) mod deploy;
 mod deployment;
+mod rollback;
 mod view;
 
 use super::file::{AssetFile, print_warnings};
@@ -55,6 +57,8 @@ enum EndpointSubcommand {
         #[arg(long, value_name = "DEPLOYMENT=PERCENT", value_parser = share)]
         mirror: Vec<(String, u32)>,
     },
+    /// Go back to the last earlier version that worked
+    Rollback(rollback::RollbackArgs),
     /// Create and print an API key; existing keys remain valid
     Key {
         /// Name of the endpoint
@@ -169,6 +173,7 @@ impl AssetAction for EndpointSubcommand {
                 let change = TrafficChange { traffic: given(shares), mirror_traffic: given(mirror) };
                 format.print(&client.set_traffic(&name, &change)?, |status| view::list(std::slice::from_ref(status)))
             }
+            EndpointSubcommand::Rollback(rollback) => rollback.run(format, client),
             EndpointSubcommand::Key { name } => {
                 let key = client.create_endpoint_key(&name)?;
                 note(format_args!(

@@ -19,18 +19,23 @@ pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Resul
     if variables.is_empty() {
         return Ok(job);
     }
-    for variable in variables {
-        let (name, value) = match variable.split_once('=') {
-            Some((name, value)) => (name, value.to_owned()),
-            None => std::env::var(variable).map(|value| (variable.as_str(), value)).map_err(|error| {
-                CliError::Usage(format!("--env {variable}: {error}; export it, or give NAME=VALUE"))
-            })?,
-        };
+    for typed in variables {
+        let (name, value) = variable(typed)?;
         job.environment_variables.insert(name.to_owned(), Literal::Text(value));
     }
     // Reading the job again checks the names and the references to secrets.
     let value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--env: {error}")))
+}
+
+/// The name and value of `--env NAME[=VALUE]`.
+pub(in crate::commands) fn variable(typed: &str) -> Result<(&str, String), CliError> {
+    match typed.split_once('=') {
+        Some((name, value)) => Ok((name, value.to_owned())),
+        None => std::env::var(typed).map(|value| (typed, value)).map_err(|error| {
+            CliError::Usage(format!("--env {typed}: {error}; export it, or give NAME=VALUE"))
+        }),
+    }
 }
 
 /// Adds labels that the run's machine must have.
@@ -124,7 +129,7 @@ fn text(typed: &str) -> Value {
     }
 }
 
-pub(super) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), InvalidArgument> {
+pub(in crate::commands) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), InvalidArgument> {
     // A Spark job has become a command job, and the keys of its `conf` have dots.
     let is_spark = value["distribution"]["type"] == "spark";
     let top = key.split('.').next().unwrap_or_default();

@@ -9,7 +9,7 @@ use tidegate_os::search_path::{find_program, is_executable};
 const HEAD_BYTES: u64 = 16 << 10;
 
 /// The line that gives a program these words. A first word that is a line for a shell stays as it is.
-pub(super) fn command_line(words: &[String]) -> String {
+pub(in crate::commands) fn command_line(words: &[String]) -> String {
     let Some((first, rest)) = words.split_first() else { return String::new() };
     let program =
         if is_shell_line(words) { first.clone() } else { script(first).unwrap_or_else(|| shell_word(first)) };
@@ -17,7 +17,7 @@ pub(super) fn command_line(words: &[String]) -> String {
 }
 
 /// Whether the first word is no program, but a line such as `make && ./test`.
-pub(super) fn is_shell_line(words: &[String]) -> bool {
+pub(in crate::commands) fn is_shell_line(words: &[String]) -> bool {
     words.first().is_some_and(|first| {
         // A path with blanks may exist only on the nodes.
         let is_path = Path::new(first).exists() || (first.starts_with('/') && words.len() > 1);
@@ -64,7 +64,7 @@ pub(super) fn file_head(path: &Path) -> Option<String> {
 }
 
 /// The first variable in a word that the program will get as text.
-pub(super) fn variable_as_text(word: &str) -> Option<&str> {
+pub(in crate::commands) fn variable_as_text(word: &str) -> Option<&str> {
     match next_variable(word) {
         Some((before, _, after)) => first_variable(before).or_else(|| variable_as_text(after)),
         None => first_variable(word),

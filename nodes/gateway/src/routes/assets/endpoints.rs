@@ -1,6 +1,7 @@
 //! What endpoints and deployments have beyond other assets: an owner, traffic, keys, and a deletion that waits for requests.
 
 pub(crate) mod apply;
+pub(crate) mod rollback;
 pub(crate) mod status;
 
 use crate::app::App;

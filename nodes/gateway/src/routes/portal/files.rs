@@ -19,7 +19,7 @@ const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'sel
     img-src 'self' blob:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'";
 /// No page has an address that begins like this.
-const NO_PAGES: [&str; 3] = ["/api/", "/ajax-api/", "/downloads/"];
+const NO_PAGES: [&str; 4] = ["/api/", "/ajax-api/", "/downloads/", "/serve/"];
 
 /// Gives the content of the portal's file with this name.
 pub type PortalFiles = fn(&str) -> Option<Cow<'static, [u8]>>;

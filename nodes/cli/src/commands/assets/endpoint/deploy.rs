@@ -1,23 +1,41 @@
-//! `tidegate deploy` makes an endpoint with one deployment, and prints a request to it.
+//! `tidegate deploy` creates or updates an endpoint with one deployment, and prints a request to it.
 
+mod example;
+mod keys;
+mod model;
+
+use super::changes::{stored_definition, tell_changes, tell_kept};
 use super::deployment::{gather, give_all_traffic, wait};
-use crate::commands::run::download::list_blob;
-use crate::commands::submit::{named_environment, require_environment};
+use crate::commands::submit::require_environment;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
+use model::TypedModel;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use tidegate_api::AssetPut;
+use std::time::Duration;
+use tidegate_api::{AssetPut, EndpointStatus};
 use tidegate_client::{Client, ClientError};
-use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DeploymentSpec, ModelReference, read_conda_text};
-use tidegate_store::FolderTree;
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::{DeploymentSpec, EndpointSpec};
 
 #[derive(Debug, Args)]
 pub(crate) struct DeployArgs {
-    /// A registered model as NAME, NAME:VERSION or NAME@ALIAS; or a local directory or file
-    model: String,
+    /// A registered model as NAME, NAME:VERSION or NAME@ALIAS; or a local directory or file; or the name of an endpoint
+    #[arg(required_unless_present = "words")]
+    model: Option<String>,
+    /// An HTTP server to run; it listens on $TIDEGATE_PORT, and finds the model in $TIDEGATE_MODEL_DIR
+    #[arg(last = true, value_name = "COMMAND")]
+    words: Vec<String>,
+    /// The server's command as one line for a shell, in place of the words after `--`
+    #[arg(long, value_name = "LINE")]
+    command: Option<String>,
+    /// Directory to upload for the command [default: the current one, if the command names a file or module in it]
+    #[arg(long, value_name = "DIR", conflicts_with = "script")]
+    code: Option<PathBuf>,
+    /// Path at which the server says that it is ready [default: /health, or else /]
+    #[arg(long, value_name = "PATH")]
+    health_path: Option<String>,
     /// Name of the endpoint [default: that of the model]
     #[arg(short, long)]
     name: Option<String>,
@@ -30,18 +48,21 @@ pub(crate) struct DeployArgs {
     /// Environment, as for `submit` [default: that of an MLflow model]
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
-    /// Number of replicas, or a range for autoscaling
-    #[arg(long, value_name = "N|MIN-MAX", default_value = "0-1", value_parser = range, aliases = ["replicas", "instance-count"])]
-    instances: (u32, u32),
-    /// Number of requests that each instance handles at once [default: 1]
+    /// Number of replicas, or a range for autoscaling [default: 0-1]
+    #[arg(long, value_name = "N|MIN-MAX", value_parser = range, aliases = ["replicas", "instance-count"])]
+    instances: Option<(u32, u32)>,
+    /// Number of requests that each instance handles at once [default: 64 for a command, otherwise 1]
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
+    /// Time limit for a response to begin, and for a pause in it [default: 10m for a command, otherwise 5s]
+    #[arg(long, value_name = "TIME", value_parser = crate::duration::duration)]
+    timeout: Option<Duration>,
     /// Stop an instance after it has been idle for this long [default: 5m]
     #[arg(long, value_name = "TIME")]
     idle_time: Option<String>,
-    /// vCPUs of each instance
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    cpus: u32,
+    /// vCPUs of each instance [default: 1]
+    #[arg(long, value_name = "N")]
+    cpus: Option<u32>,
     /// Memory of each instance, such as 4Gi
     #[arg(long, value_name = "AMOUNT")]
     memory: Option<String>,
@@ -51,6 +72,15 @@ pub(crate) struct DeployArgs {
     /// Pool of the instances
     #[arg(short, long, value_name = "NAME")]
     pool: Option<String>,
+    /// Set an environment variable; can be repeated
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// Set any key of a deployment file; the value `null` restores its default. Can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Let web pages of this origin call the endpoint; can be repeated, and replaces the earlier list. `none` empties it
+    #[arg(long, value_name = "ORIGIN")]
+    allow_origin: Vec<String>,
     /// Stop each old instance before starting its replacement, for example to free the only GPU; requests wait meanwhile
     #[arg(long)]
     in_place: bool,
@@ -64,130 +94,164 @@ fn range(text: &str) -> Result<(u32, u32), &'static str> {
     min.parse().ok().zip(max.parse().ok()).ok_or("give a number or a range, such as 2 or 0-4")
 }
 
-impl DeployArgs {
-    /// The name that the model suggests for its endpoint, and the keys of the deployment.
-    fn keys(&self) -> Result<(String, Value), CliError> {
-        let (mut model, local) = (self.model.clone(), Path::new(&self.model));
-        let name = if local.exists() || model.starts_with(['.', '/']) {
-            let path = local
-                .canonicalize()
-                .map_err(|error| CliError::Usage(format!("the model `{model}` cannot be read: {error}")))?;
-            if !model.contains(['.', '/']) {
-                note(format_args!("the model is ./{model}; a registered one is named as {model}@latest"));
-            }
-            model = format!("file:{}", path.display());
-            path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
-        } else {
-            if !model.starts_with("azureml:") && !model.contains(":/") {
-                model = format!("azureml:{model}{}", if model.contains([':', '@']) { "" } else { "@latest" });
-            }
-            ModelReference::parse(&model).map_or_else(|| "model".to_owned(), |it| it.name)
-        };
-        let mut keys = json!({
-            "model": model,
-            "scale_settings": {"min_instances": self.instances.0, "max_instances": self.instances.1},
-            "resources": {"cpus": self.cpus},
-        });
-        let mut set = |path: &[&str], value: Value| {
-            if !value.is_null() {
-                *path.iter().fold(&mut keys, |keys, key| &mut keys[key]) = value;
-            }
-        };
-        set(&["resources", "memory"], json!(self.memory));
-        set(&["resources", "gpus"], json!(self.gpus));
-        set(&["compute"], json!(self.pool));
-        set(&["tidegate", "idle_time"], json!(self.idle_time.as_deref().map(crate::duration::for_server)));
-        set(&["tidegate", "max_surge"], json!(self.in_place.then_some(0)));
-        set(&["request_settings", "max_concurrent_requests_per_instance"], json!(self.concurrency));
-        set(&["environment"], json!(self.environment.as_deref().map(named_environment).transpose()?));
-        if let Some(script) = &self.script {
-            if !script.is_file() {
-                return Err(CliError::Usage(format!("--script: there is no file {}", script.display())));
-            }
-            let folder = script.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            let file = script.file_name().unwrap_or_default().to_string_lossy();
-            set(&["code_configuration"], json!({"code": folder, "scoring_script": file}));
-        }
-        let plain = name.chars().map(|it| if it.is_ascii_alphanumeric() || it == '_' { it } else { '-' });
-        Ok((plain.take(64).collect(), keys))
-    }
-
-    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (name, keys) = self.keys()?;
-        if self.environment.is_some() {
-            let mut instance = json!({"command": "serve", "environment": keys["environment"]});
-            if let Some(pool) = &self.pool {
-                instance["compute"] = json!(pool);
-            }
-            require_environment(client, &CommandJob::from_json(&instance)?, false)?;
-        }
-        let (name, here) = (self.name.unwrap_or(name), Path::new(""));
-        let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
-        (spec.endpoint, spec.name) = (Some(name.clone()), Some(self.deployment.clone()));
-        let file = gather(spec, here)?;
-        let is_new =
-            matches!(client.endpoint(&name), Err(ClientError::Refused(problem)) if problem.status == 404);
-        if is_new {
-            client.put_asset(
-                AssetKind::ENDPOINT,
-                &name,
-                &AssetPut { version: None, definition: json!({"auth_mode": "key"}) },
-            )?;
-        }
-        let sent = file.send(&format!("{name}.{}", self.deployment), client);
-        if sent.is_err() && is_new {
-            client.delete_endpoint(&name)?;
-        }
-        let job = sent?.definition.unwrap_or_default()["pinned"]["job"].take();
-        wait(client, &name, &self.deployment)?;
-        let endpoint = give_all_traffic(client, &name, &self.deployment)?;
-        let key =
-            endpoint.takes_keys.then(|| client.create_endpoint_key(&name)).transpose()?.map(|it| it.key);
-        let (url, example) = (
-            client.current_server().to_owned() + &endpoint.scoring_path,
-            example(client, &job).filter(|_| self.script.is_none()),
-        );
-        note(format_args!(
-            "endpoint {name} is ready; its new key is shown only now{}",
-            if is_new { "" } else { ", and earlier keys remain valid" }
-        ));
-        if example.is_none() {
-            note("put your own request behind `--data`");
-        }
-        let trust = if url.starts_with("https:") { " --cacert <(tidegate endpoint ca)" } else { "" };
-        let curl = format!(
-            "curl {url}{trust} -H \"Authorization: Bearer {}\" -H 'Content-Type: application/json' --data '{}'",
-            key.as_deref().unwrap_or("$TIDEGATE_TOKEN"),
-            example.unwrap_or_else(|| json!({})).to_string().replace('\'', r"'\''")
-        );
-        format.print(&json!({"name": name, "url": url, "key": key, "curl": curl}), |_| curl.clone())
+/// `None` if the server has no such thing.
+fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match answer {
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+        answer => answer.map(Some),
     }
 }
 
-/// A request that an MLflow model takes: the example that was logged with it, or one made from its signature.
-fn example(client: &Client, job: &Value) -> Option<Value> {
-    let tree = job["inputs"]["model"]["path"].as_str()?.strip_prefix("tree:")?.parse().ok()?;
-    let tree = FolderTree::decode(&list_blob(client, "the model", tree).ok()?).ok()?;
-    let read = |name: &str| {
-        let (_, digest, _) = tree.files().find(|(path, _, size)| path.ends_with(name) && *size < 16 << 10)?;
-        String::from_utf8(list_blob(client, name, digest).ok()?).ok()
-    };
-    if let Some(text) = read("serving_input_example.json") {
-        return serde_json::from_str(&text).ok();
+impl DeployArgs {
+    pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let model = TypedModel::read(&self.take_model()?)?;
+        let name = self.name.clone().unwrap_or_else(|| model.endpoint_name());
+        let known = if_found(client.endpoint(&name))?;
+        let base = known.as_ref().and_then(|endpoint| self.base_in(endpoint));
+        let before = base.map(|base| stored_definition(client, &name, base)).transpose()?;
+        let command = self.command()?;
+        let needs_model = command.as_ref().is_none_or(|line| line.contains("_MODEL_DIR"));
+        let is_optional = self.name.is_none() && (before.is_some() || !needs_model);
+        let keys = self.keys(before.as_ref(), model.reference(is_optional, client)?, command)?;
+        let here = Path::new("");
+        let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
+        if self.environment.is_some() {
+            require_environment(client, &spec.job, false)?;
+        }
+        spec.endpoint = Some(name.clone());
+        spec.name = Some(self.deployment.clone());
+        let origins = self.origins()?;
+        let file = gather(spec, here)?;
+        if known.is_none() {
+            put_endpoint(client, &name, json!({"auth_mode": "key"}))?;
+        }
+        let sent = file.send(&format!("{name}.{}", self.deployment), client);
+        if sent.is_err() && known.is_none() {
+            client.delete_endpoint(&name)?;
+        }
+        let after = sent?.definition.unwrap_or_default();
+        let is_changed = before.as_ref().is_some_and(|before| tell_changes(before, &after));
+        if let Some(before) = &before {
+            tell_kept(before, &after);
+        }
+        if let Some(origins) = origins {
+            allow_origins(client, &name, origins)?;
+        }
+        let ready = wait(client, &name, &self.deployment)?;
+        for warning in ready.deployments.iter().flat_map(|deployment| &deployment.warnings) {
+            note(format_args!("warning: {warning}"));
+        }
+        let endpoint = give_all_traffic(client, &name, &self.deployment)?;
+        if let Some(known) = &known {
+            self.tell_way_back(known, &endpoint, is_changed);
+        }
+        print_request(&endpoint, &after, format, client)
     }
-    let model = read_conda_text("MLmodel", &read("MLmodel")?).ok()?;
-    let inputs: Vec<Value> = serde_json::from_str(model["signature"]["inputs"].as_str()?).ok()?;
-    if let Some(shape) = inputs.first()?["tensor-spec"]["shape"].as_array() {
-        let sizes = shape.iter().rev().map(|size| size.as_u64().unwrap_or(1) as usize);
-        sizes.clone().try_fold(1, usize::checked_mul).filter(|all| *all <= 1000)?;
-        return Some(json!({"inputs": sizes.fold(json!(0.0), |inner, size| json!(vec![inner; size]))}));
+
+    /// `deploy -- MODEL` names only a model, as the Python client does.
+    fn take_model(&mut self) -> Result<String, CliError> {
+        match self.model.take() {
+            Some(model) => Ok(model),
+            None if self.words.len() == 1
+                && (!self.words[0].contains(' ') || Path::new(&self.words[0]).exists()) =>
+            {
+                Ok(self.words.remove(0))
+            }
+            None => self.name.take().ok_or_else(|| {
+                CliError::Usage(
+                    "name a model or an endpoint first: `tidegate deploy NAME -- COMMAND`".to_owned(),
+                )
+            }),
+        }
     }
-    let value = |column: &Value| match column["type"].as_str() {
-        Some("string") => json!("text"),
-        Some("boolean") => json!(false),
-        Some("integer" | "long") => json!(0),
-        _ => json!(0.0),
+
+    /// The deployment whose settings are kept: the named one, or else the one that has had most of the traffic.
+    fn base_in<'a>(&self, endpoint: &'a EndpointStatus) -> Option<&'a str> {
+        let names = endpoint.deployments.iter().map(|deployment| deployment.name.as_str());
+        let base = names.max_by_key(|name| (*name == self.deployment, endpoint.traffic.get(*name)))?;
+        if base != self.deployment {
+            note(format_args!("the new deployment {} starts from the settings of {base}", self.deployment));
+        }
+        Some(base)
+    }
+
+    /// The checked origins; `None` leaves the endpoint's list as it is.
+    fn origins(&self) -> Result<Option<Value>, CliError> {
+        if self.allow_origin.is_empty() {
+            return Ok(None);
+        }
+        let typed: Vec<_> = self.allow_origin.iter().filter(|origin| *origin != "none").collect();
+        let spec = EndpointSpec::from_json(&json!({"tidegate": {"allowed_origins": typed}}));
+        Ok(Some(
+            spec.map_err(|error| CliError::Usage(format!("--allow-origin: {error}")))?.allowed_origins.into(),
+        ))
+    }
+
+    fn tell_way_back(&self, before: &EndpointStatus, after: &EndpointStatus, is_changed: bool) {
+        let name = &after.name;
+        if !before.traffic.is_empty() && before.traffic != after.traffic {
+            let shares: Vec<_> = before.traffic.iter().map(|(to, share)| format!("{to}={share}")).collect();
+            note(format_args!(
+                "deployment {} now has all traffic; `tidegate endpoint traffic {name} {}` goes back",
+                self.deployment,
+                shares.join(" ")
+            ));
+        } else if is_changed {
+            let which =
+                if after.deployments.len() > 1 { format!(" -d {}", self.deployment) } else { String::new() };
+            note(format_args!(
+                "`tidegate endpoint rollback {name}{which}` goes back to the last version that worked"
+            ));
+        }
+    }
+}
+
+fn put_endpoint(client: &Client, name: &str, definition: Value) -> Result<(), ClientError> {
+    client.put_asset(AssetKind::ENDPOINT, name, &AssetPut { version: None, definition }).map(drop)
+}
+
+fn allow_origins(client: &Client, name: &str, origins: Value) -> Result<(), ClientError> {
+    let before = client.asset(AssetKind::ENDPOINT, name, LATEST)?.definition.unwrap_or_default();
+    let mut after = before.clone();
+    after["tidegate"]["allowed_origins"] = origins;
+    put_endpoint(client, name, after.clone())?;
+    tell_changes(&before, &after);
+    Ok(())
+}
+
+/// Makes a key, and prints a request with it.
+fn print_request(
+    endpoint: &EndpointStatus,
+    definition: &Value,
+    format: OutputFormat,
+    client: &Client,
+) -> Result<(), CliError> {
+    let EndpointStatus { name, workspace, .. } = endpoint;
+    let key = endpoint.takes_keys.then(|| client.create_endpoint_key(name)).transpose()?.map(|made| made.key);
+    note(format_args!(
+        "endpoint {name} is ready; its new key is shown only now{}",
+        if endpoint.keys.is_empty() { "" } else { ", and earlier keys remain valid" }
+    ));
+    let server = client.current_server();
+    let url = format!("{server}{}", endpoint.scoring_path);
+    let base_url = format!("{server}/serve/{workspace}/{name}");
+    let openai_url = format!("{server}/serve/{workspace}/v1");
+    let trust = if url.starts_with("https:") { " --cacert <(tidegate endpoint ca)" } else { "" };
+    let access =
+        format!("{trust} -H \"Authorization: Bearer {}\"", key.as_deref().unwrap_or("$TIDEGATE_TOKEN"));
+    let curl = if definition["tidegate"]["command"].is_null() {
+        let example = example::example(client, &definition["pinned"]["job"])
+            .filter(|_| definition["code_configuration"]["scoring_script"].is_null());
+        if example.is_none() {
+            note("put your own request behind `--data`");
+        }
+        let data = example.unwrap_or_else(|| json!({})).to_string().replace('\'', r"'\''");
+        format!("curl {url}{access} -H 'Content-Type: application/json' --data '{data}'")
+    } else {
+        note(format_args!("for OpenAI's clients, the base URL is {openai_url} and the model is {name}"));
+        note("for other requests, add a path of your server to this URL:");
+        format!("curl {base_url}/{access}")
     };
-    let (columns, row): (Vec<_>, Vec<_>) = inputs.iter().map(|it| (it["name"].clone(), value(it))).unzip();
-    Some(json!({"dataframe_split": {"columns": columns, "data": [row]}}))
+    let made = json!({"name": name, "url": url, "base_url": base_url, "openai_base_url": openai_url, "key": key, "curl": curl});
+    format.print(&made, |_| curl.clone())
 }

@@ -24,6 +24,7 @@ use tidegate_reconcile::serving::table::RoutingTable;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, DeploymentKind, EndpointKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
+use tidegate_scheduler::version::SERVER_SETTINGS;
 use tidegate_spec::{DeploymentSpec, EndpointSpec, SpecError, is_serving_name};
 
 impl KindHandler for EndpointKind {
@@ -100,14 +101,14 @@ impl KindHandler for DeploymentKind {
         })
     }
 
-    /// Frees all versions but the latest, and the last that has worked.
+    /// Frees all versions but the latest, and the one to which it can roll back.
     fn after_put<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             let table = call.app.serving.refresh(&call.app.controller).await?;
             let Some(deployment) = table.deployments.get(call.asset) else { return Ok(()) };
             let stored = &deployment.stored;
-            let proven = stored.version_of(stored.ledger.proven).map(|proven| proven.version.as_str());
-            delete_earlier(call.app, call.asset, &stored.asset, proven).await
+            let former = stored.former().map(|former| former.version.as_str());
+            delete_earlier(call.app, call.asset, &stored.asset, former).await
         })
     }
 
@@ -133,6 +134,15 @@ fn deleted_as_a_whole(asset: &AssetKey) -> ApiError {
     conflict(format!("the server deletes their versions; `DELETE /api/v1/{plural}/NAME` deletes a whole one"))
 }
 
+/// Refuses the key at this JSON pointer while a controller may be too old for it, and would stop serving the asset.
+async fn require_upgraded(app: &App, keys: &Value, pointer: &str) -> ApiResult<()> {
+    if keys.pointer(pointer).is_none() || app.read(|core| core.state().version()).await? >= SERVER_SETTINGS {
+        return Ok(());
+    }
+    let why = format!("this key needs machine version {SERVER_SETTINGS}; upgrade all controllers first");
+    Err(conflict(why).at(format!("definition{}", pointer.replace('/', "."))))
+}
+
 /// Takes the traffic out of a definition, and returns it as labels.
 async fn complete_endpoint(
     app: &App,
@@ -145,6 +155,7 @@ async fn complete_endpoint(
     let table = app.serving.refresh(&app.controller).await?;
     let known = table.endpoints.get(asset).map(|it| &*it.stored);
     require_owner(app, caller, asset).await?;
+    require_upgraded(app, keys, "/tidegate").await?;
     if let Some(keys) = keys.as_object_mut() {
         keys.retain(|key, _| ![TRAFFIC, MIRROR, "$schema", "name"].contains(&key.as_str()));
         // Controllers of machine version 3 look for the owner here.
@@ -200,6 +211,7 @@ async fn complete_deployment(
     let (of, name) = split(&asset.name)?;
     let spec = DeploymentSpec::from_json(keys, None).map_err(|error| bad_spec("definition.", &[error]))?;
     let (table, endpoint) = owned(app, caller, &asset.workspace, of).await?;
+    require_upgraded(app, keys, "/tidegate/spread").await?;
     let known = table.deployments.get(asset).map(|it| &it.stored);
     if known.is_some_and(|it| it.is_deleted()) {
         return Err(conflict(format!(

@@ -96,6 +96,8 @@ fn deployment(app: &App, it: &RoutedDeployment) -> DeploymentStatus {
         })
     };
     let serving = stored.serving();
+    let mut warnings = app.controller.stall_warnings(&StallSubject::asset(&stored.key));
+    warnings.extend(shared_node_warning(it));
     DeploymentStatus {
         name: stored.name.clone(),
         state: state(it),
@@ -110,8 +112,20 @@ fn deployment(app: &App, it: &RoutedDeployment) -> DeploymentStatus {
         errors: errors(&counts),
         mean_latency_micros: counts.latency.as_micros() as u64 / counts.total().max(1),
         waiting: it.meter.waiting.load(Ordering::Relaxed),
-        warnings: app.controller.stall_warnings(&StallSubject::asset(&stored.key)),
+        warnings,
     }
+}
+
+/// A minimum of several instances is meant to survive the loss of a node.
+fn shared_node_warning(deployment: &RoutedDeployment) -> Option<String> {
+    let stored = &deployment.stored;
+    let spec = &stored.serving().spec;
+    let node = deployment.ready().next()?.node;
+    let is_shared =
+        state(deployment) == DeploymentState::Ready && deployment.ready().all(|link| link.node == node);
+    (is_shared && spec.spreads && spec.scale.min > 1).then(|| {
+        format!("all instances of {} share node n{}, and would stop with it; no other node was available when they started", stored.key.name, node.0)
+    })
 }
 
 fn state(it: &RoutedDeployment) -> DeploymentState {

@@ -1,0 +1,83 @@
+//! Tells how two stored definitions of a deployment differ.
+
+use crate::output::note;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::MODEL_PROPERTY;
+use tidegate_client::{Client, ClientError};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+
+/// A longer value is cut off.
+const SHOWN_LETTERS: usize = 200;
+
+pub(super) fn stored_definition(client: &Client, endpoint: &str, name: &str) -> Result<Value, ClientError> {
+    Ok(client
+        .asset(AssetKind::DEPLOYMENT, &format!("{endpoint}.{name}"), LATEST)?
+        .definition
+        .unwrap_or_default())
+}
+
+/// The keys of a stored definition, with the version that its model had then in place of an alias.
+pub(super) fn settings_of(definition: &Value) -> Value {
+    let mut keys = definition.clone();
+    let pinned = keys.as_object_mut().and_then(|keys| keys.shift_remove("pinned")).unwrap_or_default();
+    if let Some(model) = pinned["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str() {
+        let place = if keys["model"].is_object() { &mut keys["model"]["path"] } else { &mut keys["model"] };
+        *place = format!("azureml:{model}").into();
+    }
+    keys
+}
+
+/// Each setting by its dotted key, which `--set` takes.
+fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
+    let mut flat = BTreeMap::new();
+    let mut open = vec![(String::new(), settings_of(definition))];
+    while let Some((path, value)) = open.pop() {
+        let key = path.trim_start_matches('.').to_owned();
+        match value {
+            Value::Object(map) => {
+                open.extend(map.into_iter().map(|(inner, value)| (format!("{key}.{inner}"), value)))
+            }
+            Value::Null => {}
+            Value::String(text) => drop(flat.insert(key, text)),
+            other => drop(flat.insert(key, other.to_string())),
+        }
+    }
+    flat
+}
+
+fn shown(key: &str, value: Option<&String>) -> String {
+    match value {
+        None => "(not set)".to_owned(),
+        // A variable may hold a token, and this text may go to the log of a CI job.
+        Some(_) if key.starts_with("environment_variables.") => "(hidden)".to_owned(),
+        Some(text) if text.starts_with("tree:") || text.starts_with("blob:") => format!("{text:.17}"),
+        Some(text) if text.chars().count() > SHOWN_LETTERS => format!("{text:.SHOWN_LETTERS$}..."),
+        Some(text) => text.clone(),
+    }
+}
+
+/// Prints a line for each change, and returns whether there is any.
+pub(super) fn tell_changes(before: &Value, after: &Value) -> bool {
+    let old = flat_settings(before);
+    let new = flat_settings(after);
+    let changed: BTreeSet<&String> =
+        old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).collect();
+    for key in &changed {
+        note(format_args!("changed {key}: {} -> {}", shown(key, old.get(*key)), shown(key, new.get(*key))));
+    }
+    let is_pinned_anew = before["pinned"]["job"] != after["pinned"]["job"];
+    if changed.is_empty() && is_pinned_anew {
+        note(
+            "no setting has changed, but the instances are replaced, because their environment or Tidegate has another version",
+        );
+    }
+    !changed.is_empty() || is_pinned_anew
+}
+
+pub(super) fn tell_kept(before: &Value, after: &Value) {
+    let old = flat_settings(before);
+    let new = flat_settings(after);
+    let kept = new.iter().filter(|(key, value)| old.get(*key) == Some(*value)).count();
+    note(format_args!("kept {kept} of {} settings; `--set KEY=null` restores a default", old.len()));
+}

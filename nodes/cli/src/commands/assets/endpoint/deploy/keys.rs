@@ -1,0 +1,188 @@
+//! Lays the options of `tidegate deploy` over the keys that the deployment has had.
+
+use super::DeployArgs;
+use crate::commands::assets::endpoint::changes::settings_of;
+use crate::commands::submit::{
+    command_line, is_shell_line, named_environment, scalar, set_all, set_key, variable, variable_as_text,
+};
+use crate::duration::for_server;
+use crate::error::CliError;
+use crate::output::note;
+use serde_json::{Value, json};
+use std::path::Path;
+use tidegate_os::env_vars::TIDEGATE_PORT;
+
+const CONCURRENCY: &str = "request_settings.max_concurrent_requests_per_instance";
+/// Servers of language models batch their requests, and queue those for which they have no room.
+const COMMAND_CONCURRENCY: u32 = 64;
+
+/// Sets a dotted key. Null removes it.
+fn set(keys: &mut Value, key: &str, value: Value) -> Result<(), CliError> {
+    let is_absent = keys.pointer(&format!("/{}", key.replace('.', "/"))).is_none();
+    if value.is_null() && is_absent {
+        return Ok(());
+    }
+    set_key(keys, key, value).map_err(|what| CliError::Usage(format!("{key}: {what}")))
+}
+
+impl DeployArgs {
+    /// The server's command as a line for a shell, if one was given.
+    pub(super) fn command(&self) -> Result<Option<String>, CliError> {
+        let ways = [!self.words.is_empty(), self.command.is_some(), self.script.is_some()];
+        if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
+            return Err(CliError::Usage(
+                "give only one of `-- COMMAND`, `--command` and `--script`".to_owned(),
+            ));
+        }
+        if !is_shell_line(&self.words)
+            && !self.words.iter().any(|word| word == "-c")
+            && let Some(name) = self.words.iter().find_map(|word| variable_as_text(word))
+        {
+            note(format_args!(
+                "warning: the server gets {name} as text; to expand it, put the whole command into one pair of single quotes"
+            ));
+        }
+        let line =
+            self.command.clone().or_else(|| (!self.words.is_empty()).then(|| command_line(&self.words)));
+        if line.as_ref().is_some_and(|line| !line.contains(TIDEGATE_PORT)) {
+            note(format_args!(
+                "the server must listen on the port in ${TIDEGATE_PORT}; unless it reads that variable itself, add an option such as \
+                 --port '${TIDEGATE_PORT}', with the quotes"
+            ));
+        }
+        Ok(line)
+    }
+
+    /// The keys of the deployment, whose stored definition is `before`.
+    pub(super) fn keys(
+        &self,
+        before: Option<&Value>,
+        model: Option<String>,
+        command: Option<String>,
+    ) -> Result<Value, CliError> {
+        let first =
+            || json!({"scale_settings": {"min_instances": 0, "max_instances": 1}, "resources": {"cpus": 1}});
+        let mut keys = before.map_or_else(first, settings_of);
+        if let Some(script) = &self.script {
+            use_script(&mut keys, script)?;
+        } else if let Some(line) = command {
+            self.use_command(&mut keys, line)?;
+        } else if self.code.is_none() && keys.get("code_configuration").is_some() {
+            note("the code stays as it was uploaded; `--script FILE` or `--code DIR` uploads it again");
+        }
+        if let Some(instances) = self.instances {
+            scale(&mut keys, instances)?;
+        }
+        let options = [
+            ("model", json!(model)),
+            ("code_configuration.code", json!(self.code.as_deref().map(Path::to_string_lossy))),
+            ("resources.cpus", json!(self.cpus)),
+            ("resources.memory", json!(self.memory)),
+            ("resources.gpus", json!(self.gpus)),
+            ("compute", json!(self.pool)),
+            ("tidegate.health_path", json!(self.health_path)),
+            ("tidegate.idle_time", json!(self.idle_time.as_deref().map(for_server))),
+            ("tidegate.max_surge", json!(self.in_place.then_some(0))),
+            (CONCURRENCY, json!(self.concurrency)),
+            (
+                "request_settings.request_timeout_ms",
+                json!(self.timeout.map(|limit| limit.as_secs().saturating_mul(1000))),
+            ),
+            ("environment", json!(self.environment.as_deref().map(named_environment).transpose()?)),
+        ];
+        for (key, value) in options.into_iter().filter(|(_, value)| !value.is_null()) {
+            set(&mut keys, key, value)?;
+        }
+        for typed in &self.env {
+            let (name, value) = variable(typed)?;
+            keys["environment_variables"][name] = value.into();
+        }
+        set_all(&mut keys, &self.set, scalar)?;
+        Ok(keys)
+    }
+
+    fn use_command(&self, keys: &mut Value, line: String) -> Result<(), CliError> {
+        if keys["tidegate"]["command"].is_null()
+            && keys["request_settings"]["max_concurrent_requests_per_instance"].is_null()
+        {
+            set(keys, CONCURRENCY, COMMAND_CONCURRENCY.into())?;
+        }
+        set(keys, "code_configuration.scoring_script", Value::Null)?;
+        // The current directory often holds gigabytes of weights, which a server such as vLLM does not need as code.
+        if self.code.is_none() {
+            match local_word(&line, Path::new(".")) {
+                Some(word) => {
+                    note(format_args!(
+                        "the command names {word}, so it runs in a copy of the current directory"
+                    ));
+                    set(keys, "code_configuration.code", ".".into())?;
+                }
+                None => note(
+                    "no code is uploaded, because the command names no file here; `--code DIR` uploads a directory",
+                ),
+            }
+        }
+        set(keys, "tidegate.command", line.into())
+    }
+}
+
+fn use_script(keys: &mut Value, script: &Path) -> Result<(), CliError> {
+    if !script.is_file() {
+        return Err(CliError::Usage(format!("--script: there is no file {}", script.display())));
+    }
+    // A script must not run on many threads only because a server did before.
+    if !keys["tidegate"]["command"].is_null() {
+        for key in ["tidegate.command", "tidegate.health_path", CONCURRENCY] {
+            set(keys, key, Value::Null)?;
+        }
+    }
+    let folder = script.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let file = script.file_name().unwrap_or_default().to_string_lossy();
+    set(keys, "code_configuration", json!({"code": folder.to_string_lossy(), "scoring_script": file}))
+}
+
+fn scale(keys: &mut Value, (min, max): (u32, u32)) -> Result<(), CliError> {
+    // Only a fixed count can stop a deployment.
+    if (min, max) == (0, 0) {
+        set(keys, "scale_settings", Value::Null)?;
+        return set(keys, "instance_count", 0.into());
+    }
+    set(keys, "instance_count", Value::Null)?;
+    set(keys, "scale_settings.type", Value::Null)?;
+    set(keys, "scale_settings.min_instances", min.into())?;
+    set(keys, "scale_settings.max_instances", max.into())
+}
+
+/// The first word of a command that is a path or a Python module in this directory, such as `serve.py` or `api.main:app`.
+fn local_word<'a>(line: &'a str, folder: &Path) -> Option<&'a str> {
+    let words = line.split(|letter: char| letter.is_whitespace() || "'\"=:;".contains(letter));
+    words.filter(|word| !word.is_empty() && !word.starts_with('/')).find(|word| {
+        let module = folder.join(word.trim_start_matches(['.', '/']).replace('.', "/"));
+        let path = folder.join(word);
+        // A plain word, such as the model's name, may match a directory by chance.
+        path.is_file()
+            || word.contains('/') && path.is_dir()
+            || [module.with_extension("py"), module.join("__init__.py"), module.join("__main__.py")]
+                .iter()
+                .any(|file| file.is_file())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_needs_code_if_it_names_a_file_or_a_module() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("api")).unwrap();
+        std::fs::write(folder.path().join("api/main.py"), "").unwrap();
+        for (line, word) in [
+            ("uvicorn api.main:app", Some("api.main")),
+            ("python3 './api/main.py'", Some("./api/main.py")),
+            ("/bin/sh -c 'vllm serve \"$TIDEGATE_MODEL_DIR\"/api --served-model-name api'", None),
+        ] {
+            assert_eq!(local_word(line, folder.path()), word, "{line}");
+        }
+    }
+}

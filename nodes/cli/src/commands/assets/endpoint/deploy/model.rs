@@ -1,0 +1,61 @@
+//! What the first argument of `tidegate deploy` names.
+
+use super::if_found;
+use crate::error::CliError;
+use crate::output::note;
+use std::path::Path;
+use tidegate_client::Client;
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::ModelReference;
+
+pub(super) struct TypedModel {
+    name: String,
+    /// The model as a deployment file names it.
+    reference: String,
+    /// It is a name without a version, so it may be only that of the endpoint.
+    is_bare: bool,
+}
+
+impl TypedModel {
+    pub(super) fn read(typed: &str) -> Result<TypedModel, CliError> {
+        let local = Path::new(typed);
+        if local.exists() || typed.starts_with(['.', '/']) {
+            let path = local
+                .canonicalize()
+                .map_err(|error| CliError::Usage(format!("the model `{typed}` cannot be read: {error}")))?;
+            if !typed.contains(['.', '/']) {
+                note(format_args!("the model is ./{typed}; a registered one is named as {typed}@latest"));
+            }
+            let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+            return Ok(TypedModel { name, reference: format!("file:{}", path.display()), is_bare: false });
+        }
+        let is_bare = !typed.contains([':', '@']);
+        let reference = if typed.starts_with("azureml:") || typed.contains(":/") {
+            typed.to_owned()
+        } else {
+            format!("azureml:{typed}{}", if is_bare { "@latest" } else { "" })
+        };
+        let name = ModelReference::parse(&reference).map_or_else(|| "model".to_owned(), |parsed| parsed.name);
+        Ok(TypedModel { name, reference, is_bare: is_bare && !typed.contains(['.', '/']) })
+    }
+
+    pub(super) fn endpoint_name(&self) -> String {
+        let plain = self
+            .name
+            .chars()
+            .map(|letter| if letter.is_ascii_alphanumeric() || letter == '_' { letter } else { '-' });
+        plain.take(64).collect()
+    }
+
+    /// `None` if the deployment needs no new model, and none is registered under this name.
+    pub(super) fn reference(self, is_optional: bool, client: &Client) -> Result<Option<String>, CliError> {
+        if is_optional
+            && self.is_bare
+            && if_found(client.asset(AssetKind::MODEL, &self.name, LATEST))?.is_none()
+        {
+            note(format_args!("no model is registered as {}, so this names only the endpoint", self.name));
+            return Ok(None);
+        }
+        Ok(Some(self.reference))
+    }
+}

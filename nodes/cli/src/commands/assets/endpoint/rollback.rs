@@ -1,0 +1,44 @@
+//! `tidegate endpoint rollback` goes back to the former version of a deployment.
+
+use super::changes::{stored_definition, tell_changes};
+use super::deployment::wait;
+use super::{online, view};
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use clap::Args;
+use tidegate_client::Client;
+
+#[derive(Debug, Args)]
+pub(super) struct RollbackArgs {
+    /// Name of the endpoint
+    name: String,
+    /// The deployment, if the endpoint has several
+    #[arg(short, long)]
+    deployment: Option<String>,
+}
+
+impl RollbackArgs {
+    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let name = &self.name;
+        let endpoint = online(client, name)?;
+        let names: Vec<&str> =
+            endpoint.deployments.iter().map(|deployment| deployment.name.as_str()).collect();
+        let deployment = match (self.deployment.as_deref(), &names[..]) {
+            (Some(deployment), _) | (None, &[deployment]) => deployment,
+            (None, []) => return Err(CliError::Usage(format!("endpoint {name} has no deployment"))),
+            (None, _) => {
+                return Err(CliError::Usage(format!(
+                    "endpoint {name} has the deployments {}; `tidegate endpoint traffic {name} NAME=100` goes back to one of them, \
+                     and `-d NAME` takes one back to its former version",
+                    names.join(", ")
+                )));
+            }
+        };
+        let before = stored_definition(client, name, deployment)?;
+        client.roll_back_deployment(&format!("{name}.{deployment}"))?;
+        if !tell_changes(&before, &stored_definition(client, name, deployment)?) {
+            note("nothing changes, because the last earlier version that worked is the same as this one");
+        }
+        format.print(&wait(client, name, deployment)?, |status| view::list(std::slice::from_ref(status)))
+    }
+}

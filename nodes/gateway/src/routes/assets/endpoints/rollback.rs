@@ -1,0 +1,56 @@
+//! Takes a deployment back to its former version.
+
+use super::apply::{conflict, label, owned, split};
+use super::status;
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::problem::{ApiResult, internal};
+use crate::routes::assets::kind::{AssetCall, KindHandler};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{post, web};
+use serde_json::{Value, json};
+use tidegate_api::EndpointStatus;
+use tidegate_reconcile::assets::{added, command, owners};
+use tidegate_reconcile::schedules::stored::user_created;
+use tidegate_reconcile::serving::stored::CLEARED;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::asset::DeploymentKind;
+use tidegate_scheduler::command::AssetChange;
+
+/// Applies the last earlier version of a deployment that has worked, with the model, code and environment that it had then.
+#[utoipa::path(operation_id = "roll_back_deployment", tag = "deployments",
+    params(("name" = String, Path, description = "The deployment, as `ENDPOINT.NAME`"), WorkspaceQuery), responses(
+    (status = 200, description = "The endpoint, whose instances are being replaced", body = EndpointStatus),
+))]
+#[post("/api/v1/deployments/{name}/rollback")]
+pub(crate) async fn roll_back(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let (of, name) = split(&name)?;
+    let (table, endpoint) = owned(&app, &caller, &scope.name(), of).await?;
+    let asset = endpoint.deployment_key(name);
+    let found = table.deployments.get(&asset).filter(|found| !found.stored.is_deleted());
+    let stored = &found.ok_or_else(|| Refusal::unknown_asset(&asset, None))?.stored;
+    let former = stored.former().and_then(|former| stored.asset.version(&former.version));
+    let former = former
+        .ok_or_else(|| conflict(format!("deployment {name} has no earlier version that has worked")))?;
+    // As with any other change, the instances belong to the user who makes it.
+    let mut keys: Value = serde_json::from_slice(&former.definition).map_err(internal)?;
+    keys["pinned"]["owner"] = caller.user().into();
+    keys["pinned"]["owner_created"] = json!(user_created(&app.controller, caller.user()));
+    let definition = serde_json::to_vec(&keys).map_err(internal)?;
+    let put = AssetChange::Put { version: None, definition, blobs: former.blobs.clone() };
+    let (version, _) = added(app.ask(&caller, key, command(asset.clone(), put)).await?)?;
+    owners::sign(&app, &caller, &asset, &version).await?;
+    if stored.ledger.failure.is_some() {
+        let cleared = label(CLEARED, Some(stored.ledger.failed_at.to_string()));
+        app.ask(&caller, key.part(1), command(asset.clone(), cleared)).await?;
+    }
+    DeploymentKind.after_put(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
+    status::answer(&app, &scope, of).await
+}

@@ -1,0 +1,140 @@
+//! Answers `/serve/WORKSPACE/v1/...`, where OpenAI's clients see endpoints as models and choose one by `model`.
+
+use super::access::ServedAddress;
+use super::headers::text;
+use super::proxy::AdmittedCall;
+use crate::app::blocking;
+use crate::problem::{ApiError, ApiResult, bad_request, rewrite};
+use actix_web::{HttpResponse, web};
+use memchr::memmem;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tidegate_reconcile::serving::table::RoutedEndpoint;
+
+/// Stands in a path in place of an endpoint's name. An endpoint that has this name comes first.
+pub(super) const ROOT: &str = "v1";
+/// A larger body is searched on another thread, so that it holds up no stream.
+const SMALL_BODY: u64 = 256 << 10;
+/// An error names so many of the models that there are.
+const NAMED_MODELS: usize = 20;
+
+#[derive(Deserialize)]
+struct WantedModel {
+    model: String,
+}
+
+/// `endpoints` are those that the caller may use.
+pub(super) async fn answer(
+    call: &mut AdmittedCall<'_>,
+    address: &ServedAddress<'_>,
+    endpoints: &[&RoutedEndpoint],
+) -> ApiResult {
+    if call.request.method() == "GET" {
+        let path = address.path.trim_end_matches('/');
+        if path == "v1/models" {
+            let models: Vec<Value> = endpoints.iter().copied().map(as_model).collect();
+            return Ok(HttpResponse::Ok().json(json!({"object": "list", "data": models})));
+        }
+        if let Some(name) = path.strip_prefix("v1/models/") {
+            return Ok(HttpResponse::Ok().json(as_model(find(endpoints, name)?)));
+        }
+    }
+    let deployments = endpoints.iter().flat_map(|endpoint| address.table.deployments_of(&endpoint.stored));
+    let limits = deployments.map(|deployment| deployment.stored.serving().spec.limits.body_bytes);
+    let endpoint = match (wanted_model(call, limits.max().unwrap_or(SMALL_BODY)).await?, endpoints) {
+        (Some(name), _) => find(endpoints, &name)?,
+        // Some calls have no model, such as that for a stored response.
+        (None, [only]) => *only,
+        (None, _) => {
+            let why =
+                format!("the request has no `model` in its JSON, form or query; {}", choices(endpoints));
+            return Err(bad_request(why).at("model"));
+        }
+    };
+    call.ask(address, endpoint).await
+}
+
+fn as_model(endpoint: &RoutedEndpoint) -> Value {
+    let stored = &endpoint.stored;
+    let created = stored.asset.created().0 / 1_000_000;
+    json!({"id": stored.key.name, "object": "model", "created": created, "owned_by": stored.key.workspace})
+}
+
+/// An endpoint that the caller may not use looks like one that does not exist.
+fn find<'a>(endpoints: &[&'a RoutedEndpoint], name: &str) -> ApiResult<&'a RoutedEndpoint> {
+    endpoints.iter().copied().find(|endpoint| endpoint.stored.key.name == name).ok_or_else(|| {
+        let why = format!("there is no model `{name:.100}` for this key; {}", choices(endpoints));
+        ApiError::new(404, "model-not-found", "There is no such model", why).at("model")
+    })
+}
+
+fn choices(endpoints: &[&RoutedEndpoint]) -> String {
+    let names: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.stored.key.name.as_str()).collect();
+    match names.len() {
+        0 => "the workspace has no endpoint".to_owned(),
+        1..=NAMED_MODELS => format!("the key may call {}", names.join(", ")),
+        _ => "`GET v1/models` lists the models".to_owned(),
+    }
+}
+
+/// A WebSocket names its model in the query, and an upload of audio or images in a form.
+async fn wanted_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Option<String>> {
+    if let Ok(query) = web::Query::<WantedModel>::from_query(call.request.query_string()) {
+        return Ok(Some(query.into_inner().model));
+    }
+    let boundary = text(call.request, "content-type").and_then(boundary_of).map(str::to_owned);
+    let body = call.body(limit).await?;
+    let is_small = body.len() as u64 <= SMALL_BODY;
+    let search = move || {
+        ApiResult::Ok(match boundary {
+            Some(boundary) => model_in_form(&body, &boundary).map(str::to_owned),
+            None => serde_json::from_slice::<WantedModel>(&body).ok().map(|wanted| wanted.model),
+        })
+    };
+    if is_small { search() } else { blocking(search).await }
+}
+
+fn boundary_of(content_type: &str) -> Option<&str> {
+    let mut parameters = content_type.strip_prefix("multipart/form-data")?.split(';');
+    Some(parameters.find_map(|parameter| parameter.trim().strip_prefix("boundary="))?.trim_matches('"'))
+}
+
+fn model_in_form<'a>(body: &'a [u8], boundary: &str) -> Option<&'a str> {
+    let delimiter = format!("\r\n--{boundary}");
+    let mut start = 0;
+    memmem::find_iter(body, &delimiter).find_map(|end| {
+        let part = &body[start..end];
+        start = end;
+        let (head, value) = str::from_utf8(part).ok()?.split_once("\r\n\r\n")?;
+        let mut names =
+            head.split([';', '\n']).filter_map(|parameter| parameter.trim().strip_prefix("name="));
+        names.any(|name| name.trim_matches('"') == "model").then_some(value)
+    })
+}
+
+/// Gives Tidegate's own errors the form in which OpenAI's clients look for the message.
+pub(super) fn reword_error(response: HttpResponse) -> HttpResponse {
+    rewrite(response, |_, problem| {
+        let kind = match problem.status {
+            429 => "rate_limit_error",
+            500.. => "server_error",
+            _ => "invalid_request_error",
+        };
+        let code = problem.word().replace('-', "_");
+        json!({"error": {"message": problem.detail, "type": kind, "param": problem.key, "code": code}})
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_model_of_a_form_is_its_whole_field_of_that_name() {
+        let form = b"--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n; name=model\r\n\r\nx\r\n\
+            --b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nspeech\r\n--b";
+        let boundary = boundary_of("multipart/form-data; boundary=\"b\"").unwrap();
+        assert_eq!(model_in_form(form, boundary), Some("speech"));
+        assert!((0..form.len()).all(|end| model_in_form(&form[..end], boundary).is_none()));
+    }
+}

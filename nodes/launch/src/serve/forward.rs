@@ -1,0 +1,190 @@
+//! Passes one request to the model's server, and its answer back for as long as the caller stays.
+
+use std::{future::pending, io, pin::pin, time::Duration};
+
+use futures_util::FutureExt;
+use tidegate_wire::{
+    bulk::BlobData,
+    peer::{HttpRequest, HttpResponse},
+    serve::{FromInstance, ToInstance, path_at_host},
+};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, BufWriter},
+    net::{tcp, unix},
+    time::timeout,
+};
+
+use super::{
+    calls::{read_message, write_message},
+    http::{SWITCHING_PROTOCOLS, encode_head, read_head},
+    model_server::{ModelServer, ServerConnection},
+    progress::ComputedRequest,
+    slots::HeldSlot,
+};
+
+/// A caller that reads nothing for this time has left.
+const SLOW_CALLER: Duration = Duration::from_secs(60);
+/// A body up to this size goes to the server in one write with its head.
+const SMALL_BODY: usize = 64 << 10;
+
+/// The connection on which a controller has sent a request.
+pub(super) struct CallerSocket {
+    pub(super) from: BufReader<unix::OwnedReadHalf>,
+    pub(super) to: unix::OwnedWriteHalf,
+}
+
+/// Why an answer has not reached its end.
+enum ForwardFailure {
+    CallerLeft,
+    Server(io::Error),
+}
+
+/// Returns when the server is done with the request. An error means that the controller has left.
+pub(super) async fn forward(
+    server: &ModelServer,
+    slot: HeldSlot,
+    (mut head, body): (HttpRequest, Vec<u8>),
+    mut caller: CallerSocket,
+) -> io::Result<()> {
+    let computed = server.progress.begin();
+    head.path_and_query = server.path_of(&head.path_and_query);
+    let mut connection = match server.connect(server.settings.scoring.port).await {
+        Ok(connection) => connection,
+        Err(error) => return write_message(&mut caller.to, &FromInstance::Broken(error.to_string())).await,
+    };
+    let ServerConnection { from, to, port } = &mut connection;
+    let mut answer = AnswerRelay { to: BufWriter::new(caller.to), computed: &computed, is_tunnel: false };
+    let mut is_sent = false;
+    let sending = async {
+        // A server may answer and close before it has read the body. Its answer then tells what has happened.
+        let request = send_request(to, encode_head(&head, *port, body.len()), body);
+        is_sent = timeout(server.request_timeout(), request).await.is_ok_and(|sent| sent.is_ok());
+        pass_on_caller(&mut caller.from, to, server.request_timeout()).await;
+    };
+    let relayed = tokio::select! {
+        biased;
+        () = sending => Err(ForwardFailure::CallerLeft),
+        relayed = answer.relay(from, &head.method, *port) => relayed,
+    };
+    match relayed {
+        Ok(keeps_connection) if keeps_connection && is_sent => server.keep(connection),
+        Ok(_) => {}
+        Err(ForwardFailure::Server(error)) => {
+            write_message(&mut answer.to, &FromInstance::Broken(error.to_string())).await?;
+            timeout(SLOW_CALLER, answer.to.flush()).await??;
+        }
+        Err(ForwardFailure::CallerLeft) if answer.is_tunnel => {}
+        Err(ForwardFailure::CallerLeft) => {
+            drop(answer);
+            abandon(server, connection, slot, &computed).await;
+        }
+    }
+    Ok(())
+}
+
+async fn send_request(to: &mut tcp::OwnedWriteHalf, mut head: Vec<u8>, mut body: Vec<u8>) -> io::Result<()> {
+    if body.len() <= SMALL_BODY {
+        head.append(&mut body);
+    }
+    to.write_all(&head).await?;
+    to.write_all(&body).await
+}
+
+/// Returns when the caller has left, or the server has read nothing for `limit`. Only a WebSocket has more to send.
+async fn pass_on_caller(
+    from: &mut BufReader<unix::OwnedReadHalf>,
+    to: &mut tcp::OwnedWriteHalf,
+    limit: Duration,
+) {
+    while let Ok(ToInstance::Data(piece)) = read_message(from).await {
+        match timeout(limit, to.write_all(&piece.0)).await {
+            Ok(Ok(())) => {}
+            // The server has closed the connection, and its last bytes are still passed on.
+            Ok(Err(_)) => pending().await,
+            Err(_) => return,
+        }
+    }
+}
+
+/// Tells the server that the caller has left, and waits for any sign that it has noticed. A stuck server gives none.
+async fn abandon(
+    server: &ModelServer,
+    connection: ServerConnection,
+    slot: HeldSlot,
+    computed: &ComputedRequest<'_>,
+) {
+    let ServerConnection { mut from, to, .. } = connection;
+    // To the server this looks like a closed connection.
+    drop(to);
+    if server.settings.tells_port {
+        // A scoring script cannot be interrupted, so another request in this slot would only wait behind it.
+        let _sign = from.fill_buf().await;
+        return;
+    }
+    drop(slot);
+    tokio::select! {
+        _sign = from.fill_buf() => {}
+        () = computed.irrelevant() => {}
+    }
+}
+
+/// Writes an answer to the controller. What the server has sent at once goes in one write.
+struct AnswerRelay<'a> {
+    to: BufWriter<unix::OwnedWriteHalf>,
+    computed: &'a ComputedRequest<'a>,
+    is_tunnel: bool,
+}
+
+impl AnswerRelay<'_> {
+    /// Returns whether the connection can take another request.
+    async fn relay(
+        &mut self,
+        from: &mut BufReader<tcp::OwnedReadHalf>,
+        method: &str,
+        port: u16,
+    ) -> Result<bool, ForwardFailure> {
+        let (mut head, mut body) = self.receive(read_head(from, method)).await?;
+        self.is_tunnel = head.status == SWITCHING_PROTOCOLS;
+        hide_local_address(&mut head, port);
+        to_caller(write_message(&mut self.to, &FromInstance::Answer(head))).await?;
+        while let Some(piece) = self.receive(body.piece(from)).await? {
+            to_caller(write_message(&mut self.to, &FromInstance::Data(BlobData(piece)))).await?;
+        }
+        to_caller(write_message(&mut self.to, &FromInstance::End)).await?;
+        to_caller(self.to.flush()).await?;
+        Ok(body.keeps_connection)
+    }
+
+    /// Reads from the server. If that has to wait, the caller first gets all that is buffered.
+    async fn receive<T>(&mut self, read: impl Future<Output = io::Result<T>>) -> Result<T, ForwardFailure> {
+        let mut read = pin!(read);
+        let ready = read.as_mut().now_or_never();
+        let received = match ready {
+            Some(received) => received,
+            None => {
+                to_caller(self.to.flush()).await?;
+                // The server of a WebSocket owes no bytes.
+                if !self.is_tunnel {
+                    self.computed.waits_for_server();
+                }
+                read.await
+            }
+        };
+        received.inspect(|_| self.computed.has_heard()).map_err(ForwardFailure::Server)
+    }
+}
+
+async fn to_caller(write: impl Future<Output = io::Result<()>>) -> Result<(), ForwardFailure> {
+    timeout(SLOW_CALLER, write).await.ok().and_then(Result::ok).ok_or(ForwardFailure::CallerLeft)
+}
+
+/// Makes a path of a redirect to the server's own port. The controller puts it below the endpoint's address.
+fn hide_local_address(head: &mut HttpResponse, port: u16) {
+    for host in ["127.0.0.1", "localhost", "0.0.0.0"] {
+        for (_, location) in head.headers.iter_mut().filter(|(name, _)| name == "location") {
+            if let Some(path) = path_at_host(&location.0, &format!("{host}:{port}")) {
+                location.0 = path;
+            }
+        }
+    }
+}

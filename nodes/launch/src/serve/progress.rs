@@ -1,0 +1,129 @@
+//! Tells a busy server from a stuck one, by how long its requests have got nothing from it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{sync::Notify, time::Instant};
+
+pub(super) struct ServerProgress {
+    slots: usize,
+    requests: Mutex<RequestsAtServer>,
+    heard: Notify,
+}
+
+struct RequestsAtServer {
+    /// Since when each has waited for the server; `None` while it waits for its caller. An abandoned request stays until the
+    /// server shows a sign of life.
+    waiting: BTreeMap<u64, Option<Instant>>,
+    last_number: u64,
+    last_heard: Instant,
+}
+
+/// A request that the server has.
+pub(super) struct ComputedRequest<'a> {
+    progress: &'a ServerProgress,
+    number: u64,
+}
+
+impl ServerProgress {
+    pub(super) fn new(slots: u32) -> Self {
+        let requests =
+            RequestsAtServer { waiting: BTreeMap::new(), last_number: 0, last_heard: Instant::now() };
+        Self { slots: slots as usize, requests: Mutex::new(requests), heard: Notify::new() }
+    }
+
+    fn requests(&self) -> MutexGuard<'_, RequestsAtServer> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn begin(&self) -> ComputedRequest<'_> {
+        let mut requests = self.requests();
+        requests.last_number += 1;
+        let number = requests.last_number;
+        requests.waiting.insert(number, Some(Instant::now()));
+        ComputedRequest { progress: self, number }
+    }
+
+    /// How many requests have waited for this time, in which the server has sent no byte to any caller.
+    fn ignored_for(&self, time: Duration) -> usize {
+        let requests = self.requests();
+        let waits = requests.waiting.values().flatten();
+        waits.filter(|since| requests.last_heard.max(**since).elapsed() > time).count()
+    }
+
+    /// Whether work on requests with this time limit explains a late probe.
+    pub(super) fn is_busy(&self, limit: Duration) -> bool {
+        self.ignored_for(limit) == 0 && !self.requests().waiting.is_empty()
+    }
+
+    /// Whether the server has ignored a request for each of its slots.
+    pub(super) fn is_stuck(&self, patience: Duration) -> bool {
+        self.ignored_for(patience) >= self.slots
+    }
+}
+
+impl ComputedRequest<'_> {
+    pub(super) fn waits_for_server(&self) {
+        self.progress.requests().waiting.insert(self.number, Some(Instant::now()));
+    }
+
+    pub(super) fn has_heard(&self) {
+        let mut requests = self.progress.requests();
+        requests.waiting.insert(self.number, None);
+        requests.last_heard = Instant::now();
+        self.progress.heard.notify_waiters();
+    }
+
+    /// Returns when this abandoned request says nothing about the server: it answers others, or enough of them are watched.
+    pub(super) async fn irrelevant(&self) {
+        let known = self.progress.requests().waiting.len();
+        if known <= 2 * self.progress.slots {
+            self.progress.heard.notified().await;
+        }
+    }
+}
+
+impl Drop for ComputedRequest<'_> {
+    fn drop(&mut self) {
+        self.progress.requests().waiting.remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    const LIMIT: Duration = Duration::from_secs(20);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_is_stuck_only_if_it_ignores_all_slots_and_answers_no_other_request() {
+        let progress = ServerProgress::new(2);
+        let _first = progress.begin();
+        advance(LIMIT * 2).await;
+        assert!(!progress.is_stuck(LIMIT));
+        let _second = progress.begin();
+        assert!(!progress.is_stuck(LIMIT));
+        advance(LIMIT * 2).await;
+        assert!(progress.is_stuck(LIMIT));
+        progress.begin().has_heard();
+        assert!(!progress.is_stuck(LIMIT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_requests_do_not_excuse_a_frozen_server_and_a_slow_caller_does_not_accuse_it() {
+        let progress = ServerProgress::new(1);
+        assert!(!progress.is_busy(LIMIT));
+        let first = progress.begin();
+        first.has_heard();
+        advance(LIMIT * 2).await;
+        assert!(progress.is_busy(LIMIT) && !progress.is_stuck(LIMIT));
+        first.waits_for_server();
+        advance(LIMIT * 2).await;
+        let _second = progress.begin();
+        assert!(!progress.is_busy(LIMIT));
+    }
+}

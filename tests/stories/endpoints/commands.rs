@@ -1,0 +1,229 @@
+//! Servers that `tidegate deploy NAME -- COMMAND` runs, and the proxy before them.
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+use tidegate_tests::{CommandResult, TestCluster, wait};
+
+/// Deploys `server.py`, and returns the new key.
+fn deploy(cluster: &TestCluster, options: &str) -> Result<String> {
+    let home = cluster.home().path();
+    cluster.home().write("src/server.py", include_str!("server.py"))?;
+    let line = format!("deploy {options} -o json --env MARKS={} -- python3 server.py", home.display());
+    let made = CommandResult::run(cluster.command().current_dir(home.join("src")).args(line.split(' ')))?;
+    Ok(made.succeeded()?.json::<Value>()?["key"].as_str().context("no key")?.to_owned())
+}
+
+fn said(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+    cluster.tidegate(line.split(' '))?.succeeded()
+}
+
+fn shown(cluster: &TestCluster) -> Result<Value> {
+    Ok(cluster.json(["endpoint", "show", "chat"])?["deployments"][0].take())
+}
+
+fn wait_for_mark(cluster: &TestCluster, name: &str) -> Result<()> {
+    wait::until(name, || Ok(cluster.home().path().join(name).exists().then_some(())))
+}
+
+/// A request on a connection of its own.
+struct OpenRequest(BufReader<TcpStream>);
+
+impl OpenRequest {
+    /// `line` is a method and a path within the workspace.
+    fn send(cluster: &TestCluster, line: &str, headers: &str, body: &str) -> Result<OpenRequest> {
+        let mut socket = TcpStream::connect(cluster.address())?;
+        socket.set_read_timeout(Some(Duration::from_secs(120)))?;
+        let line = line.replace(' ', " /serve/default/");
+        let connection = if headers.contains("websocket") { "upgrade" } else { "close" };
+        let head = format!(
+            "{line} HTTP/1.1\nhost: localhost:1\nconnection: {connection}\ncontent-length: {}\n{headers}\n\n",
+            body.len()
+        );
+        socket.write_all((head.replace('\n', "\r\n") + body).as_bytes())?;
+        Ok(OpenRequest(BufReader::new(socket)))
+    }
+
+    fn head(&mut self) -> Result<String> {
+        let mut head = String::new();
+        while self.0.read_line(&mut head)? > 2 {}
+        Ok(head)
+    }
+
+    fn rest(&mut self) -> Result<String> {
+        let mut rest = String::new();
+        self.0.read_to_string(&mut rest)?;
+        Ok(rest)
+    }
+
+    fn json(mut self) -> Result<Value> {
+        let head = self.head()?;
+        serde_json::from_str(&self.rest()?).context(head)
+    }
+}
+
+#[test]
+fn the_proxy_passes_on_addresses_redirects_a_callers_leaving_and_websockets() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let key = deploy(&cluster, "chat --concurrency 1 --allow-origin https://Page.example/")?;
+    let send = |line, more: &str| OpenRequest::send(&cluster, line, &format!("x-api-key: {key}{more}"), "");
+    let seen =
+        send("POST chat/a?b=1", "\nx-forwarded-for: 192.0.2.1\nx-forwarded-host: forged\napi-key: own")?
+            .json()?;
+    let forwarded = ["for", "host", "proto", "prefix"].map(|part| &seen[format!("x-forwarded-{part}")]);
+    assert_eq!(forwarded, ["192.0.2.1, 127.0.0.1", "localhost:1", "http", "/serve/default/chat"]);
+    assert!(
+        seen["path"] == "/a?b=1" && seen["api-key"] == "own" && !seen.to_string().contains(&key),
+        "{seen}"
+    );
+    assert!(
+        send("GET chat/moved", "\naccept: text/html")?
+            .head()?
+            .contains("location: /serve/default/chat/moved/\r")
+    );
+
+    let allowed = "access-control-allow-origin: https://page.example";
+    for (line, origin, status) in [
+        ("OPTIONS chat/a", "page", 204),
+        ("OPTIONS v1/models", "page", 204),
+        ("OPTIONS chat/a", "other", 403),
+        ("POST chat/a", "page", 401),
+    ] {
+        let headers = format!("origin: https://{origin}.example\naccess-control-request-method: POST");
+        let head = OpenRequest::send(&cluster, line, &headers, "")?.head()?;
+        assert!(
+            head.starts_with(&format!("HTTP/1.1 {status}")) && head.contains(allowed) == (origin == "page"),
+            "{head}"
+        );
+    }
+    assert!(send("POST chat/a", "\norigin: https://page.example")?.head()?.contains(allowed));
+
+    let leaving = send("GET chat/until-left", "")?;
+    wait_for_mark(&cluster, "begun")?;
+    drop(leaving);
+    wait_for_mark(&cluster, "left")?;
+
+    // Each of these needs the only slot.
+    let upgrade = "\nupgrade: websocket";
+    assert!(send("GET chat/other", upgrade)?.rest()?.starts_with("HTTP/1.1 404"));
+    assert!(send("GET chat/v1/realtime", upgrade)?.head()?.starts_with("HTTP/1.1 101"));
+    let mut socket = send("GET v1/realtime?model=chat", upgrade)?;
+    assert!(socket.head()?.contains("upgrade: websocket"));
+    socket.0.get_mut().write_all(b"one\ntwo\n\n")?;
+    assert_eq!(socket.rest()?, "ONE\nTWO\n");
+    let mut socket = send("GET chat/v1/realtime", upgrade)?;
+    assert!(socket.head()?.starts_with("HTTP/1.1 101"));
+    said(&cluster, &format!("endpoint revoke chat {}", &key[4..12]))?;
+    assert_eq!(socket.rest()?, "");
+    Ok(())
+}
+
+#[test]
+fn the_shared_address_lists_what_a_key_may_call_and_wakes_the_chosen_model() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let key = deploy(&cluster, "chat --idle-time 1s")?;
+    said(&cluster, &format!("endpoint apply {}", cluster.job("{name: other}")?))?;
+    let token = cluster.token()?;
+    let ask = |secret: &str, line, body| {
+        OpenRequest::send(&cluster, line, &format!("api-key: {secret}"), body)?.json()
+    };
+    for (secret, names) in [(&key, &["chat"][..]), (&token, &["chat", "other"])] {
+        let list = ask(secret, "GET v1/models", "")?;
+        let ids: Vec<_> = list["data"]
+            .as_array()
+            .context("no list")?
+            .iter()
+            .filter_map(|model| model["id"].as_str())
+            .collect();
+        assert_eq!(ids, names);
+    }
+    let reader = said(&cluster, "user create ann --role reader")?.stdout;
+    for (secret, body, code) in [
+        (key.as_str(), r#"{"model": "other"}"#, "model_not_found"),
+        (&token, r#"{"model": "other"}"#, "no_traffic"),
+        (&token, "{}", "bad_request"),
+        (reader.trim(), r#"{"model": "chat"}"#, "not_allowed"),
+    ] {
+        assert_eq!(ask(secret, "POST v1/completions", body)?["error"]["code"], code);
+    }
+    assert!(ask(&format!("{key}0"), "GET v1/models", "")?["error"].to_string().contains("the key is wrong"));
+    wait::until_value("no instance", || shown(&cluster), |status| status["instances"] == json!([]))?;
+    assert_eq!(ask(&token, "POST v1/completions", r#"{"model": "chat"}"#)?["path"], "/v1/completions");
+    Ok(())
+}
+
+#[test]
+fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply("{name: one, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
+    let register = |text| {
+        said(&cluster, &format!("model register chat {}", cluster.home().write("w.txt", text)?.display()))
+    };
+    let model = || anyhow::Ok(cluster.json(["endpoint", "invoke", "chat", "--body", "{}"])?["model"].take());
+    register("one")?;
+    deploy(&cluster, "chat --pool one --instances 2-3 --set instance_type=standard_d4s_v3")?;
+    assert!(cluster.tidegate(["endpoint", "rollback", "chat"])?.stderr.contains("no earlier version"));
+    let other_size = cluster.tidegate(["deploy", "chat", "--set", "instance_type=Standard_D2s_v3"])?;
+    assert!(other_size.stderr.contains("size is Standard_D4s_v3"), "{other_size}");
+
+    register("two")?;
+    let again = said(&cluster, "deploy chat")?.stderr;
+    assert!(
+        again.contains("changed model: azureml:chat:1 -> azureml:chat:2") && again.contains("share node"),
+        "{again}"
+    );
+    assert_eq!(again.matches("changed").count(), 1, "{again}");
+    assert!(shown(&cluster)?["min_instances"] == 2 && model()? == "two");
+    // Neither a repeated command nor a version that fails takes the place of the former one.
+    assert!(!said(&cluster, "deploy chat")?.stderr.contains("changed"));
+    said(&cluster, "endpoint rollback chat")?;
+    assert_eq!(model()?, "one");
+    cluster.tidegate(["deploy", "chat", "--", "false"])?.ended_with(1)?;
+    assert!(said(&cluster, "endpoint rollback chat")?.stderr.contains("false -> python3 server.py"));
+    assert_eq!(model()?, "one");
+    Ok(())
+}
+
+#[test]
+fn instances_have_their_own_nodes_and_finish_their_requests_at_an_eviction() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply(
+        "{name: spot, type: amlcompute, size: Standard_D4s_v3, tier: low_priority, max_instances: 2}",
+    )?;
+    let key = format!("x-api-key: {}", deploy(&cluster, "chat --pool spot --instances 2 --concurrency 1")?);
+    let held = [(); 2].map(|()| OpenRequest::send(&cluster, "GET chat/until-released", &key, ""));
+    let nodes = cluster.nodes("spot", None)?;
+    assert_eq!(nodes.len(), 2);
+    nodes.iter().try_for_each(|node| wait_for_mark(&cluster, &node.replace('n', "node-")))?;
+    cluster.caller()?.post(&format!("/nodes/{}/evict", nodes[0]), &json!({"notice_s": 60}))?;
+    wait_for_mark(&cluster, "noticed")?;
+    wait::until_value("a successor", || shown(&cluster), |status| status["instances"][2].is_object())?;
+    cluster.home().write("released", "")?;
+    for request in held {
+        assert!(request?.head()?.starts_with("HTTP/1.1 200"));
+    }
+    said(&cluster, "deployment wait chat.default")?;
+    assert_eq!(shown(&cluster)?["warnings"], Value::Null);
+    Ok(())
+}
+
+#[test]
+fn failures_of_instances_that_have_served_do_not_add_up() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let key = format!("x-api-key: {}", deploy(&cluster, "chat --instances 1")?);
+    for _ in 0..3 {
+        let pid = OpenRequest::send(&cluster, "POST chat/a", &key, "")?.json()?["pid"].take();
+        let run = shown(&cluster)?["instances"][0]["run"].take();
+        cluster
+            .run_processes()?
+            .iter()
+            .filter(|process| pid == process.pid)
+            .try_for_each(|process| process.kill())?;
+        let failed =
+            wait::until_value("its failure", || shown(&cluster), |status| status["failure"]["run"] == run)?;
+        assert_ne!(failed["state"], "Failed");
+    }
+    Ok(())
+}
