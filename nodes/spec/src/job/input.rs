@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::data_path::DataPath;
 use crate::error::SpecError;
 use crate::fields::Field;
-use crate::keys::types::{KeyType, TEXT, text, words, words_except};
+use crate::keys::types::{KeyType, TEXT, text, words};
 use crate::keys::{DeclaredKeys, KeyShape, job_keys};
 use crate::literal::Literal;
 use crate::tree::Value;
@@ -122,8 +122,8 @@ const TABLE_MODES: [(&str, InputMode); 5] = [
 const MODE: KeyType<InputMode> = KeyType {
     shape: KeyShape::Named {
         schema: "JobInputMode",
-        description: "How the command gets an input: read-only, or as a copy that it may change.",
-        shape: &KeyShape::Words(|| words_except(&MODES, "direct")),
+        description: "How the command gets an input: read-only, as a copy that it may change, or as an address. The `eval_` modes are for an `mltable`.",
+        shape: &KeyShape::Words(|| words(&TABLE_MODES)),
     },
     read: |field| field.choice(&TABLE_MODES, str::to_lowercase),
 };

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::input::{DATA_KIND, DataKind, check_name};
 use crate::error::SpecError;
 use crate::fields::Field;
-use crate::keys::types::{KeyType, TEXT, text, words_except};
+use crate::keys::types::{KeyType, TEXT, text, words};
 use crate::keys::{DeclaredKeys, KeyShape, job_keys};
 use crate::literal::Literal;
 use crate::tree::Value;
@@ -21,7 +21,7 @@ job_keys! {
         #[serde(rename = "type")]
         pub kind: Option<DataKind>,
 
-        /// [How files reach a datastore](mounts.md#outputs). An output with a `path` may also have the mode `direct`. An
+        /// [How files reach a datastore](mounts.md#outputs). The mode `direct` needs a `path`. An
         /// output without one is stored after the command exits.
         #[key(MODE, changes = Result, default = "`rw_mount`")]
         pub mode: Option<OutputMode>,
@@ -65,7 +65,7 @@ const MODE: KeyType<OutputMode> = KeyType {
     shape: KeyShape::Named {
         schema: "JobOutputMode",
         description: "How an output is stored.",
-        shape: &KeyShape::Words(|| words_except(&MODES, "direct")),
+        shape: &KeyShape::Words(|| words(&MODES)),
     },
     read: |field| field.choice(&MODES, str::to_lowercase),
 };
