@@ -254,7 +254,7 @@ class Run(HasCalls[Mode]):
     async def trials(
         self, *, order: Literal["best", "number", "newest"] = "best", state: str | None = None, limit: int | None = None
     ) -> Table[TrialView]:
-        """The trials of a sweep that have begun. The `value` of one is the best that it has logged of the objective's metric."""
+        """The trials of a sweep that have begun. The `value` of one is its score: by default the best that it has logged."""
         return await self._link.table(
             self._path + "/trials", "name state value step values", {"order": order, "state": state}, limit
         )

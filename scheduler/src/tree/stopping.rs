@@ -64,7 +64,12 @@ impl Curve {
         Curve(reports.into_iter().map(standing).collect())
     }
 
-    /// The trial's value: the best that it has reported.
+    /// The value of the last report, if it has one.
+    pub fn last(&self) -> Option<f64> {
+        self.0.last()?.last
+    }
+
+    /// The best value that the trial has reported.
     pub fn best(&self) -> Option<f64> {
         self.0.last()?.best
     }

@@ -28,6 +28,28 @@ impl TrialPhase {
     }
 }
 
+/// Which of a trial's reports ranks it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TrialScore {
+    #[default]
+    Best,
+    Last,
+}
+
+impl TrialScore {
+    pub fn of(self, curve: &Curve) -> Option<f64> {
+        match self {
+            TrialScore::Best => curve.best(),
+            TrialScore::Last => curve.last(),
+        }
+    }
+
+    fn is_best(&self) -> bool {
+        *self == TrialScore::Best
+    }
+}
+
 /// The limits of a sweep, and how it judges trials. Plans store this as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SweepRules {
@@ -38,6 +60,8 @@ pub struct SweepRules {
     /// In millionths of a dollar.
     pub max_cost: Option<u64>,
     pub goal: Goal,
+    #[serde(default, skip_serializing_if = "TrialScore::is_best")]
+    pub score: TrialScore,
     /// The sweep ends once a completed trial has reached this value.
     pub target: Option<f64>,
     pub policy: Option<StoppingPolicy>,
@@ -111,7 +135,7 @@ impl SweepRules {
         let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
         let is_on_target = |target: f64| {
             let completed = facts.phases.iter().zip(facts.curves).filter(|(phase, _)| is_completed(phase));
-            completed.filter_map(|(_, curve)| curve.best()).any(|value| !self.goal.prefers(target, value))
+            completed.filter_map(|(_, curve)| self.score.of(curve)).any(|value| !self.goal.prefers(target, value))
         };
         if self.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
             Some(SweepLimit::Time)
@@ -128,7 +152,7 @@ impl SweepRules {
         }
     }
 
-    /// The position of the best trial, given the best value of each. Completed trials are preferred because they have all
+    /// The position of the best trial, given the score of each. Completed trials are preferred because they have all
     /// their outputs, and stopped trials come next. The first trial wins a tie.
     pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
         let rank = |phase: TrialPhase| -> u8 {

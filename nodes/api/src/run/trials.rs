@@ -128,12 +128,18 @@ pub struct TrialView {
     /// The value of each parameter.
     #[schema(value_type = Object)]
     pub values: Map<String, Value>,
-    /// The best finite value that it has logged of the objective's metric.
+    /// Its score: the best finite value that it has logged of the objective's metric, or with `score: last` the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
-    /// The first step at which it logged that value.
+    /// The step of that value; the first, if it has logged its best value several times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<i64>,
+    /// The last value that it has logged of that metric. Absent if that is NaN or infinite.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_value: Option<f64>,
+    /// The step of its last value. A trial that has this and no `last_value` has diverged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_step: Option<i64>,
     /// How many values it has logged of that metric. Steps that a later attempt has repeated count once.
     pub reports: u64,
     /// Why it was stopped, with the numbers that decided, or how it has failed.

@@ -137,9 +137,19 @@ fn summary(sweep: &SweepView) -> String {
         (!ended.is_empty()).then(|| format!(" ({ended})")),
         (!open.is_empty()).then(|| format!(", {open}")),
         best,
+        unfinished_leader(sweep),
         sweep.cost.as_ref().map(|cost| format!("; {}", of_run(cost))),
     ];
     parts.into_iter().flatten().collect()
+}
+
+/// Completed trials come first, so the best value would seem to get worse when the first one completes.
+fn unfinished_leader(sweep: &SweepView) -> Option<String> {
+    let best = sweep.best.as_ref()?.value?;
+    let leader = sweep.items.first().filter(|trial| trial.state == TrialState::Running)?;
+    let value = leader.value?;
+    let is_better = if sweep.goal.as_deref() == Some("minimize") { value < best } else { value > best };
+    is_better.then(|| format!(", but trial {} still runs with {}", leader.number, short_number(value)))
 }
 
 /// A value of a parameter as its command gets it.
@@ -183,8 +193,9 @@ fn row(sweep: &SweepView, trial: &TrialView) -> Vec<Option<String>> {
     let is_best = sweep.best.as_ref().is_some_and(|best| best.number == trial.number);
     let reused = trial.reused_from.as_ref().map(|run| format!("reused from {run}"));
     let result = trial.result.clone().filter(|_| trial.state != TrialState::Completed);
+    let diverged = (trial.last_step.is_some() && trial.last_value.is_none()).then(|| "diverged".to_owned());
     let notes: Vec<String> =
-        is_best.then(|| "best".to_owned()).into_iter().chain(reused).chain(result).collect();
+        is_best.then(|| "best".to_owned()).into_iter().chain(diverged).chain(reused).chain(result).collect();
     let has_steps = trial.reports > 1 || trial.step != Some(0);
     let step = trial.step.filter(|_| has_steps).map(|step| step.to_string());
     let first =

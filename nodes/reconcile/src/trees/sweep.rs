@@ -1,5 +1,6 @@
 //! Carries out what the core's rules decide for one sweep.
 
+pub mod caveats;
 pub mod facts;
 mod start;
 pub(crate) mod words;
@@ -150,8 +151,9 @@ async fn result(
         why.insert(0, lack.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")));
         return Ok(RunResult::new(Ending::Failed, why.join("; ")));
     };
-    let value = words::number(values[best as usize].0);
+    let value = words::number(values[best as usize].score);
     why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
+    why.extend(now.caveats(sweep, &values));
     for trial in &parent.plan.steps {
         for output in trial.job.outputs.keys() {
             let address = trial.remote_output(output).map(|it| it.replace("${{name}}", &now.name(best)));

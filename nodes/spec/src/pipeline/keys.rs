@@ -65,7 +65,8 @@ pub(super) const SEARCH: &[JobKey] = &[
     JobKey::new(
         "objective",
         Object,
-        "What makes a trial good: `primary_metric`, and `goal`, which is `minimize` or `maximize`.",
+        "What makes a trial good: `primary_metric`, and `goal`, which is `minimize` or `maximize`. With `score: last`, \
+         the last value that a trial has logged counts instead of its best one.",
     ),
     JobKey::new(
         "early_termination",

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use tidegate_sampler::{NumberSpread, Parameter, Sampler, Sampling, SearchSpace};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Goal, StoppingPolicy, StoppingRule};
-use tidegate_scheduler::tree::sweep::SweepRules;
+use tidegate_scheduler::tree::sweep::{SweepRules, TrialScore};
 
 use super::keys::SWEEP_LIMITS;
 use super::present;
@@ -24,7 +24,7 @@ const BAYESIAN_AT_ONCE: u32 = 4;
 /// A run shows a setting up to so many bytes.
 const SHOWN_BYTES: usize = 16 << 10;
 
-const OBJECTIVE: MapSchema = MapSchema { known: &["goal", "primary_metric"], read_only: &[] };
+const OBJECTIVE: MapSchema = MapSchema { known: &["goal", "primary_metric", "score"], read_only: &[] };
 const SAMPLING: MapSchema = MapSchema { known: &["type", "seed", "rule", "logbase"], read_only: &[] };
 const BANDIT: MapSchema = MapSchema {
     known: &["type", "evaluation_interval", "delay_evaluation", "slack_factor", "slack_amount"],
@@ -71,6 +71,10 @@ impl SweepSettings {
             let objective = objective.read_map(&OBJECTIVE)?;
             let goals = [("minimize", Goal::Minimize), ("maximize", Goal::Maximize)];
             rules.goal = objective.required("goal")?.choice(&goals, str::to_lowercase)?;
+            if let Some(score) = present(&objective, "score") {
+                let scores = [("best", TrialScore::Best), ("last", TrialScore::Last)];
+                rules.score = score.choice(&scores, str::to_lowercase)?;
+            }
             metric = Some(objective.required("primary_metric")?.name("the name of a metric")?);
         }
         rules.policy = present(fields, "early_termination").map(|it| policy(&it)).transpose()?;

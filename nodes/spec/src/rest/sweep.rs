@@ -19,7 +19,11 @@ pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
     let sampling = if sampling.is_string() { &json!({"type": sampling}) } else { sampling };
     body.put_some("samplingAlgorithm", typed(sampling, "samplingAlgorithmType"));
     body.put_some("earlyTermination", typed(&json["early_termination"], "policyType"));
-    body.put_some("objective", typed(&json["objective"], ""));
+    let mut objective = typed(&json["objective"], "");
+    if let Some(keys) = &mut objective {
+        keys.shift_remove("score");
+    }
+    body.put_some("objective", objective);
     let mut limits = typed(&json["limits"], "").unwrap_or_default();
     limits.retain(|key, _| key != "maxCost" && key != "target");
     for key in ["timeout", "trialTimeout"] {

@@ -67,6 +67,7 @@ impl RunBestArgs {
             note(format_args!("{name} has not ended; this is its best trial so far"));
         }
         format.print(trial, |trial| page(trial, metric))?;
+        sweep.notes.iter().for_each(note);
         if self.no_download {
             return Ok(());
         }
@@ -90,7 +91,11 @@ fn page(trial: &TrialView, metric: &str) -> String {
     let state = (trial.state != TrialState::Completed).then(|| trial.state.to_string());
     let value =
         trial.value.zip(trial.step).map(|(value, step)| format!("{} at step {step}", short_number(value)));
+    let last = trial.last_step.filter(|_| trial.last_value != trial.value).map(|step| {
+        let value = trial.last_value.map_or_else(|| "NaN or infinite".to_owned(), short_number);
+        format!("{value} at step {step}")
+    });
     let values =
         trial.values.iter().map(|(name, value)| (name.as_str(), Some(one_line(&exact(value)).into_owned())));
-    pairs([("trial", Some(trial.name.clone())), ("state", state), (metric, value)].into_iter().chain(values))
+    pairs([("trial", Some(trial.name.clone())), ("state", state), (metric, value), ("last", last)].into_iter().chain(values))
 }

@@ -165,6 +165,9 @@ pub(crate) struct SweepArgs {
     /// Metric to maximize
     #[arg(long, value_name = "METRIC")]
     maximize: Option<String>,
+    /// Which of a trial's values ranks it [default: best]
+    #[arg(long, value_name = "WHICH", value_parser = ["best", "last"])]
+    score: Option<String>,
     /// Sampling method [default: grid if there are enough trials for it, otherwise bayesian]
     #[arg(long, value_name = "HOW")]
     sampling: Option<SamplingOption>,
@@ -210,7 +213,7 @@ impl SweepArgs {
         let goal = [("minimize", &self.minimize), ("maximize", &self.maximize)];
         let objective = goal
             .iter()
-            .find_map(|(goal, metric)| Some(json!({"goal": goal, "primary_metric": metric.as_ref()?})));
+            .find_map(|(goal, metric)| Some(json!({"goal": goal, "primary_metric": metric.as_ref()?, "score": self.score})));
         let sampling = self.sampling(&space, objective.is_some())?;
         space.meanings.iter().for_each(note);
         let mut policy = self.stop;
@@ -241,7 +244,7 @@ impl SweepArgs {
         let usual = if has_metric { SamplingOption::Bayesian } else { SamplingOption::Sobol };
         let sampling = self.sampling.unwrap_or(if fits { SamplingOption::Grid } else { usual });
         let judges =
-            self.stop.is_some() || self.good_enough.is_some() || sampling == SamplingOption::Bayesian;
+            self.stop.is_some() || self.score.is_some() || self.good_enough.is_some() || sampling == SamplingOption::Bayesian;
         let wrong = if space.parameters.is_empty() {
             "the command has no parameter; write one in braces and quotes, such as --lr '{0.1,0.01}' or --lr '{log:1e-5..1e-1}'"
         } else if space.size().is_none() && sampling == SamplingOption::Grid {

@@ -18,7 +18,7 @@ const MAX_TRIALS: usize = 1000;
 
 /// Returns a sweep with its best trial, and one page of its trials.
 ///
-/// The value of a trial is the best finite one that it has logged of the objective's metric.
+/// The value of a trial is the best finite one that it has logged of the objective's metric, or with `score: last` the last one.
 #[utoipa::path(operation_id = "list_trials", tag = "runs", params(("name" = String, Path, description = "The sweep"), TrialsQuery, WorkspaceQuery), responses(
     (status = 200, description = "The sweep and one page of its trials", body = SweepView),
 ))]
@@ -48,7 +48,7 @@ pub(crate) async fn list(
     let mut all: Vec<u32> = (0..now.runs.len() as u32).filter(is_listed).collect();
     match query.order.unwrap_or_default() {
         TrialOrder::Best => {
-            let value = |at: u32| values[at as usize].0;
+            let value = |at: u32| values[at as usize].score;
             let class = |at: u32| (value(at).is_none(), now.trial_state(at) == Some(TrialState::Failed));
             all.compact_sort_by(|a, b| {
                 class(*a).cmp(&class(*b)).then(sweep.rules.goal.order(value(*a), value(*b)))
@@ -71,7 +71,7 @@ pub(crate) async fn list(
         planned: sweep.rules.trials,
         counts: now.counts(),
         best: best.and_then(|_| items.pop()),
-        notes: now.lack(&app, sweep, &values).await?.into_iter().collect(),
+        notes: now.lack(&app, sweep, &values).await?.into_iter().chain(now.caveats(sweep, &values)).collect(),
         cost: costs::of_run(&app, run.id).await?,
         items,
         next_cursor,
@@ -84,7 +84,7 @@ async fn views(
     now: &SweepSnapshot,
     trials: impl Iterator<Item = (u32, TrialValue)>,
 ) -> ApiResult<Vec<TrialView>> {
-    let of_state = |(at, (value, reports)): (u32, TrialValue)| {
+    let of_state = |(at, value): (u32, TrialValue)| {
         let (run, record, state) = (now.runs[at as usize]?, now.record(at)?, now.trial_state(at)?);
         let result = match &record.verdict {
             Some(TrialVerdict::Poor(why) | TrialVerdict::OverLimit(why))
@@ -99,9 +99,11 @@ async fn views(
             name: now.name(at),
             state,
             values: serde_json::from_str(&hide_passwords(&record.values)).unwrap_or_default(),
-            value,
-            step: None,
-            reports,
+value: value.score,
+step: None,
+last_value: value.last_value(),
+last_step: value.last.map(|point| point.step),
+reports: value.reports,
             result,
             reused_from: now.state.trees().step(run)?.reused_from.clone(),
             started_at: None,
@@ -116,7 +118,7 @@ async fn views(
         for (run, mut view) in views {
             if let Some((metric, value)) = metric.as_ref().zip(view.value) {
                 view.step =
-                    metric.points(history, run)?.iter().find(|it| it.value == value).map(|it| it.step);
+                    metric.step_of(history, run, value)?;
             }
             if let Some(row) = history.run(run)? {
                 view.started_at = row.started.and_then(Timestamp::of);

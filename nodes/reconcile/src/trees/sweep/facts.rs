@@ -14,7 +14,7 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Curve, Goal};
-use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase};
+use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase, TrialScore};
 use tidegate_spec::SweepSettings;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
@@ -22,8 +22,21 @@ use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
 /// A note names at most so many metrics.
 const NAMED_METRICS: usize = 12;
 
-/// A trial's best value, and the number of its reports.
-pub type TrialValue = (Option<f64>, u64);
+/// What a trial has reported of the objective's metric.
+#[derive(Clone, Copy, Default)]
+pub struct TrialValue {
+    /// The finite value that ranks it.
+    pub score: Option<f64>,
+    pub last: Option<LoggedPoint>,
+    pub reports: u64,
+}
+
+impl TrialValue {
+    /// The last value, if it is finite.
+    pub fn last_value(&self) -> Option<f64> {
+        self.last.map(|point| point.value).filter(|value| value.is_finite())
+    }
+}
 
 /// A sweep at one moment. It is read from a fork, so that many trials do not hold up the core.
 pub struct SweepSnapshot {
@@ -109,13 +122,17 @@ impl SweepSnapshot {
     /// By position. Without an objective no trial has a value.
     pub async fn values(&self, app: &Services, sweep: &SweepSettings) -> ReconcileResult<Vec<TrialValue>> {
         let Some(metric) = ObjectiveMetric::of(self, sweep) else {
-            return Ok(vec![(None, 0); self.runs.len()]);
+            return Ok(vec![TrialValue::default(); self.runs.len()]);
         };
         let runs: Vec<RunId> = self.runs.iter().map(|run| run.unwrap_or_default()).collect();
         history::query(app, move |history| {
             let summaries = runs.iter().zip(metric.summaries(history, &runs)?);
             summaries
-                .map(|(run, it)| Ok((metric.value(history, *run, it)?, it.map_or(0, |it| it.count))))
+                .map(|(run, summary)| Ok(TrialValue {
+ score: metric.value(history, *run, summary)?,
+ last: summary.map(|summary| summary.last),
+ reports: summary.map_or(0, |summary| summary.count),
+}))
                 .collect()
         })
         .await
@@ -124,10 +141,10 @@ impl SweepSnapshot {
     /// A failed trial is never the best. One that still runs ranks with the stopped ones, or the worst would lead for having
     /// been stopped first.
     pub fn best(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Option<u32> {
-        sweep.rules.best(self.phases.iter().zip(values).map(|(phase, (value, _))| match *phase {
+        sweep.rules.best(self.phases.iter().zip(values).map(|(phase, value)| match *phase {
             TrialPhase::Ended(Ending::Failed) => (*phase, None),
-            phase if phase.is_open() => (TrialPhase::Stopped, *value),
-            phase => (phase, *value),
+            phase if phase.is_open() => (TrialPhase::Stopped, value.score),
+            phase => (phase, value.score),
         }))
     }
 
@@ -162,11 +179,12 @@ impl SweepSnapshot {
         sweep: &SweepSettings,
         values: &[TrialValue],
     ) -> ReconcileResult<Option<String>> {
-        let lacks = self.completed().next().is_some() && values.iter().all(|(value, _)| value.is_none());
+        let lacks = self.completed().next().is_some() && values.iter().all(|value| value.score.is_none());
         let Some(metric) = sweep.metric.as_ref().filter(|_| lacks) else { return Ok(None) };
-        if values.iter().any(|(_, reports)| *reports > 0) {
+        if values.iter().any(|value| value.reports > 0) {
+            let which = if sweep.rules.score == TrialScore::Last { "each trial's last" } else { "each" };
             return Ok(Some(format!(
-                "each value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
+                "{which} value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
             )));
         }
         let names = self.logged_names(app).await?;
@@ -191,6 +209,7 @@ pub struct ObjectiveMetric {
     workspace: String,
     name: String,
     goal: Goal,
+    score: TrialScore,
 }
 
 impl ObjectiveMetric {
@@ -199,6 +218,7 @@ impl ObjectiveMetric {
             workspace: now.workspace.clone(),
             name: sweep.metric.clone()?,
             goal: sweep.rules.goal,
+score: sweep.rules.score,
         })
     }
 
@@ -206,8 +226,15 @@ impl ObjectiveMetric {
         Ok(history.metric_of_jobs(&self.workspace, runs, &self.name)?)
     }
 
+    /// The step at which a trial has logged its score.
+    pub fn step_of(&self, history: &RunHistory, run: RunId, score: f64) -> ReconcileResult<Option<i64>> {
+        let mut points = self.points(history, run)?.into_iter().filter(|point| point.value == score);
+        let point = if self.score == TrialScore::Last { points.next_back() } else { points.next() };
+        Ok(point.map(|point| point.step))
+    }
+
     /// By step. History leaves out the points that a later attempt has repeated.
-    pub fn points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
+    fn points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
         let Some(item) = history.tracked(&self.workspace, ItemKind::Run, &job_run_id(run, 0))? else {
             return Ok(Vec::new());
         };
@@ -218,13 +245,16 @@ impl ObjectiveMetric {
         Ok(Curve::new(self.goal, self.points(history, run)?.iter().map(|point| point.value)))
     }
 
-    /// The same as the best value of the curve, mostly without reading it.
+    /// The same as the score of the curve, mostly without reading it.
     fn value(
         &self,
         history: &RunHistory,
         run: RunId,
         summary: Option<PointSummary>,
     ) -> ReconcileResult<Option<f64>> {
+        if self.score == TrialScore::Last {
+            return Ok(summary.map(|summary| summary.last.value).filter(|value| value.is_finite()));
+        }
         match summary.map(|it| if self.goal == Goal::Minimize { it.min } else { it.max }) {
             Some(value) if value.is_infinite() => Ok(self.curve(history, run)?.best()),
             value => Ok(value.filter(|value| !value.is_nan())),
@@ -256,7 +286,7 @@ impl TrialCurves {
             let names = now.logged_names(app).await?;
             self.is_misnamed = !names.is_empty()
                 && !names.contains(&metric.name)
-                && now.values(app, sweep).await?.iter().all(|(_, reports)| *reports == 0);
+                && now.values(app, sweep).await?.iter().all(|value| value.reports == 0);
             self.is_checked = !self.is_misnamed;
         }
         let has_policy = sweep.rules.policy.is_some();

@@ -60,21 +60,23 @@ impl TypedSpace {
         if tight.contains(|letter: char| letter.is_whitespace() || "\"'$;".contains(letter)) {
             return Ok(None);
         }
+        let choices = choices(&tight);
         let (distribution, size, meaning) = if tight.contains(',') && tight.starts_with("log:") {
             return Err(refuse("a range has two dots between its bounds: {log:1e-5..1e-1}"));
-        } else if tight.contains(',') {
-            let values: Vec<Value> = tight.split(',').map(value_of).collect();
+        } else if choices.len() > 1 {
+            let values: Vec<Value> = choices.iter().copied().map(value_of).collect();
             let count = values.len() as u64;
             (
                 json!({"type": "choice", "values": values}),
                 Some(count),
-                format!("one of {}", tight.replace(',', ", ")),
+                format!("one of {}", choices.join(", ")),
             )
         } else if tight.contains("..") || tight.starts_with("log:") {
             range(&tight).map_err(refuse)?
         } else {
-            self.meanings
-                .extend(name.map(|_| format!("{{{inner}}} stays as it is: a parameter has several values")));
+            if name.is_some() || tight.contains(',') {
+                self.meanings.push(format!("{{{inner}}} stays as it is: a parameter has several values"));
+            }
             return Ok(None);
         };
         let name = match name {
@@ -100,6 +102,22 @@ impl TypedSpace {
             .find(|name| !self.parameters.contains_key(name))
             .unwrap_or_default()
     }
+}
+
+/// Splits at the commas that are outside of brackets, so that `[64,32],[128]` has two values.
+fn choices(text: &str) -> Vec<&str> {
+    let mut depth = 0u32;
+    let divides = |letter: char| {
+        match letter {
+            '[' | '(' => depth += 1,
+            ']' | ')' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        letter == ',' && depth == 0
+    };
+    let choices = text.split(divides).collect();
+    // A bracket that is never closed is an ordinary character.
+    if depth == 0 { choices } else { text.split(',').collect() }
 }
 
 fn is_in_name(letter: char) -> bool {
