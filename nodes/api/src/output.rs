@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Outputs of one element, from the attempt that was accepted as its result unless another was asked for.
+/// Outputs of a run or of one element, from the attempt that was accepted as its result unless another was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutputList {
     /// The run's name.

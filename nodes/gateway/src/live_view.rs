@@ -8,6 +8,7 @@ use crate::vocabulary::{self, gpus};
 use tidegate_api::{AfterView, ElementCounts, NeedView, RunState, RunStatus, StallSubject};
 pub(crate) use tidegate_reconcile::runs::history::accepted;
 pub(crate) use tidegate_reconcile::runs::live::{LiveRun, element, run, running_since};
+use tidegate_reconcile::runs::outputs::clash_notes;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::DependsOn;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
@@ -123,6 +124,7 @@ pub(crate) async fn status(
     };
     if run.state.is_over() {
         status.notes = history_view::missing_result_notes(app, run.id, run.count, None).await?;
+        status.notes.extend(clash_notes(app, &run).await?);
         status.notes.extend(unused::notes(app, &run).await?);
     } else {
         status.notes.extend(storage_note(app, run.state));

@@ -1,5 +1,6 @@
 //! What the loops read of runs. Routes read it in the same way.
 
+pub(crate) mod address;
 pub mod artifacts;
 pub mod checkpoints;
 pub mod costs;

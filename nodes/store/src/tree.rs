@@ -3,6 +3,7 @@
 mod check;
 mod links;
 mod parts;
+mod union;
 
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use check::TreeError;
 pub(crate) use check::{MAX_ENTRIES, check_path};
 pub(crate) use links::leaving;
+pub use union::{PathClash, TreeUnion};
 
 use crate::Digest;
 

@@ -273,7 +273,7 @@ impl DataPinner<'_> {
                     return Err(wrong(REMOTE_MODEL));
                 }
                 DataPlace::Remote(path) => {
-                    if is_array && !self.is_step {
+                    if is_array {
                         self.warnings.push(format!(
                             "all elements write the output `{name}` to one path, where files of the same name replace each \
                              other; put $TIDEGATE_ARRAY_INDEX into the names of their files"

@@ -14,15 +14,14 @@ use tidegate_remote::{ListDepth, RemoteFault};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_spec::{DataAddress, DataKind, OWN_DATASTORE, RemotePath, RemoteStore};
-use tidegate_store::{Digest, TreeError};
+use tidegate_store::TreeError;
 
-/// Looks at the files, and writes what it has found into the definition. `united` takes the place of a run's stored output.
+/// Looks at the files, and writes what it has found into the definition.
 pub async fn describe(
     app: &Services,
     caller: &Requester,
     workspace: &str,
     data: &mut DataDefinition,
-    united: Option<Digest>,
 ) -> ReconcileResult<()> {
     let (given, said_file) =
         (data.path.clone(), data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name()));
@@ -41,10 +40,6 @@ pub async fn describe(
     let (files, run) = source::find(app, caller, workspace, &given, said_file == Some(false)).await?;
     let found = match files {
         FoundFiles::Stored(tree, is_file) => {
-            let tree = match united {
-                Some(digest) => app.admission.whole_tree(digest).await?,
-                None => tree,
-            };
             data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
             (origin.files, origin.bytes) = (Some(tree.files().count() as u64), Some(tree.total_bytes()));
             Some((
@@ -106,17 +101,16 @@ async fn list(
     }
 }
 
-/// Adds a version for the output of a run, whose instances may have written the folder `united` together, and returns its number.
+/// Adds a version for the output of a run, and returns its number.
 /// An earlier leader may have registered it, and a reused step brings no new files: neither adds a version.
 pub(crate) async fn register_output(
     app: &Services,
     caller: &Requester,
     key: &AssetKey,
     put: AssetPut,
-    united: Option<Digest>,
 ) -> ReconcileResult<String> {
     let mut data = read_data(&put.definition)?;
-    describe(app, caller, &key.workspace, &mut data, united).await?;
+    describe(app, caller, &key.workspace, &mut data).await?;
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let known = assets.find(key);
     let meant = known.and_then(|known| known.version(put.version.as_deref().unwrap_or(LATEST)));

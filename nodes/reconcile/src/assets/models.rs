@@ -12,7 +12,6 @@ use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
 use tidegate_api::{AssetPut, ModelChange, ModelDefinition};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::AssetKey;
-use tidegate_store::Digest;
 
 /// Labels to set, and those without a value to remove.
 pub type LabelChanges = BTreeMap<String, Option<String>>;
@@ -53,21 +52,15 @@ pub async fn complete(
     Ok(labels)
 }
 
-/// The same for a whole output of a run, whose files are `tree`. Returns the definition for the caller to put.
+/// The same for a whole output of a run. Returns the definition for the caller to put.
 pub(crate) async fn complete_output(
     app: &Services,
     caller: &Requester,
     asset: &AssetKey,
     mut wanted: AssetPut,
-    tree: Option<Digest>,
 ) -> ReconcileResult<ModelDefinition> {
     complete(app, caller, asset, &mut wanted, SubmitPurpose::Run).await?;
-    let mut definition = model::read(&wanted.definition)?;
-    // The path in the run means the folder of the first instance alone.
-    if let Some(tree) = tree {
-        definition.path = Some(format!("tree:{tree}"));
-    }
-    Ok(definition)
+    Ok(model::read(&wanted.definition)?)
 }
 
 pub fn labels(change: ModelChange) -> ReconcileResult<LabelChanges> {

@@ -1,9 +1,222 @@
-//! Reads the stored outputs of runs.
+//! The files of a run's outputs. Steps, addresses, downloads and assets all get them from [`RunOutputs::files`].
 
-use crate::error::{ReconcileError, ReconcileResult, internal, not_found};
-use crate::services::Services;
+mod clashes;
+
+pub use clashes::clash_notes;
+
+use crate::error::{ReconcileError, ReconcileResult, internal, invalid, not_found};
+use crate::runs::history::{self, HistoryAttempt};
+use crate::services::{Services, blocking};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::path::Path;
 use tidegate_admission::shares::TakenShare;
-use tidegate_store::{Digest, FolderTree};
+use tidegate_api::RunState;
+use tidegate_scheduler::access::SERVER_USER;
+use tidegate_scheduler::ids::{NodeId, RunId, Slot};
+use tidegate_spec::{ArrayIndices, DataKind, SHARDS};
+use tidegate_store::{Digest, FolderTree, PathClash, TreeError, TreeUnion};
+use tidegate_wire::artifacts::Artifacts;
+
+/// The name of the output that has the directories `outputs/` and `logs/`.
+pub const DEFAULT_OUTPUT: &str = "default";
+
+/// Whose files are meant. By default, those of the accepted attempts of all instances or elements.
+#[derive(Clone, Copy, Default)]
+pub struct OutputScope {
+    pub element: Option<u32>,
+    pub attempt: Option<u32>,
+}
+
+/// What the instances or elements of a run have stored. Its methods name an output by `None` if it is the default one.
+#[derive(Default)]
+pub struct RunOutputs {
+    run: String,
+    workspace: String,
+    job: Value,
+    /// Each part gets a directory of its own.
+    is_array: bool,
+    parts: Vec<StoredPart>,
+}
+
+struct StoredPart {
+    /// The number of an instance, or the index of an element.
+    index: u32,
+    has_completed: bool,
+    artifacts: Artifacts,
+}
+
+/// An output as one directory.
+pub struct WholeOutput {
+    pub tree: FolderTree,
+    clashes: Vec<PathClash>,
+    /// If the tree is stored as it is: its digest, and the memory that it takes.
+    stored: Option<(Digest, TakenShare)>,
+}
+
+impl RunOutputs {
+    /// A run that is no longer in history has no outputs.
+    pub async fn of(app: &Services, run: RunId, scope: OutputScope) -> ReconcileResult<RunOutputs> {
+        history::query(app, move |history| {
+            let Some((row, body)) = history.run(run)?.zip(history.body(run)?) else { return Ok(RunOutputs::default()) };
+            let job: Value = serde_json::from_slice(&body).map_err(internal)?;
+            let rows = match scope.element {
+                None => history.attempt_of_each_element(run, scope.attempt)?,
+                Some(element) => {
+                    let mut all = history.attempts(Slot { run, element })?.into_iter();
+                    Vec::from_iter(all.rfind(|row| scope.attempt.map_or(row.accepted(), |number| row.attempt == number)))
+                }
+            };
+            let submit = row.submit;
+            let has_elements = submit.scheduling.gang.is_none() && (submit.count > 1 || !job["tidegate"]["array"].is_null());
+            // A reused step has the combined result already, and the shards of a parallel step write one directory together.
+            let is_combined = rows.iter().any(|row| row.node == NodeId::NONE) || !job["outputs"][SHARDS].is_null();
+            let is_array = has_elements && !is_combined && scope.element.is_none();
+            let indices = ArrayIndices::of_job(&job);
+            let mut parts = Vec::new();
+            for row in rows {
+                let index = indices.index(row.slot.element);
+                let attempt = HistoryAttempt::read(row)?;
+                let has_completed = attempt.state() == RunState::Completed;
+                parts.push(StoredPart { index, has_completed, artifacts: attempt.artifacts.unwrap_or_default() });
+            }
+            Ok(RunOutputs { run: submit.name, workspace: submit.workspace, job, is_array, parts })
+        })
+        .await
+    }
+
+    /// The outputs that any part has stored, the default one first.
+    pub fn names(&self) -> Vec<Option<&str>> {
+        let mut names = Vec::new();
+        if self.parts.iter().any(|part| part.artifacts.default.is_some()) {
+            names.push(None);
+        }
+        let mut seen = BTreeSet::new();
+        let named = self.parts.iter().flat_map(|part| &part.artifacts.named).map(|(name, _)| name.as_str());
+        names.extend(named.filter(|name| seen.insert(*name)).map(Some));
+        names
+    }
+
+    /// The names of the outputs, for a message.
+    pub fn listed(&self) -> String {
+        let names: Vec<&str> = self.names().into_iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT)).collect();
+        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+    }
+
+    /// The files of an output: those of all instances together, or a directory for each element of an array.
+    pub async fn files(&self, app: &Services, output: Option<&str>) -> ReconcileResult<WholeOutput> {
+        if let Some(digest) = self.only_tree(output)? {
+            let (tree, memory) = tree(app, digest).await?;
+            return Ok(WholeOutput { tree, clashes: Vec::new(), stored: Some((digest, memory)) });
+        }
+        let mut union = TreeUnion::default();
+        let add = if self.is_array { TreeUnion::add_element } else { TreeUnion::add_instance };
+        for part in &self.parts {
+            let (files, _memory) = match output_of(&part.artifacts, output) {
+                Some(digest) => tree(app, digest).await.map(|(files, memory)| (files, Some(memory)))?,
+                None => (FolderTree::default(), None),
+            };
+            let index = part.index;
+            let added = blocking(move || Ok(add(&mut union, index, &files).map(|()| union))).await?;
+            union = added.map_err(|error| self.not_combined(output, &error))?;
+        }
+        let is_file = self.is_file(output);
+        let finished = blocking(move || Ok(WholeOutput::of(union, is_file))).await?;
+        finished.map_err(|error| self.not_combined(output, &error))
+    }
+
+    /// Makes sure that the members of the run's workspace can fetch the list of these files, and returns its digest.
+    pub async fn store(&self, app: &Services, files: &WholeOutput) -> ReconcileResult<Digest> {
+        if let Some((digest, _)) = &files.stored {
+            return Ok(*digest);
+        }
+        let stored = app.controller.blobs().put_many(vec![files.tree.encode()]).await?;
+        app.admission.note_upload(SERVER_USER, Some(&self.workspace), stored).await?;
+        Ok(files.tree.digest())
+    }
+
+    /// The result of the whole run: the logs of its first part, and the stored files of each output.
+    pub(crate) async fn result(&self, app: &Services) -> ReconcileResult<Artifacts> {
+        let mut result = self.parts.first().map(|part| part.artifacts.clone()).unwrap_or_default();
+        result.named.clear();
+        for output in self.names() {
+            let digest = match self.only_tree(output)? {
+                Some(digest) => digest,
+                None => self.store(app, &self.files(app, output).await?).await?,
+            };
+            match output {
+                Some(name) => result.named.push((name.to_owned(), digest)),
+                None => result.default = Some(digest),
+            }
+        }
+        Ok(result)
+    }
+
+    /// The stored tree that is the whole output, if there is nothing to combine. Fails if a part of the output is missing.
+    fn only_tree(&self, output: Option<&str>) -> ReconcileResult<Option<Digest>> {
+        if let Some(name) = output {
+            self.check_complete(name)?;
+        }
+        let mut trees = self.parts.iter().filter_map(|part| output_of(&part.artifacts, output));
+        let first = trees.next();
+        Ok(first.filter(|first| !self.is_array && trees.all(|other| other == *first)))
+    }
+
+    fn check_complete(&self, name: &str) -> ReconcileResult<()> {
+        // A node stores an output that has a datastore only if it could not send it there.
+        if !self.job["tidegate"]["data"]["outputs"][name].is_null() {
+            return Ok(());
+        }
+        let empty = FolderTree::default().digest();
+        for part in self.parts.iter().filter(|part| part.has_completed) {
+            let lack = match output_of(&part.artifacts, Some(name)) {
+                None => "could not store",
+                Some(tree) if tree == empty && self.is_array && self.is_file(Some(name)) => "did not write",
+                Some(_) => continue,
+            };
+            return Err(not_found(format!("{} {} of run {} {lack} its output `{name}`", self.part_name(), part.index, self.run)));
+        }
+        Ok(())
+    }
+
+    fn is_file(&self, output: Option<&str>) -> bool {
+        output.is_some_and(|name| self.job["outputs"][name]["type"] == DataKind::UriFile.name())
+    }
+
+    fn part_name(&self) -> &'static str {
+        if self.is_array { "element" } else { "instance" }
+    }
+
+    fn not_combined(&self, output: Option<&str>, error: &TreeError) -> ReconcileError {
+        invalid(format!(
+            "what the {part}s of run {run} wrote to `{name}` cannot be combined: {error}; `tidegate run download {run} --all --{part} N` \
+             fetches the files of one",
+            part = self.part_name(),
+            run = self.run,
+            name = output.unwrap_or(DEFAULT_OUTPUT),
+        ))
+    }
+}
+
+impl WholeOutput {
+    /// An output that is one file must stay one, so its other versions stay with their instances.
+    fn of(union: TreeUnion, is_file: bool) -> Result<WholeOutput, TreeError> {
+        let (mut tree, clashes) = union.finish()?;
+        if is_file {
+            let displaced: BTreeSet<_> = clashes.iter().map(|clash| Path::new(&clash.kept_as)).collect();
+            let mut entries = Vec::from(tree);
+            entries.retain(|entry| !Path::new(&entry.path).ancestors().any(|path| displaced.contains(path)));
+            tree = FolderTree::new(entries)?;
+        }
+        Ok(WholeOutput { tree, clashes, stored: None })
+    }
+}
+
+/// An output by its name; `None` is the default one.
+pub(crate) fn output_of(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
+    let Some(name) = name else { return artifacts.default };
+    artifacts.named.iter().find(|(known, _)| known == name).map(|(_, tree)| *tree)
+}
 
 pub async fn tree(app: &Services, digest: Digest) -> ReconcileResult<(FolderTree, TakenShare)> {
     app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))

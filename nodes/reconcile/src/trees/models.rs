@@ -1,7 +1,6 @@
 //! Registers the output of a step as a version of a model or of a data asset, once.
 
 use super::pipeline::OpenPipeline;
-use super::results::output_of;
 use super::sweep::best_trial;
 use crate::assets::{added, command, data, models, owners};
 use crate::error::{ReconcileResult, internal};
@@ -35,13 +34,11 @@ pub(super) async fn register(
     let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
     let definition = json!({"type": wanted.kind, "path": path});
     let put = AssetPut { version: wanted.version.clone(), definition };
-    let result = pipeline.results([position as usize].into()).await?.into_values().next();
-    let tree = result.and_then(|result| output_of(&result, wanted.output.as_deref()));
     if !wanted.is_model() {
-        let version = data::register_output(app, &caller, &key, put, tree).await?;
+        let version = data::register_output(app, &caller, &key, put).await?;
         return Ok(format!("registered as data {}:{version}", wanted.name));
     }
-    let mut definition = models::complete_output(app, &caller, &key, put, tree).await?;
+    let mut definition = models::complete_output(app, &caller, &key, put).await?;
     definition.is_file = wanted.is_file;
 
     // An earlier leader may have registered it, and a reused step brings no new files.

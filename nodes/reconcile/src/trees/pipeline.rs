@@ -1,6 +1,6 @@
 //! Carries out what the core's graph decides for one pipeline.
 
-use super::results::{output_of, results_of};
+use super::results::{output_of, required_output, results_of};
 use super::sweep::{self, SweepMemory};
 use super::{models, step};
 use crate::error::{ReconcileResult, internal};
@@ -111,7 +111,7 @@ async fn advance<'a>(
     let look =
         move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
     let Some((revision, children)) = app.read(look).await? else { return Ok(()) };
-    let mut unregistered = pipeline.register_models(&children, false).await?;
+    let mut faults = pipeline.register_models(&children, false).await?;
     match pipeline.graph.next(&children) {
         None => Ok(()),
         Some(TreeAction::Submit(positions)) => {
@@ -122,10 +122,13 @@ async fn advance<'a>(
             send(app, TreeCommand::Cancel { parent: id, revision, positions }).await
         }
         Some(TreeAction::End(ending)) => {
-            if ending == Ending::Completed && unregistered.is_empty() {
-                unregistered = pipeline.register_models(&children, true).await?;
+            if ending == Ending::Completed {
+                faults.extend(pipeline.missing_outputs().await?);
             }
-            let result = pipeline.result(ending, &children, unregistered).await?;
+            if ending == Ending::Completed && faults.is_empty() {
+                faults = pipeline.register_models(&children, true).await?;
+            }
+            let result = pipeline.result(ending, &children, faults).await?;
             send(app, TreeCommand::End { parent: id, revision, result }).await
         }
     }
@@ -202,6 +205,18 @@ impl<'a> OpenPipeline<'a> {
         };
         let (steps, runs): (Vec<usize>, Vec<RunId>) = self.app.read(find).await?;
         Ok(steps.into_iter().zip(results_of(self.app, runs).await?).collect())
+    }
+
+    /// Says which of the pipeline's own outputs its completed steps have not delivered.
+    async fn missing_outputs(&self) -> ReconcileResult<Vec<String>> {
+        let results = self.results(self.plan.outputs.values().map(|from| from.step).collect()).await?;
+        let missing = self.plan.outputs.iter().filter_map(|(name, from)| {
+            let step = &self.plan.steps[from.step];
+            let output = from.output.as_ref().filter(|output| step.remote_output(output).is_none())?;
+            let problem = required_output(step, results.get(&from.step), output).err()?;
+            Some(format!("the output `{name}` is missing: {problem}"))
+        });
+        Ok(missing.take(NAMED_STEPS).collect())
     }
 
     /// Whether the pipeline names this model in its own `outputs`. Then a later step can be a gate for it.

@@ -100,7 +100,7 @@ impl EndingRun<'_> {
             if self.is_alone {
                 let (kind, path) = (Some(kind.name().to_owned()), filled(&remote.address));
                 let mut wanted = DataDefinition { kind, path, ..DataDefinition::default() };
-                data::describe(self.app, &self.caller, &self.workspace, &mut wanted, None).await?;
+                data::describe(self.app, &self.caller, &self.workspace, &mut wanted).await?;
             }
             return Ok(());
         }

@@ -19,7 +19,7 @@ use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::{CommandJob, DataAddress, DataKind, JobOutput};
-use tidegate_store::{Digest, FolderTree};
+use tidegate_store::FolderTree;
 use tokio::sync::broadcast::error::RecvError;
 
 /// Many ends share one look at history.
@@ -120,7 +120,7 @@ async fn publish(app: &Services, workspace: &str, (index, id): (u64, RunId)) -> 
                 let is_file = output.kind() == DataKind::UriFile && tree.entries().len() == 1;
                 parts.push((name, path.replace("${{name}}", &run), tree, is_file));
             }
-            register(app, &caller, (workspace, &run), (name, output), tree).await
+            register(app, &caller, (workspace, &run), (name, output)).await
         };
         match done.await {
             Err(problem) if !problem.is_transient() => problems.push(format!("`{name}`: {problem}")),
@@ -150,7 +150,6 @@ async fn register(
     caller: &Requester,
     (workspace, run): (&str, &str),
     (name, output): (&str, &JobOutput),
-    tree: Option<Digest>,
 ) -> ReconcileResult<()> {
     let Some(asset) = &output.name else { return Ok(()) };
     let definition =
@@ -158,10 +157,10 @@ async fn register(
     let put = AssetPut { version: output.version.clone(), definition };
     if !output.kind().name().ends_with("_model") {
         let key = AssetKey::new(workspace, AssetKind::DATA, asset);
-        return data::register_output(app, caller, &key, put, tree).await.map(drop);
+        return data::register_output(app, caller, &key, put).await.map(drop);
     }
     let key = AssetKey::new(workspace, AssetKind::MODEL, asset);
-    let definition = models::complete_output(app, caller, &key, put, tree).await?;
+    let definition = models::complete_output(app, caller, &key, put).await?;
     let put = AssetPut { version: output.version.clone(), definition: json!(definition) };
     let change = app.admission.admit_asset(&caller.user, &check_model, put, SubmitPurpose::Run).await?;
     let outcome =

@@ -156,8 +156,12 @@ pub(super) async fn first_with_outputs<'a>(
     job: &CommandJob,
     runs: &'a [EarlierStep],
 ) -> ReconcileResult<Option<(&'a EarlierStep, Artifacts)>> {
-    let results = results_of(app, runs.iter().map(|run| run.id).collect()).await?;
-    for (run, artifacts) in runs.iter().zip(results) {
+    for run in runs {
+        let artifacts = match results_of(app, vec![run.id]).await {
+            // The part of an instance or element is missing.
+            Err(problem) if !problem.is_transient() => continue,
+            results => results?.pop().unwrap_or_default(),
+        };
         let mut digests: Vec<Digest> = artifacts.digests().collect();
         // A trial that was stopped has only what it had written by then.
         let mut is_whole = run.ending != Some(Ending::Completed)

@@ -1,7 +1,7 @@
 //! Submits one step: fills its inputs, admits it as the pipeline's owner, and looks for an earlier result.
 
 use super::pipeline::{OpenPipeline, send};
-use super::results::output_of;
+use super::results::required_output;
 use super::reuse;
 use crate::assets::data::source::remote_output;
 use crate::error::{ReconcileResult, internal, not_found};
@@ -198,26 +198,13 @@ pub(super) fn fill(
         if let Some(address) = output.as_ref().and_then(|output| plan.steps[*step].remote_output(output)) {
             return Ok(address.to_owned());
         }
-        match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
-            (Some(tree), Some(output)) if tree == empty.digest() && plan.steps[*step].writes_file(output) => {
-                let step = &plan.steps[*step].name;
-                Err(not_found(format!(
-                    "step {step} did not write its output `{output}`; mend it, and submit again"
-                )))
-            }
-            (Some(tree), _) => Ok(format!("tree:{tree}")),
-            // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
-            (None, None) => {
-                needs_empty = true;
-                Ok(format!("tree:{}", empty.digest()))
-            }
-            (None, Some(output)) => {
-                let step = &plan.steps[*step].name;
-                Err(not_found(format!(
-                    "the output `{output}` of step {step} was not kept; its notes say why"
-                )))
-            }
-        }
+        let tree = match output {
+            Some(output) => Some(required_output(&plan.steps[*step], results.get(step), output)?),
+            None => results.get(step).and_then(|result| result.default),
+        };
+        // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
+        needs_empty |= tree.is_none();
+        ReconcileResult::Ok(format!("tree:{}", tree.unwrap_or_else(|| empty.digest())))
     })?;
     Ok((job, needs_empty))
 }

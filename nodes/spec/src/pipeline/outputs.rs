@@ -69,6 +69,9 @@ impl PlanCompiler<'_> {
         data: &GivenData,
     ) -> Result<Option<DataKind>, SpecError> {
         let (mut output, kind) = (read(field)?, data.kind);
+        let is_array = matches!(&data.source, GivenSource::Step(from) if self.steps[from.step].job.tidegate.array.is_some());
+        // The step of an array gives the type of what each element writes.
+        output.kind.take_if(|kind| is_array && *kind == DataKind::UriFile);
         let kind = agreed_kind(field, kind, output.kind)?;
         let below =
             |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
@@ -89,6 +92,10 @@ impl PlanCompiler<'_> {
                 return Err(
                     below("path").contradiction("the step gives this output another `path`; remove one")
                 );
+            }
+            if is_array && of_job.kind() == DataKind::UriFile {
+                let what = "all elements of the array would write this one file; remove `path`, or use `type: uri_folder`";
+                return Err(below("path").contradiction(what));
             }
             of_job.path = Some(path.clone());
             of_job.mode = output.mode.or(of_job.mode);

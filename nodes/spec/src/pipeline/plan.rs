@@ -150,8 +150,9 @@ impl PlannedStep {
             .filter(|path| crate::DataAddress::own_path(path).is_none())
     }
 
-    /// Whether the output of this name is a single file.
+    /// Whether the output of this name is a single file. That of an array never is.
     pub fn writes_file(&self, output: &str) -> bool {
+        self.job.tidegate.array.is_none() &&
         self.job.outputs.get(output).is_some_and(|output| output.kind() == DataKind::UriFile)
     }
 

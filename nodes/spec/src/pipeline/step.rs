@@ -303,6 +303,7 @@ impl Inherited {
         let (job, origin) = std::mem::take(&mut self.defaults);
         let mut draft = StepDraft { job, origin, ..StepDraft::default() };
         draft.take(from, DEFAULTS, parent)?;
+        draft.refuse_array("only a step with a command can be an array; move this key to such a step")?;
         self.defaults = (draft.job, draft.origin);
         Ok(())
     }
@@ -326,7 +327,7 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
             return refuse("command", what);
         }
     }
-    if let Some(key) = ["after", "hold", "array"].iter().find(|key| !keys["tidegate"][key].is_null()) {
+    if let Some(key) = ["after", "hold"].iter().find(|key| !keys["tidegate"][key].is_null()) {
         let what = "a step is one run, which starts when the steps that make its inputs, and those in its `depends_on: [STEP]`, have completed; remove this key";
         return refuse(&format!("tidegate.{key}"), what.to_owned());
     }
@@ -338,6 +339,18 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
 }
 
 impl StepDraft {
+    fn is_array(&self) -> bool {
+        self.job.get("tidegate").is_some_and(|settings| !settings["array"].is_null())
+    }
+
+    fn refuse_array(&self, why: &str) -> Result<(), SpecError> {
+        if !self.is_array() {
+            return Ok(());
+        }
+        let problem = SpecProblem::Contradiction { what: why.to_owned() };
+        Err(SpecError::at_key(&self.origin.key_of("tidegate.array"), problem))
+    }
+
     /// Copies keys into the job. Maps of settings that it has already are changed key by key.
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
@@ -405,6 +418,8 @@ impl StepDraft {
             let output = (name != ARTIFACTS || mentions_artifacts).then(|| name.clone());
             outputs.extend(output.clone().map(|name| (name, json!({"type": kind.name()}))));
             let source = GivenSource::Step(StepOutput { step, output });
+            // Whatever an element writes, the output of an array has a directory for each.
+            let kind = if self.is_array() { DataKind::UriFolder } else { kind };
             made.insert(name.clone(), InputValue::Data(GivenData { source, kind: Some(kind), mode: None }));
         }
         let source = GivenSource::Step(StepOutput { step, output: None });

@@ -172,7 +172,9 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
             "p.yml:4",
             "not supported yet: a step of type `data_transfer`",
         ),
-        ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
+        ("  b: {command: x, tidegate: {hold: true}}".to_owned(), "p.yml:4", "a step is one run"),
+("  b: {type: sweep, search_space: {x: {type: choice, values: [1]}}, sampling_algorithm: grid, trial: {command: x, tidegate: {array: 1-3}}}".to_owned(), "p.yml:4", "a trial cannot be an array"),
+("  b: {command: x, tidegate: {array: 1-3}, outputs: {o: {type: uri_file, path: 'azureml://datastores/d/paths/f'}}}".to_owned(), "p.yml:4", "would write this one file"),
         (
             "  b: {command: x, outputs: {o: {path: here}}}".to_owned(),
             "p.yml:4",

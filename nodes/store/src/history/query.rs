@@ -159,6 +159,19 @@ impl RunHistory {
         })?)
     }
 
+    /// For each element of a run, its last attempt with this number, or else its accepted one. Sorted by element.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn attempt_of_each_element(&self, run: RunId, number: Option<u32>) -> Result<Vec<AttemptRow>, HistoryError> {
+        let query = format!(
+            "SELECT {} FROM attempts WHERE fence IN (SELECT max(fence) FROM attempts WHERE run = ?1 \
+             AND (attempt = ?2 OR ?2 IS NULL AND ended IS NOT NULL AND reason IS NULL) GROUP BY element) ORDER BY element",
+            rows::ATTEMPT_COLUMNS
+        );
+        Ok(self.inner.readers.read(|db| db.prepare_cached(&query)?.query_map((run.0, number), rows::attempt)?.collect())?)
+    }
+
     /// Reads one attempt.
     ///
     /// # Errors

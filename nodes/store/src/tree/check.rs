@@ -8,7 +8,7 @@ use crate::beneath::split;
 
 pub(crate) const MAX_ENTRIES: usize = 200_000;
 /// The longest name of a file or folder, in bytes.
-const MAX_NAME: usize = 255;
+pub(super) const MAX_NAME: usize = 255;
 const MAX_DEPTH: usize = 256;
 
 /// Why a tree is invalid. Long paths are shortened.

@@ -36,7 +36,7 @@ pub(crate) struct RunDownloadArgs {
     /// Directory to write to [default: a new directory with the name of the run]
     #[arg(long = "out", alias = "path", short_alias = 'p', value_name = "DIR")]
     path: Option<PathBuf>,
-    /// Index of the array element or instance
+    /// Only download the files of this array element or instance
     #[arg(long, value_name = "N", aliases = ["rank", "instance"])]
     element: Option<u32>,
     /// Download the outputs of this attempt, to ./NAME-attempt-N [default: the last attempt]
@@ -68,6 +68,7 @@ impl RunDownloadArgs {
         let all = RunDownloadArgs { name, output_name, all: true, checkpoint: false, path, element, attempt };
         let found = all.find(client, &client.run(&all.name, None)?, folder)?;
         Self::write(client, &found, folder)?;
+        client.run_status(&all.name)?.notes.iter().for_each(note);
         Ok(found.into_iter().map(|found| found.place).collect())
     }
 
@@ -204,14 +205,8 @@ impl RunDownloadArgs {
         }
         for (step, run) in crate::follow::steps::begun(client, name)? {
             let (details, folder) = (client.run(&run, None)?, folder.join("steps").join(step));
-            let instances = if details.gang.is_some() { details.summary.count } else { 1 };
-            for instance in 0..instances {
-                let element = details.gang.as_ref().map(|_| instance);
-                let of_step = RunDownloadArgs { name: run.clone(), element, attempt: None, ..self.clone() };
-                let place =
-                    if instance == 0 { folder.clone() } else { folder.join(format!("instance-{instance}")) };
-                found.extend(of_step.find(client, &details, &place)?);
-            }
+            let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
+            found.extend(of_step.find(client, &details, &folder)?);
         }
         Ok(found)
     }
@@ -271,10 +266,9 @@ impl RunDownloadArgs {
                 size(bytes)
             ));
         }
-        if run.gang.is_some() && self.element.is_none() && (self.all || !self.checkpoint) {
-            note(format_args!(
-                "these are the outputs of instance 0 of {count}; use --instance N for another one"
-            ));
+        let has_outputs = found.iter().any(|found| !found.is_checkpoint);
+        if run.gang.is_some() && self.element.is_none() && has_outputs && run.summary.elements.completed < count {
+            note(format_args!("not all of its {count} instances have completed, so files may be missing"));
         }
     }
 }

@@ -42,7 +42,7 @@ impl KindHandler for DataAssetKind {
             let AssetCall { app, caller, asset } = call;
             app.admission.await_published(&asset.workspace).await?;
             let mut data = read_data(&wanted.definition)?;
-            match describe(app, caller, &asset.workspace, &mut data, None).await {
+            match describe(app, caller, &asset.workspace, &mut data).await {
                 Err(error) if purpose == SubmitPurpose::DryRun && may_come_later(&error.cause) => {}
                 described => described.map_err(|error| ApiError::from(error).at("definition.path"))?,
             }

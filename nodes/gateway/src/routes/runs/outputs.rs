@@ -10,7 +10,7 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{OutputList, OutputView};
 use tidegate_reconcile::runs::checkpoints::RunCheckpoints;
-use tidegate_reconcile::runs::outputs::{not_stored, tree};
+use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, not_stored};
 use tidegate_scheduler::ids::Slot;
 use tidegate_store::TreeKind;
 use utoipa::IntoParams;
@@ -18,13 +18,23 @@ use utoipa::IntoParams;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct OutputQuery {
-    /// Index of the element; 0 if absent.
+    /// Index of the element or instance. If absent: all instances of a distributed run, or element 0 of an array.
     element: Option<u32>,
+    /// Without `element`, gives each output of an array a directory for each element that has ended, named after its index.
+    all_elements: Option<bool>,
     /// Number of an attempt; the accepted one if absent.
     attempt: Option<u32>,
 }
 
-/// Lists the outputs of an element. Without `attempt` they come from the accepted one, even if it failed.
+impl OutputQuery {
+    async fn outputs(&self, app: &App, run: &LiveRun) -> ApiResult<RunOutputs> {
+        let is_whole = run.gang.is_some() || self.all_elements == Some(true);
+        let element = self.element.or((!is_whole).then_some(0));
+        Ok(RunOutputs::of(app, run.id, OutputScope { element, attempt: self.attempt }).await?)
+    }
+}
+
+/// Lists the outputs of a run. Without `attempt` they come from the accepted one, even if it failed.
 #[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The run"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The outputs", body = OutputList),
 ))]
@@ -37,10 +47,15 @@ pub(crate) async fn list(
 ) -> ApiResult {
     let (run, slot, chosen, other_attempts) = attempts(&app, name.into_inner(), &query, &scope).await?;
     let mut items = Vec::new();
-    for (name, digest) in chosen.iter().flat_map(HistoryAttempt::outputs) {
-        let (tree, _memory) = tree(&app, digest).await?;
-        let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
-        items.push(OutputView { name, tree: digest.to_string(), files, bytes });
+    let outputs = query.outputs(&app, &run).await?;
+    for name in outputs.names() {
+        let whole = outputs.files(&app, name).await?;
+        items.push(OutputView {
+            name: name.unwrap_or(DEFAULT_OUTPUT).to_owned(),
+            tree: outputs.store(&app, &whole).await?.to_string(),
+            files: whole.tree.files().count() as u64,
+            bytes: whole.tree.total_bytes(),
+        });
     }
     let checkpoint = RunCheckpoints::of(&app, &run, slot.element).await?.view(&app, &run.workspace).await?;
     let attempt = chosen.map(|chosen| chosen.attempt);
@@ -72,15 +87,14 @@ pub(crate) async fn file(
 ) -> ApiResult {
     let (name, path) = at.into_inner();
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
-    let (LiveRun { name: run, .. }, _, chosen, _) = attempts(&app, name, &query, &scope).await?;
-    let outputs = chosen.map(|chosen| chosen.outputs()).unwrap_or_default();
-    let Some((_, digest)) = outputs.iter().find(|(name, _)| name == output) else {
-        let names: Vec<&str> = outputs.iter().map(|(name, _)| name.as_str()).collect();
-        let has =
-            if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
-        return Err(problem::not_found(format!("run {run} has no output `{output}`; {has}")));
+    let (run, ..) = attempts(&app, name, &query, &scope).await?;
+    let outputs = query.outputs(&app, &run).await?;
+    let run = run.name;
+    let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output) else {
+        return Err(problem::not_found(format!("run {run} has no output `{output}`; it has {}", outputs.listed())));
     };
-    let (tree, _memory) = tree(&app, *digest).await?;
+    let whole = outputs.files(&app, known).await?;
+    let tree = &whole.tree;
     let file = file.trim_end_matches('/');
     if file.is_empty() {
         return Ok(HttpResponse::Ok().json(tree.entries()));

@@ -12,13 +12,18 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_reconcile::runs::costs;
+use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
 use tidegate_reconcile::trees;
-use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::PipelinePlan;
 use tidegate_store::{Digest, RunRow};
 use utoipa::IntoParams;
+
+/// A pipeline repeats at most so many notes of its steps.
+const STEP_NOTES: usize = 20;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -54,7 +59,15 @@ pub(crate) async fn show(
     if run.settings.tree.has_steps {
         let plan = trees::pipeline::plan_of(&app, &body).await?;
         describe_plan(&mut details, &plan);
+        if run.state.is_over() && !plan.is_sweep {
+            details.notes.extend(step_notes(&app, run.id, &plan).await?);
+        }
     }
+    if run.gang.is_some() && query.element.is_none() {
+        let outputs = RunOutputs::of(&app, run.id, OutputScope::default()).await?;
+        details.outputs = outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
+    }
+    details.notes.extend(clash_notes(&app, &run).await?);
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));
     details.settings.outputs_removed_after =
@@ -79,6 +92,42 @@ pub(crate) async fn show(
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
+}
+
+/// What is missing or doubtful in the results of a pipeline's steps. Nobody watches the steps of a scheduled pipeline.
+async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResult<Vec<String>> {
+    let positions = 0..plan.children();
+    let makers: Vec<_> = app.read(move |core| positions.map(|position| maker(core, pipeline, position)).collect()).await?;
+    let mut notes = Vec::new();
+    for (step, run) in plan.steps.iter().zip(makers) {
+        let Some(run) = run else { continue };
+        let mut own = if run.settings.tree.has_steps {
+            trees::sweep::caveats::of_run(app, run.id).await?
+        } else {
+            history_view::missing_result_notes(app, run.id, run.count, None).await?
+        };
+        own.extend(clash_notes(app, &run).await?);
+        notes.extend(own.iter().map(|note| format!("step {}: {note}", step.name)));
+        if notes.len() > STEP_NOTES {
+            notes.truncate(STEP_NOTES);
+            notes.push("the runs of its steps have more notes".to_owned());
+            break;
+        }
+    }
+    Ok(notes)
+}
+
+/// The run that has made the outputs of a step: its own, or the one that it reuses.
+fn maker(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
+    let state = core.state();
+    let step = state.trees().step_at(pipeline, position)?;
+    let own = state.run(step)?;
+    let (id, run) = match &state.trees().step(step)?.reused_from {
+        // The original may be deleted, and a later run may have its name.
+        Some(original) => state.find_run(state.workspace_name(own.workspace), original).filter(|(id, _)| *id < step)?,
+        None => (step, own),
+    };
+    Some(LiveRun::of(core, id, run))
 }
 
 /// Users cannot read the plan itself: like a job, it may have passwords.

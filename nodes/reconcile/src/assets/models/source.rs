@@ -2,9 +2,11 @@
 
 use crate::assets::data::source::remote_output;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
-use crate::runs::artifacts::folder_of;
+use crate::runs::address::AddressedRun;
+use crate::runs::artifacts::{folder_of, joined};
+use crate::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
 use crate::runs::checkpoints::{self, RunCheckpoints};
-use crate::runs::tracking::{self, track};
+use crate::runs::tracking::track;
 use crate::runs::{history, live, outputs};
 use crate::services::{Services, blocking};
 use serde_json::Value;
@@ -14,7 +16,7 @@ use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::version::LASTING_RESULTS;
 use tidegate_spec::DataKind;
-use tidegate_store::tracking::{ItemKind, TrackingChange, job_of_run_id, job_run_id};
+use tidegate_store::tracking::{ItemKind, TrackingChange, job_run_id};
 use tidegate_store::{Digest, FolderTree};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
@@ -34,33 +36,28 @@ pub(crate) async fn fill(
         [name, "outputs", output, "paths", path] => (name, output, path),
         _ => return Err(invalid("write `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`")),
     };
-    // An element of an array goes by its id.
-    let job = match job_of_run_id(given) {
-        Some(_) => tracking::find(app, workspace, given).await?.job,
-        None => None,
-    };
-    let (name, element) = job.map_or((given.to_owned(), None), |job| (job.name, job.element));
-    let run = live::run(app, workspace.to_owned(), name.clone()).await?;
-    if run.count > 1 && run.gang.is_none() && element.is_none() {
-        return Err(invalid(format!(
-            "each element of array {name} has its own outputs; name one, as in `--run '{name}[INDEX]'`"
-        )));
-    }
-    let attempts = history::attempts(app, live::element(&run, element)?).await?;
-    let stored = history::accepted(&attempts).map(history::HistoryAttempt::outputs).unwrap_or_default();
+    let addressed = AddressedRun::find(app, workspace, given).await?;
+    let AddressedRun { run, element, directory } = &addressed;
+    let stored = RunOutputs::of(app, run.id, OutputScope { element: *element, attempt: None }).await?;
+    let run_id = job_run_id(run.id, element.unwrap_or(0));
     // Azure ML's `artifacts` are the folders `outputs` and `logs`, and what the run has logged with MLflow.
-    let is_default = ["artifacts", "default"].contains(&output);
-    let whole = stored.iter().find(|(known, _)| known == output || is_default && known == "default");
-    let part = match whole {
-        Some((_, whole)) => part_of(&outputs::tree(app, *whole).await?.0, path)?,
-        None if output == checkpoints::NAME => {
-            checkpoint_part(app, caller, &run, element.unwrap_or(0), path).await?
+    let is_default = ["artifacts", DEFAULT_OUTPUT].contains(&output);
+    let known = stored.names().into_iter().rfind(|name| name.map_or(is_default, |name| name == output));
+    let part = match known {
+        Some(known) => {
+            addressed.check_whole()?;
+            part_of(&stored.files(app, known).await?.tree, &joined(directory, path))?
+        }
+        None if output == checkpoints::NAME && !addressed.is_whole_array() => {
+            checkpoint_part(app, caller, run, element.unwrap_or(0), path).await?
         }
         None => None,
     };
     let Some((tree, is_file)) = part else {
-        if is_default {
-            match from_artifacts(app, caller, workspace, &format!("runs:/{given}/{path}"), model).await {
+        let may_be_logged = is_default && !addressed.is_whole_array() && directory.is_empty();
+        if may_be_logged {
+            let tracked = if element.is_some() { run_id.as_str() } else { given };
+            match from_artifacts(app, caller, workspace, &format!("runs:/{tracked}/{path}"), model).await {
                 Err(problem) if problem.is_missing() => {}
                 done => return done,
             }
@@ -68,20 +65,17 @@ pub(crate) async fn fill(
         if let Ok(Some((_, address))) = Box::pin(remote_output(app, workspace, &source)).await {
             return Err(not_found(tidegate_admission::PathError::Datastore(address).to_string()));
         }
-        let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
-        let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        let hint = if is_default { checkpoint_hint(app, &run, element.unwrap_or(0)).await? } else { "" };
+        let hint = hint(app, &addressed, is_default).await?;
         let yet = if run.state.is_over() { "" } else { " until it ends" };
-        let logged = if is_default { ", and has logged nothing of that name with MLflow" } else { "" };
+        let logged = if may_be_logged { ", and has logged nothing of that name with MLflow" } else { "" };
         return Err(not_found(format!(
-            "run {name} has no files at `{output}/{path}`{logged}; its outputs{yet}: {has}{hint}"
+            "run {} has no files at `{output}/{path}`{logged}; its outputs{yet}: {}{hint}", run.name, stored.listed()
         )));
     };
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
     keep(app, caller, workspace, blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
     model.is_file = is_file;
-    let run_id = Some(job_run_id(run.id, element.unwrap_or(0)));
-    model.lineage = Some(ModelLineage { source, run_id, ..lineage_of(app, run.id).await? });
+    model.lineage = Some(ModelLineage { source, run_id: Some(run_id), ..lineage_of(app, run.id).await? });
     Ok(())
 }
 
@@ -89,9 +83,16 @@ fn part_of(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree
     whole.part(path).map_err(|error| invalid(format!("`{path}` cannot be used on its own: {error}")))
 }
 
-async fn checkpoint_hint(app: &Services, run: &live::LiveRun, element: u32) -> ReconcileResult<&'static str> {
-    let has_none = RunCheckpoints::of(app, run, element).await?.saves.is_empty();
-    Ok(if has_none { "" } else { "; for its checkpoint, add `--output-name checkpoint`" })
+/// Where else the files may be that an address has not found.
+async fn hint(app: &Services, addressed: &AddressedRun, is_default: bool) -> ReconcileResult<String> {
+    let AddressedRun { run, element, .. } = addressed;
+    Ok(if addressed.is_whole_array() {
+        format!("; each element of an array has its own directory, so begin the path with an index, or name the run as '{}[INDEX]'", run.name)
+    } else if is_default && !RunCheckpoints::of(app, run, element.unwrap_or(0)).await?.saves.is_empty() {
+        "; for its checkpoint, add `--output-name checkpoint`".to_owned()
+    } else {
+        String::new()
+    })
 }
 
 async fn checkpoint_part(

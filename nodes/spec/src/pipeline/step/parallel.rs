@@ -71,6 +71,7 @@ impl PlanCompiler<'_> {
     }
 
     fn split(&mut self, step: &Field<'_>, mut shards: StepDraft) -> Result<[InputValues; 2], SpecError> {
+        shards.refuse_array("a parallel step divides its input itself; set `resources.instance_count` instead")?;
         let (task, given) = (shards.take_task(step)?, shards.inputs.clone());
         let name = std::mem::take(&mut shards.inherited.name);
         let mut merge = shards.merging(&task);
@@ -80,7 +81,6 @@ impl PlanCompiler<'_> {
         };
         shards.score(&task);
         let [_, mut made] = self.finish(step, shards)?;
-        // A file cannot make a step an array, so this comes after the check.
         if let Some(planned) = self.steps.last_mut() {
             planned.job.tidegate.array = Some(ArrayElements::Indices(format!("0-{}", task.shards - 1)));
         }

@@ -99,7 +99,7 @@ pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlo
             of_run(call, &top(2), run.strip_prefix("dcid.").unwrap_or(run), name).await?
         }
         (ARTIFACT_STORE, ["Outputs", run, output, ..]) => {
-            let outputs: OutputList = call.get(&format!("/runs/{}/outputs", escape(run))).await?;
+            let outputs: OutputList = call.get(&format!("/runs/{}/outputs?all_elements=true", escape(run))).await?;
             let stored =
                 outputs.items.iter().find(|it| it.name == *output).map(|it| format!("tree:{}", it.tree));
             at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
@@ -185,7 +185,7 @@ async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<V
             all.push(FacadeBlob { name: file, size, content: FacadeContent::Log(Vec::new()) });
         }
     }
-    let outputs: OutputList = call.get(&format!("/runs/{run}/outputs")).await?;
+    let outputs: OutputList = call.get(&format!("/runs/{run}/outputs?all_elements=true")).await?;
     let logged = optional(
         call.get::<Page<OutputView>>(&format!("/tracked-runs/{run}/artifacts?download=true")).await,
     )?;

@@ -1,0 +1,64 @@
+//! Finds the run, or the element of an array, that `azureml://jobs/RUN/…` names.
+
+use crate::error::{ReconcileResult, internal, invalid, not_found};
+use crate::runs::live::{self, LiveRun};
+use crate::runs::{history, tracking};
+use crate::services::Services;
+use serde_json::Value;
+use tidegate_spec::ArrayIndices;
+use tidegate_store::tracking::job_of_run_id;
+
+pub(crate) struct AddressedRun {
+    pub(crate) run: LiveRun,
+    /// Without one, all elements or instances are meant.
+    pub(crate) element: Option<u32>,
+    /// A reused array has no elements of its own, so an element is this directory of its outputs.
+    pub(crate) directory: String,
+}
+
+impl AddressedRun {
+    /// `given` is `NAME`, `NAME[INDEX]`, or the id of an MLflow run.
+    pub(crate) async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResult<AddressedRun> {
+        if job_of_run_id(given).is_some()
+            && let Some(job) = tracking::find(app, workspace, given).await?.job
+        {
+            let run = live::run(app, workspace.to_owned(), job.name).await?;
+            // The instances of a distributed run share one MLflow run.
+            let element = job.element.filter(|_| run.gang.is_none());
+            return Ok(AddressedRun { run, element, directory: String::new() });
+        }
+        let indexed = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
+        let (name, index) = indexed.and_then(|(name, index)| Some((name, index.parse::<u32>().ok()?))).unzip();
+        let run = live::run(app, workspace.to_owned(), name.unwrap_or(given).to_owned()).await?;
+        let Some(index) = index else { return Ok(AddressedRun { run, element: None, directory: String::new() }) };
+        let job: Value = serde_json::from_slice(&history::run(app, run.id).await?.1).map_err(internal)?;
+        let element = ArrayIndices::of_job(&job).element(index).map_err(|indices| {
+            not_found(format!("array {} has no index {index}; its indices are {indices:.200}", run.name))
+        })?;
+        if run.pool.is_empty() && !job["tidegate"]["array"].is_null() {
+            return Ok(AddressedRun { run, element: None, directory: index.to_string() });
+        }
+        live::element(&run, Some(element))?;
+        Ok(AddressedRun { run, element: Some(element), directory: String::new() })
+    }
+
+    pub(crate) fn is_whole_array(&self) -> bool {
+        self.element.is_none() && self.run.count > 1 && self.run.gang.is_none()
+    }
+
+    /// Refuses an output that would lack the files of some elements or instances.
+    pub(crate) fn check_whole(&self) -> ReconcileResult<()> {
+        let LiveRun { name, count, elements, gang, .. } = &self.run;
+        if self.is_whole_array() && elements.completed < *count {
+            return Err(invalid(format!(
+                "only {} of the {count} elements of array {name} have completed; wait for the others or retry them, or name one as \
+                 `{name}[INDEX]`",
+                elements.completed
+            )));
+        }
+        if gang.is_some() && self.element.is_none() && elements.queued + elements.running > 0 {
+            return Err(invalid(format!("not all instances of run {name} have ended, so its outputs are incomplete")));
+        }
+        Ok(())
+    }
+}
