@@ -40,6 +40,7 @@ use tidegate_scheduler::ids::Fence;
 
 mod access;
 mod disk_space;
+mod input_links;
 mod links;
 mod plain;
 mod read;
@@ -50,6 +51,7 @@ mod untouched;
 
 pub(crate) use access::{closed_folder, give, make_traversable};
 pub(crate) use disk_space::DiskSpace;
+pub(crate) use input_links::InputLinks;
 pub(crate) use links::{relative_path, relative_target};
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};

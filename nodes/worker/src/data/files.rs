@@ -109,6 +109,8 @@ pub(crate) struct TransferStatus {
     /// What a container must see.
     pub(crate) read_only: Vec<PathBuf>,
     pub(crate) writable: Vec<PathBuf>,
+    /// Where the files of the inputs are, with links resolved.
+    pub(super) input_places: Vec<PathBuf>,
     pub(super) notes: Vec<String>,
     /// Why the command cannot start, or cannot go on.
     pub(super) failure: Option<TransferFailure>,

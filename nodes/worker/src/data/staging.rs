@@ -84,6 +84,7 @@ impl<'a> DataStaging<'a> {
         for item in &activity.plan.items {
             activity.begin(format!("{}: {}", item.title(), item.source.address), 2);
             let path = self.stage(item, &mounts).map_err(|failure| failure.of(item))?;
+            self.note_input_place(item, &path)?;
             let (key, path) = match item.role {
                 ItemRole::Input => (item.name.clone(), path),
                 ItemRole::Output => (output_key(&item.name), path),
@@ -210,6 +211,15 @@ impl<'a> DataStaging<'a> {
             ));
         }
         if item.is_evaluated { self.evaluate(item, listing) } else { Ok(listing) }
+    }
+
+    /// Remembers where links into an input lead.
+    fn note_input_place(&self, item: &TransferItem, path: &Path) -> Staged<()> {
+        if item.role == ItemRole::Input && item.mode != ItemMode::Direct {
+            let real = self.access.act().and_then(|_acting| path.canonicalize())?;
+            self.activity.change(|status| status.input_places.push(real));
+        }
+        Ok(())
     }
 
     /// Lets a container see a path.

@@ -9,7 +9,8 @@ use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 use super::{beside, logs, outputs};
 use crate::{
     attempts::{Finish, Parcel},
-    folder::{AttemptFolder, DiskSpace, StoredReport, WorkerFolder},
+    data::UNSENT,
+    folder::{AttemptFolder, DiskSpace, InputLinks, StoredReport, WorkerFolder},
     link::UploadContents,
 };
 
@@ -117,6 +118,9 @@ pub(crate) fn collect(
     if effort == Effort::Light && much {
         return Err(found.finish);
     }
+    if much {
+ found.replace_input_links(&folder);
+ }
     let limit = found.finish.assignment.settings.keep_bytes;
     let beside =
         if has_beside { beside::select(&folder.work(), &code, limit, &mut found.notes) } else { Vec::new() };
@@ -136,6 +140,17 @@ pub(crate) fn collect(
 }
 
 impl CollectedResults {
+    /// The transfer process has dealt with inputs from datastores, while they were mounted.
+    fn replace_input_links(&mut self, folder: &AttemptFolder) {
+        let links = InputLinks { files: folder.files(), other_inputs: &[], other_outputs: &[], keep_free_bytes: 0, progress: &|| () };
+        if let Err(error) = links.replace() {
+            self.notes.push(error.to_string());
+            if self.finish.ending.end == End::Succeeded {
+                self.finish.ending.end = End::Exited { code: UNSENT };
+            }
+        }
+    }
+
     fn collect_logs(&mut self, folder: &AttemptFolder, limit: u64, effort: Effort) {
         let cut = self.finish.ending.log_cut.then_some(limit);
         let most = if effort == Effort::Light { LIGHT_BYTES } else { u64::MAX };

@@ -14,6 +14,7 @@ use crate::data::{
     files::{ItemMode, StoreSecrets, TransferFailure, TransferItem},
     mounts::{self, is_mounted},
 };
+use crate::folder::InputLinks;
 
 /// The timeout for stores once the command was told to stop, so that a hanging store does not delay a cancellation.
 const STOPPED_PATIENCE: Duration = Duration::from_secs(5);
@@ -26,6 +27,10 @@ impl DataStaging<'_> {
         if activity.is_stopped() {
             activity.limit_patience(STOPPED_PATIENCE);
             self.access.patience = activity.patience();
+        }
+        if secrets.is_some() && !activity.is_stopped() && let Err(failure) = self.replace_input_links() {
+            activity.log(&failure.reason);
+            activity.change(|status| status.unsent.push(failure.reason));
         }
         let broken = self.check_mounts().err();
         activity.change(|status| {
@@ -66,6 +71,22 @@ impl DataStaging<'_> {
             status.keeps_outputs = !status.unsent.is_empty();
             status.is_done = true;
         });
+    }
+
+    fn replace_input_links(&self) -> Staged<()> {
+        let activity = self.activity;
+        let plan = &activity.plan;
+        let outputs = activity.folder.outputs().canonicalize()?;
+        let written = plan.items.iter().filter(|item| item.is_written);
+        let links = InputLinks {
+            files: plan.notice.parent().unwrap_or(&plan.attempt),
+            other_inputs: &activity.status().input_places,
+            other_outputs: &Vec::from_iter(written.map(|item| outputs.join(item.key()))),
+            keep_free_bytes: plan.keep_free_bytes,
+            progress: &|| activity.begin("copying the inputs that outputs link to".to_owned(), 2),
+        };
+        let _acting = self.access.act()?;
+        links.replace().map_err(|error| TransferFailure::permanent(error.to_string()))
     }
 
     fn send(&mut self, item: &TransferItem) -> Staged<()> {

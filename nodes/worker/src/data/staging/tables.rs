@@ -41,6 +41,7 @@ impl DataStaging<'_> {
         if !listing.is_part {
             return Ok(mount);
         }
+        self.note_input_place(item, &mount)?;
         let place = self.place(item);
         let mut folders = BTreeSet::new();
         for file in listing.files() {
