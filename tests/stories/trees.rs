@@ -1,6 +1,7 @@
 //! Runs made of runs: the steps of pipelines, and children that a command submits.
 
 mod leaders;
+mod outputs;
 mod parallel;
 mod reuse;
 mod sweeps;

@@ -35,7 +35,8 @@ fn a_typed_sweep_finds_its_best_trial_and_fetches_the_model() -> Result<()> {
     ensure!(ran.stdout.contains("8 of 8 trials ended; best loss 0.1"), "{ran}");
 
     let best = typed(&cluster, "run best last --path best")?.succeeded()?;
-    ensure!(best.stdout.contains("loss   0.1 at step 1\nrate   0.2\n"), "{best}");
+    ensure!(best.stdout.contains("loss   0.1 at step 1\nlast   9 at step 2\nrate   0.2\n"), "{best}");
+    ensure!(best.stderr.contains("ended with loss 9, so"), "{best}");
     let values = cluster.json(["run", "best", "s", "--no-download"])?["values"].clone();
     let model = fs::read_to_string(cluster.home().path().join("work/best/outputs/model.txt"))?;
     assert_eq!(
@@ -152,5 +153,24 @@ fn mistakes_say_what_to_do() -> Result<()> {
         let ran = typed(&cluster, &line.replace("PYTHONPATH=old", &old))?.ended_with(code)?;
         ensure!(ran.stdout.contains(said) || ran.stderr.contains(said), "{ran}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_trial_that_has_diverged_is_named_and_loses_by_its_last_value() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script = r#"case $1 in "[64,32]") set 0.1 nan;; "(8,4)") set 0.2 0.3;; *) exit 1;; esac
+        tidegate metric loss=$1 --step 1 && tidegate metric loss=$2 --step 2"#;
+    cluster.home().write("work/layers.sh", script)?;
+    let sweep = |options: &str| {
+        typed(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?.succeeded()
+    };
+    for said in [sweep("-n s")?, typed(&cluster, "run best s")?] {
+        ensure!(said.stderr.contains("s-1 has diverged: its last loss is NaN"), "{said}");
+    }
+    // With a policy the leader reads whole curves, in which the first trial has passed the target.
+    let ran = sweep("-n t --score last --stop median --good-enough 0.15 --max-concurrent 1")?;
+    ensure!(ran.stderr.contains("the best trial is t-2 with loss 0.3; trials: 2 completed"), "{ran}");
+    assert_eq!(cluster.json(["run", "best", "t", "--no-download"])?["step"], 2);
     Ok(())
 }

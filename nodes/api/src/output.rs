@@ -10,6 +10,9 @@ pub struct OutputList {
     pub run: String,
     /// Index of the element.
     pub element: u32,
+    /// Whether the outputs have the files of all instances or elements, and not only those of `element`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub combined: bool,
     /// Number of the attempt that the outputs are from. Absent while the element has no result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,

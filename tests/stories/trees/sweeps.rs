@@ -277,3 +277,19 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
     assert_eq!(ended(&cluster, "tune", "Completed")?["best"]["reports"], 12);
     Ok(())
 }
+
+#[test]
+fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
+    let cluster = server()?;
+    let gate = cluster.home().path().join("gate").display().to_string();
+    let command = format!("tidegate metric loss=$x; test $x = 1 && exec sleep 600; until test -e {gate}; do sleep 0.05; done");
+    let mut job = grid(&command, &[1, 5]);
+    job["limits"] = json!({"target": 5});
+    submit(&cluster, "s", &job)?;
+    tidegate_tests::wait::until("the value of the first trial", || {
+        Ok((cluster.json(["run", "trials", "s"])?["best"]["value"] == 1.0).then_some(()))
+    })?;
+    fs::write(gate, "")?;
+    assert_eq!(ended(&cluster, "s", "Completed")?["best"]["name"], "s-2");
+    assert_says(&cluster, "s", "the stopped trial s-1 was better, with loss 1")
+}

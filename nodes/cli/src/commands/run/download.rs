@@ -160,6 +160,9 @@ impl RunDownloadArgs {
             if self.attempt.is_some() && list.attempt != self.attempt {
                 return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));
             }
+            if run.gang.is_some() && element.is_none() && !list.combined {
+                note("this server's release sends only the outputs of instance 0; use --instance N for another");
+            }
             if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !told) {
                 let part = element.map(|element| format!(" --element {}", indices.index(element)));
                 let options = part.unwrap_or_default() + &client.workspace_option();

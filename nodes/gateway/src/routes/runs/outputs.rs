@@ -27,9 +27,12 @@ pub(crate) struct OutputQuery {
 }
 
 impl OutputQuery {
+    fn combines(&self, run: &LiveRun) -> bool {
+        self.element.is_none() && (run.gang.is_some() || self.all_elements == Some(true))
+    }
+
     async fn outputs(&self, app: &App, run: &LiveRun) -> ApiResult<RunOutputs> {
-        let is_whole = run.gang.is_some() || self.all_elements == Some(true);
-        let element = self.element.or((!is_whole).then_some(0));
+        let element = (!self.combines(run)).then_some(self.element.unwrap_or(0));
         Ok(RunOutputs::of(app, run.id, OutputScope { element, attempt: self.attempt }).await?)
     }
 }
@@ -60,6 +63,7 @@ pub(crate) async fn list(
     let checkpoint = RunCheckpoints::of(&app, &run, slot.element).await?.view(&app, &run.workspace).await?;
     let attempt = chosen.map(|chosen| chosen.attempt);
     Ok(HttpResponse::Ok().json(OutputList {
+        combined: query.combines(&run),
         run: run.name,
         element: slot.element,
         attempt,

@@ -8,6 +8,8 @@ use tidegate_store::PathClash;
 
 /// A note names at most so many files.
 const NAMED: usize = 5;
+/// Tidegate itself writes these on each instance of a cluster, so no user can avoid their clashes.
+const DAEMON_LOGS: [&str; 3] = ["logs/spark/", "logs/dask/", "logs/ray-start.txt"];
 
 /// A note for each output with such files, once the run has ended.
 pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<String>> {
@@ -18,17 +20,19 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
     let outputs = RunOutputs::of(app, run.id, OutputScope::default()).await?;
     for output in outputs.names().into_iter().filter(|output| matches!(outputs.only_tree(*output), Ok(None))) {
         let name = output.unwrap_or(DEFAULT_OUTPUT);
-        match outputs.files(app, output).await {
-            Ok(files) if files.clashes.is_empty() => {}
-            Ok(files) if outputs.is_file(output) => notes.push(format!(
+        let is_of_user = |clash: &PathClash| output.is_some() || !DAEMON_LOGS.iter().any(|log| clash.path.starts_with(log));
+let files = outputs.files(app, output).await;
+match files.map(|whole| Vec::from_iter(whole.clashes.into_iter().filter(is_of_user))) {
+            Ok(clashes) if clashes.is_empty() => {}
+            Ok(clashes) if outputs.is_file(output) => notes.push(format!(
                 "output `{name}` is one file, but the instances wrote different ones: it is that of the lowest instance, and \
                  `tidegate run download {} --all --instance {}` fetches another",
-                run.name, files.clashes[0].instance
+                run.name, clashes[0].instance
             )),
-            Ok(files) => notes.push(format!(
+            Ok(clashes) => notes.push(format!(
                 "output `{name}`: instances wrote different files of one name; the lowest instance's has that name, and the \
                  others are beside it: {}",
-                listed(&files.clashes)
+                listed(&clashes)
             )),
             // Outputs can expire before their run.
             Err(problem) if problem.is_missing() => {}
