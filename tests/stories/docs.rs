@@ -231,6 +231,7 @@ pages! {
     reference_machines: "docs/reference/machines.md",
     reference_models: "docs/reference/models.md",
     reference_mounts: "docs/reference/mounts.md",
+    reference_outputs: "docs/reference/outputs.md",
     reference_pipelines: "docs/reference/pipelines.md",
     reference_planner_inputs: "docs/reference/planner-inputs.md",
     reference_quota: "docs/reference/quota.md",

@@ -163,7 +163,8 @@ fn a_trial_that_has_diverged_is_named_and_loses_by_its_last_value() -> Result<()
         tidegate metric loss=$1 --step 1 && tidegate metric loss=$2 --step 2"#;
     cluster.home().write("work/layers.sh", script)?;
     let sweep = |options: &str| {
-        typed(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?.succeeded()
+        typed(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?
+            .succeeded()
     };
     for said in [sweep("-n s")?, typed(&cluster, "run best s")?] {
         ensure!(said.stderr.contains("s-1 has diverged: its last loss is NaN"), "{said}");

@@ -54,4 +54,4 @@ pub use scan::{
 };
 pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{Digest, DigestWriter, NotADigest};
-pub use tree::{FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, PathClash, TreeUnion};
+pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

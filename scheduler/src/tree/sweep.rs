@@ -135,7 +135,9 @@ impl SweepRules {
         let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
         let is_on_target = |target: f64| {
             let completed = facts.phases.iter().zip(facts.curves).filter(|(phase, _)| is_completed(phase));
-            completed.filter_map(|(_, curve)| self.score.of(curve)).any(|value| !self.goal.prefers(target, value))
+            completed
+                .filter_map(|(_, curve)| self.score.of(curve))
+                .any(|value| !self.goal.prefers(target, value))
         };
         if self.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
             Some(SweepLimit::Time)

@@ -14,7 +14,7 @@ use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::stopping::{Curve, Goal, Poor, StoppingPolicy, StoppingRule};
-use tidegate_scheduler::tree::sweep::{TrialScore, SweepAction, SweepFacts, SweepRules, TrialPhase};
+use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepRules, TrialPhase, TrialScore};
 use tidegate_sim_base::Random;
 
 const MOVES: usize = 400;
@@ -71,7 +71,7 @@ impl SweepWorld {
         let (rule, interval, delay) =
             (random.pick(&rules).copied(), random.between(1..=2) as u32, random.below(3) as u32);
         let rules = SweepRules {
- score: TrialScore::Best,
+            score: TrialScore::Best,
             trials: random.between(1..=16) as u32,
             concurrent: random.between(1..=5) as u32,
             timeout: random.flip().then(|| Millis(random.between(50..=600))),

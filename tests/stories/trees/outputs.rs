@@ -24,7 +24,11 @@ fn reader(input: Value) -> Value {
 
 /// Runs a pipeline, and returns what its second step has found in the output `o` of the first.
 fn passed_on(cluster: &TestCluster, name: &str, write: &Value) -> Result<String> {
-    submit(cluster, name, json!({"jobs": {"write": write, "read": reader("${{parent.jobs.write.outputs.o}}".into())}}))?;
+    submit(
+        cluster,
+        name,
+        json!({"jobs": {"write": write, "read": reader("${{parent.jobs.write.outputs.o}}".into())}}),
+    )?;
     assert_eq!(cluster.wait_for_end_of(name)?, "Completed", "{}", cluster.run(name)?);
     printed(cluster, &format!("run logs {name}-read"))
 }
@@ -46,7 +50,10 @@ fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
     for name in ["fresh", "reused"] {
         assert_eq!(passed_on(&cluster, name, &write)?, whole);
         let notes = cluster.run(name)?["notes"].to_string();
-        assert!(notes.contains("`rows.instance-1`") && notes.contains("step write: output `one` is one file"), "{notes}");
+        assert!(
+            notes.contains("`rows.instance-1`") && notes.contains("step write: output `one` is one file"),
+            "{notes}"
+        );
         printed(&cluster, &format!("run download {name} --all"))?;
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/o"))?, whole);
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/one"))?, "one:0\n");
@@ -70,11 +77,13 @@ fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
 #[test]
 fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let array = |indices: &str| json!({
-        "command": "echo $TIDEGATE_ARRAY_INDEX > ${{outputs.o}}; test $TIDEGATE_ARRAY_INDEX != 9",
-        "tidegate": {"array": indices},
-        "outputs": {"o": {"type": "uri_file"}},
-    });
+    let array = |indices: &str| {
+        json!({
+            "command": "echo $TIDEGATE_ARRAY_INDEX > ${{outputs.o}}; test $TIDEGATE_ARRAY_INDEX != 9",
+            "tidegate": {"array": indices},
+            "outputs": {"o": {"type": "uri_file"}},
+        })
+    };
     for name in ["fresh", "reused"] {
         assert_eq!(passed_on(&cluster, name, &array("3,7"))?, "3/o:3 7/o:7\n");
         assert_eq!(at_address(&cluster, &format!("{name}-write"))?.succeeded()?.stdout, "3/o:3 7/o:7\n");
@@ -120,7 +129,10 @@ fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()>
     submit(&cluster, "p", json!({"jobs": {"last": last}, "outputs": {"report": {"type": "uri_file"}}}))?;
     last["tidegate"] = json!({"array": "4"});
     submit(&cluster, "q", json!({"jobs": {"last": last}, "outputs": {"report": {"type": "uri_folder"}}}))?;
-    for (name, why) in [("p", "`report` is missing: step last did not write"), ("q", "element 4 of run q-last did not write")] {
+    for (name, why) in [
+        ("p", "`report` is missing: step last did not write"),
+        ("q", "element 4 of run q-last did not write"),
+    ] {
         assert_eq!(cluster.wait_for_end_of(name)?, "Failed");
         let result = cluster.run(name)?["result"].to_string();
         assert!(result.contains(why), "{result}");

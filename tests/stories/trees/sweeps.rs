@@ -282,7 +282,9 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
 fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
     let cluster = server()?;
     let gate = cluster.home().path().join("gate").display().to_string();
-    let command = format!("tidegate metric loss=$x; test $x = 1 && exec sleep 600; until test -e {gate}; do sleep 0.05; done");
+    let command = format!(
+        "tidegate metric loss=$x; test $x = 1 && exec sleep 600; until test -e {gate}; do sleep 0.05; done"
+    );
     let mut job = grid(&command, &[1, 5]);
     job["limits"] = json!({"target": 5});
     submit(&cluster, "s", &job)?;

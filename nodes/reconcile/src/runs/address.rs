@@ -28,9 +28,12 @@ impl AddressedRun {
             return Ok(AddressedRun { run, element, directory: String::new() });
         }
         let indexed = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
-        let (name, index) = indexed.and_then(|(name, index)| Some((name, index.parse::<u32>().ok()?))).unzip();
+        let (name, index) =
+            indexed.and_then(|(name, index)| Some((name, index.parse::<u32>().ok()?))).unzip();
         let run = live::run(app, workspace.to_owned(), name.unwrap_or(given).to_owned()).await?;
-        let Some(index) = index else { return Ok(AddressedRun { run, element: None, directory: String::new() }) };
+        let Some(index) = index else {
+            return Ok(AddressedRun { run, element: None, directory: String::new() });
+        };
         let job: Value = serde_json::from_slice(&history::run(app, run.id).await?.1).map_err(internal)?;
         let element = ArrayIndices::of_job(&job).element(index).map_err(|indices| {
             not_found(format!("array {} has no index {index}; its indices are {indices:.200}", run.name))
@@ -57,7 +60,9 @@ impl AddressedRun {
             )));
         }
         if gang.is_some() && self.element.is_none() && elements.queued + elements.running > 0 {
-            return Err(invalid(format!("not all instances of run {name} have ended, so its outputs are incomplete")));
+            return Err(invalid(format!(
+                "not all instances of run {name} have ended, so its outputs are incomplete"
+            )));
         }
         Ok(())
     }

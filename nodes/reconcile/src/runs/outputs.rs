@@ -58,19 +58,25 @@ impl RunOutputs {
     /// A run that is no longer in history has no outputs.
     pub async fn of(app: &Services, run: RunId, scope: OutputScope) -> ReconcileResult<RunOutputs> {
         history::query(app, move |history| {
-            let Some((row, body)) = history.run(run)?.zip(history.body(run)?) else { return Ok(RunOutputs::default()) };
+            let Some((row, body)) = history.run(run)?.zip(history.body(run)?) else {
+                return Ok(RunOutputs::default());
+            };
             let job: Value = serde_json::from_slice(&body).map_err(internal)?;
             let rows = match scope.element {
                 None => history.attempt_of_each_element(run, scope.attempt)?,
                 Some(element) => {
                     let mut all = history.attempts(Slot { run, element })?.into_iter();
-                    Vec::from_iter(all.rfind(|row| scope.attempt.map_or(row.accepted(), |number| row.attempt == number)))
+                    Vec::from_iter(
+                        all.rfind(|row| scope.attempt.map_or(row.accepted(), |number| row.attempt == number)),
+                    )
                 }
             };
             let submit = row.submit;
-            let has_elements = submit.scheduling.gang.is_none() && (submit.count > 1 || !job["tidegate"]["array"].is_null());
+            let has_elements =
+                submit.scheduling.gang.is_none() && (submit.count > 1 || !job["tidegate"]["array"].is_null());
             // A reused step has the combined result already, and the shards of a parallel step write one directory together.
-            let is_combined = rows.iter().any(|row| row.node == NodeId::NONE) || !job["outputs"][SHARDS].is_null();
+            let is_combined =
+                rows.iter().any(|row| row.node == NodeId::NONE) || !job["outputs"][SHARDS].is_null();
             let is_array = has_elements && !is_combined && scope.element.is_none();
             let indices = ArrayIndices::of_job(&job);
             let mut parts = Vec::new();
@@ -78,7 +84,11 @@ impl RunOutputs {
                 let index = indices.index(row.slot.element);
                 let attempt = HistoryAttempt::read(row)?;
                 let has_completed = attempt.state() == RunState::Completed;
-                parts.push(StoredPart { index, has_completed, artifacts: attempt.artifacts.unwrap_or_default() });
+                parts.push(StoredPart {
+                    index,
+                    has_completed,
+                    artifacts: attempt.artifacts.unwrap_or_default(),
+                });
             }
             Ok(RunOutputs { run: submit.name, workspace: submit.workspace, job, is_array, parts })
         })
@@ -174,7 +184,12 @@ impl RunOutputs {
                 Some(tree) if tree == empty && self.is_array && self.is_file(Some(name)) => "did not write",
                 Some(_) => continue,
             };
-            return Err(not_found(format!("{} {} of run {} {lack} its output `{name}`", self.part_name(), part.index, self.run)));
+            return Err(not_found(format!(
+                "{} {} of run {} {lack} its output `{name}`",
+                self.part_name(),
+                part.index,
+                self.run
+            )));
         }
         Ok(())
     }

@@ -19,13 +19,19 @@ pub(super) async fn results_of(app: &Services, runs: Vec<RunId>) -> ReconcileRes
 }
 
 /// A named output of a completed step, which a later step or the pipeline needs.
-pub(super) fn required_output(step: &PlannedStep, result: Option<&Artifacts>, output: &str) -> ReconcileResult<Digest> {
+pub(super) fn required_output(
+    step: &PlannedStep,
+    result: Option<&Artifacts>,
+    output: &str,
+) -> ReconcileResult<Digest> {
     let name = &step.name;
     match result.and_then(|result| output_of(result, Some(output))) {
-        Some(tree) if step.writes_file(output) && tree == FolderTree::default().digest() => {
-            Err(not_found(format!("step {name} did not write its output `{output}`; mend it, and submit again")))
-        }
+        Some(tree) if step.writes_file(output) && tree == FolderTree::default().digest() => Err(not_found(
+            format!("step {name} did not write its output `{output}`; mend it, and submit again"),
+        )),
         Some(tree) => Ok(tree),
-        None => Err(not_found(format!("the output `{output}` of step {name} was not kept; its notes say why"))),
+        None => {
+            Err(not_found(format!("the output `{output}` of step {name} was not kept; its notes say why")))
+        }
     }
 }

@@ -152,8 +152,8 @@ impl PlannedStep {
 
     /// Whether the output of this name is a single file. That of an array never is.
     pub fn writes_file(&self, output: &str) -> bool {
-        self.job.tidegate.array.is_none() &&
-        self.job.outputs.get(output).is_some_and(|output| output.kind() == DataKind::UriFile)
+        self.job.tidegate.array.is_none()
+            && self.job.outputs.get(output).is_some_and(|output| output.kind() == DataKind::UriFile)
     }
 
     /// Why the same job may have another effect, if its file shows that.

@@ -163,13 +163,20 @@ impl RunHistory {
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn attempt_of_each_element(&self, run: RunId, number: Option<u32>) -> Result<Vec<AttemptRow>, HistoryError> {
+    pub fn attempt_of_each_element(
+        &self,
+        run: RunId,
+        number: Option<u32>,
+    ) -> Result<Vec<AttemptRow>, HistoryError> {
         let query = format!(
             "SELECT {} FROM attempts WHERE fence IN (SELECT max(fence) FROM attempts WHERE run = ?1 \
              AND (attempt = ?2 OR ?2 IS NULL AND ended IS NOT NULL AND reason IS NULL) GROUP BY element) ORDER BY element",
             rows::ATTEMPT_COLUMNS
         );
-        Ok(self.inner.readers.read(|db| db.prepare_cached(&query)?.query_map((run.0, number), rows::attempt)?.collect())?)
+        Ok(self
+            .inner
+            .readers
+            .read(|db| db.prepare_cached(&query)?.query_map((run.0, number), rows::attempt)?.collect())?)
     }
 
     /// Reads one attempt.

@@ -59,7 +59,9 @@ impl TreeUnion {
     /// When the union outgrows the limits of a tree.
     pub fn add_element(&mut self, index: u32, tree: &FolderTree) -> Result<(), TreeError> {
         self.insert(index.to_string(), &TreeKind::Dir)?;
-        tree.entries().iter().try_for_each(|entry| self.insert(format!("{index}/{}", entry.path), &entry.kind))
+        tree.entries()
+            .iter()
+            .try_for_each(|entry| self.insert(format!("{index}/{}", entry.path), &entry.kind))
     }
 
     /// The whole directory. Displaced files get their names last, so that they take the path of no other file.
@@ -112,7 +114,9 @@ impl TreeUnion {
             return Err(TreeError::TooMany(self.count));
         }
         if self.bytes > MAX_TREE_BYTES {
-            return Err(TreeError::NotATree(format!("its list of files has more than {MAX_TREE_BYTES} bytes")));
+            return Err(TreeError::NotATree(format!(
+                "its list of files has more than {MAX_TREE_BYTES} bytes"
+            )));
         }
         Ok(())
     }
@@ -134,7 +138,8 @@ mod tests {
     fn tree(words: &str) -> FolderTree {
         let entry = |word: &str| match word.split_once('=') {
             Some((path, content)) => {
-                let kind = TreeKind::File { digest: Digest::of(content.as_bytes()), size: 1, executable: false };
+                let kind =
+                    TreeKind::File { digest: Digest::of(content.as_bytes()), size: 1, executable: false };
                 TreeEntry { path: path.to_owned(), kind }
             }
             None => TreeEntry { path: word.to_owned(), kind: TreeKind::Dir },
@@ -152,7 +157,10 @@ mod tests {
 
     #[test]
     fn equal_files_are_kept_once_and_different_ones_side_by_side() {
-        assert_eq!(united(&["d d/a=0 same=s", "d d/a=1 d/b=1 same=s"]), tree("d d/a=0 d/a.instance-1=1 d/b=1 same=s"));
+        assert_eq!(
+            united(&["d d/a=0 same=s", "d d/a=1 d/b=1 same=s"]),
+            tree("d d/a=0 d/a.instance-1=1 d/b=1 same=s")
+        );
     }
 
     #[test]

@@ -119,8 +119,8 @@ pub(crate) fn collect(
         return Err(found.finish);
     }
     if much {
- found.replace_input_links(&folder);
- }
+        found.replace_input_links(&folder);
+    }
     let limit = found.finish.assignment.settings.keep_bytes;
     let beside =
         if has_beside { beside::select(&folder.work(), &code, limit, &mut found.notes) } else { Vec::new() };
@@ -142,7 +142,13 @@ pub(crate) fn collect(
 impl CollectedResults {
     /// The transfer process has dealt with inputs from datastores, while they were mounted.
     fn replace_input_links(&mut self, folder: &AttemptFolder) {
-        let links = InputLinks { files: folder.files(), other_inputs: &[], other_outputs: &[], keep_free_bytes: 0, progress: &|| () };
+        let links = InputLinks {
+            files: folder.files(),
+            other_inputs: &[],
+            other_outputs: &[],
+            keep_free_bytes: 0,
+            progress: &|| (),
+        };
         if let Err(error) = links.replace() {
             self.notes.push(error.to_string());
             if self.finish.ending.end == End::Succeeded {

@@ -54,9 +54,15 @@ impl InputLinks<'_> {
         let mut outputs = vec![files.join("named")];
         outputs.extend(KEPT_FOLDERS.iter().map(|kept| files.join("wd").join(kept)));
         outputs.extend_from_slice(self.other_outputs);
-        for output in outputs.iter().filter(|output| output.canonicalize().is_ok_and(|real| real == **output)) {
+        for output in outputs.iter().filter(|output| output.canonicalize().is_ok_and(|real| real == **output))
+        {
             for link in self.links_below(output) {
-                let mut copy = InputCopy { links: self, own_inputs: files.join("inputs"), entries: 0, above: Vec::new() };
+                let mut copy = InputCopy {
+                    links: self,
+                    own_inputs: files.join("inputs"),
+                    entries: 0,
+                    above: Vec::new(),
+                };
                 let shown = link.strip_prefix(output.parent().unwrap_or(output)).unwrap_or(&link);
                 copy.replace(&link).map_err(|error| LinkNotCopied { link: shown.to_owned(), error })?;
             }
@@ -146,7 +152,9 @@ impl InputCopy<'_> {
         for entry in fs::read_dir(path_of(&input.opened))? {
             self.entries += 1;
             if self.entries > MAX_ENTRIES || self.above.len() > MAX_DEPTH {
-                return Err(io::Error::other("it has more files or deeper directories than an output can have"));
+                return Err(io::Error::other(
+                    "it has more files or deeper directories than an output can have",
+                ));
             }
             let entry = entry?;
             let name = entry.file_name();
@@ -166,7 +174,8 @@ impl InputCopy<'_> {
         }
         let from = File::open(path_of(&input.opened))?;
         let found = from.metadata()?;
-        let mut copy = File::options().write(true).create_new(true).mode(found.mode() & 0o777 | 0o600).open(to)?;
+        let mut copy =
+            File::options().write(true).create_new(true).mode(found.mode() & 0o777 | 0o600).open(to)?;
         if DiskSpace::of(to)?.is_less_than(found.len().saturating_add(self.links.keep_free_bytes)) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "it does not fit the node's disk"));
         }
@@ -192,10 +201,26 @@ mod tests {
     /// Runs a script in an attempt's directory, which has the input `mounted`, and replaces its links.
     fn after(script: &str, keep_free_bytes: u64) -> (tempfile::TempDir, Result<(), LinkNotCopied>) {
         let temp = tempfile::tempdir().unwrap();
-        let script = format!("mkdir -p named/o mounted/d other; echo rows > mounted/d/a; echo private > other/b; {script}");
-        assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&temp).status().unwrap().success());
+        let script = format!(
+            "mkdir -p named/o mounted/d other; echo rows > mounted/d/a; echo private > other/b; {script}"
+        );
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .current_dir(&temp)
+                .status()
+                .unwrap()
+                .success()
+        );
         let other_inputs = &[temp.path().canonicalize().unwrap().join("mounted")];
-        let done = InputLinks { files: temp.path(), other_inputs, other_outputs: &[], keep_free_bytes, progress: &|| () }.replace();
+        let done = InputLinks {
+            files: temp.path(),
+            other_inputs,
+            other_outputs: &[],
+            keep_free_bytes,
+            progress: &|| (),
+        }
+        .replace();
         (temp, done)
     }
 

@@ -161,7 +161,9 @@ impl RunDownloadArgs {
                 return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));
             }
             if run.gang.is_some() && element.is_none() && !list.combined {
-                note("this server's release sends only the outputs of instance 0; use --instance N for another");
+                note(
+                    "this server's release sends only the outputs of instance 0; use --instance N for another",
+                );
             }
             if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !told) {
                 let part = element.map(|element| format!(" --element {}", indices.index(element)));
@@ -270,7 +272,11 @@ impl RunDownloadArgs {
             ));
         }
         let has_outputs = found.iter().any(|found| !found.is_checkpoint);
-        if run.gang.is_some() && self.element.is_none() && has_outputs && run.summary.elements.completed < count {
+        if run.gang.is_some()
+            && self.element.is_none()
+            && has_outputs
+            && run.summary.elements.completed < count
+        {
             note(format_args!("not all of its {count} instances have completed, so files may be missing"));
         }
     }

@@ -97,5 +97,9 @@ fn page(trial: &TrialView, metric: &str) -> String {
     });
     let values =
         trial.values.iter().map(|(name, value)| (name.as_str(), Some(one_line(&exact(value)).into_owned())));
-    pairs([("trial", Some(trial.name.clone())), ("state", state), (metric, value), ("last", last)].into_iter().chain(values))
+    pairs(
+        [("trial", Some(trial.name.clone())), ("state", state), (metric, value), ("last", last)]
+            .into_iter()
+            .chain(values),
+    )
 }

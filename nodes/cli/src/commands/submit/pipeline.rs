@@ -114,8 +114,11 @@ impl SubmitArgs {
                 "--pool" => "settings.default_compute",
                 "--priority" | "--hold" | "--team" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
-                "--array" | "--each" | "--each-line" => return Err(CliError::Usage(format!(
-"{option} is for one command, not for a pipeline; give a step the key `tidegate.array`"))),
+                "--array" | "--each" | "--each-line" => {
+                    return Err(CliError::Usage(format!(
+                        "{option} is for one command, not for a pipeline; give a step the key `tidegate.array`"
+                    )));
+                }
                 _ if PipelineDocument::is_parallel(&document.json) => key,
                 "--spot" => return Err(for_a_step(option, "queue_settings.job_tier=spot")),
                 _ => return Err(for_a_step(option, &format!("{key}={value}"))),

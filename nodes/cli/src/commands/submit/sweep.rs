@@ -211,9 +211,9 @@ impl SweepArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let (space, words) = TypedSpace::find(&self.words)?;
         let goal = [("minimize", &self.minimize), ("maximize", &self.maximize)];
-        let objective = goal
-            .iter()
-            .find_map(|(goal, metric)| Some(json!({"goal": goal, "primary_metric": metric.as_ref()?, "score": self.score})));
+        let objective = goal.iter().find_map(|(goal, metric)| {
+            Some(json!({"goal": goal, "primary_metric": metric.as_ref()?, "score": self.score}))
+        });
         let sampling = self.sampling(&space, objective.is_some())?;
         space.meanings.iter().for_each(note);
         let mut policy = self.stop;
@@ -243,8 +243,10 @@ impl SweepArgs {
         let fits = space.size().is_some_and(|size| trials.is_none_or(|trials| size <= u64::from(trials)));
         let usual = if has_metric { SamplingOption::Bayesian } else { SamplingOption::Sobol };
         let sampling = self.sampling.unwrap_or(if fits { SamplingOption::Grid } else { usual });
-        let judges =
-            self.stop.is_some() || self.score.is_some() || self.good_enough.is_some() || sampling == SamplingOption::Bayesian;
+        let judges = self.stop.is_some()
+            || self.score.is_some()
+            || self.good_enough.is_some()
+            || sampling == SamplingOption::Bayesian;
         let wrong = if space.parameters.is_empty() {
             "the command has no parameter; write one in braces and quotes, such as --lr '{0.1,0.01}' or --lr '{log:1e-5..1e-1}'"
         } else if space.size().is_none() && sampling == SamplingOption::Grid {

@@ -94,8 +94,12 @@ pub(crate) async fn file(
     let (run, ..) = attempts(&app, name, &query, &scope).await?;
     let outputs = query.outputs(&app, &run).await?;
     let run = run.name;
-    let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output) else {
-        return Err(problem::not_found(format!("run {run} has no output `{output}`; it has {}", outputs.listed())));
+    let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output)
+    else {
+        return Err(problem::not_found(format!(
+            "run {run} has no output `{output}`; it has {}",
+            outputs.listed()
+        )));
     };
     let whole = outputs.files(&app, known).await?;
     let tree = &whole.tree;

@@ -65,7 +65,8 @@ pub(crate) async fn show(
     }
     if run.gang.is_some() && query.element.is_none() {
         let outputs = RunOutputs::of(&app, run.id, OutputScope::default()).await?;
-        details.outputs = outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
+        details.outputs =
+            outputs.names().iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT).to_owned()).collect();
     }
     details.notes.extend(clash_notes(&app, &run).await?);
     details.after = live_view::dependencies(&app, run.id).await?;
@@ -97,7 +98,8 @@ pub(crate) async fn show(
 /// What is missing or doubtful in the results of a pipeline's steps. Nobody watches the steps of a scheduled pipeline.
 async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResult<Vec<String>> {
     let positions = 0..plan.children();
-    let makers: Vec<_> = app.read(move |core| positions.map(|position| maker(core, pipeline, position)).collect()).await?;
+    let makers: Vec<_> =
+        app.read(move |core| positions.map(|position| maker(core, pipeline, position)).collect()).await?;
     let mut notes = Vec::new();
     for (step, run) in plan.steps.iter().zip(makers) {
         let Some(run) = run else { continue };
@@ -124,7 +126,9 @@ fn maker(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
     let own = state.run(step)?;
     let (id, run) = match &state.trees().step(step)?.reused_from {
         // The original may be deleted, and a later run may have its name.
-        Some(original) => state.find_run(state.workspace_name(own.workspace), original).filter(|(id, _)| *id < step)?,
+        Some(original) => {
+            state.find_run(state.workspace_name(own.workspace), original).filter(|(id, _)| *id < step)?
+        }
         None => (step, own),
     };
     Some(LiveRun::of(core, id, run))

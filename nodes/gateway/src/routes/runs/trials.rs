@@ -99,11 +99,11 @@ async fn views(
             name: now.name(at),
             state,
             values: serde_json::from_str(&hide_passwords(&record.values)).unwrap_or_default(),
-value: value.score,
-step: None,
-last_value: value.last_value(),
-last_step: value.last.map(|point| point.step),
-reports: value.reports,
+            value: value.score,
+            step: None,
+            last_value: value.last_value(),
+            last_step: value.last.map(|point| point.step),
+            reports: value.reports,
             result,
             reused_from: now.state.trees().step(run)?.reused_from.clone(),
             started_at: None,
@@ -117,8 +117,7 @@ reports: value.reports,
         let mut all = Vec::new();
         for (run, mut view) in views {
             if let Some((metric, value)) = metric.as_ref().zip(view.value) {
-                view.step =
-                    metric.step_of(history, run, value)?;
+                view.step = metric.step_of(history, run, value)?;
             }
             if let Some(row) = history.run(run)? {
                 view.started_at = row.started.and_then(Timestamp::of);

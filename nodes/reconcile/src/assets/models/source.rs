@@ -4,8 +4,8 @@ use crate::assets::data::source::remote_output;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::runs::address::AddressedRun;
 use crate::runs::artifacts::{folder_of, joined};
-use crate::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
 use crate::runs::checkpoints::{self, RunCheckpoints};
+use crate::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
 use crate::runs::tracking::track;
 use crate::runs::{history, live, outputs};
 use crate::services::{Services, blocking};
@@ -69,7 +69,9 @@ pub(crate) async fn fill(
         let yet = if run.state.is_over() { "" } else { " until it ends" };
         let logged = if may_be_logged { ", and has logged nothing of that name with MLflow" } else { "" };
         return Err(not_found(format!(
-            "run {} has no files at `{output}/{path}`{logged}; its outputs{yet}: {}{hint}", run.name, stored.listed()
+            "run {} has no files at `{output}/{path}`{logged}; its outputs{yet}: {}{hint}",
+            run.name,
+            stored.listed()
         )));
     };
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
@@ -87,7 +89,10 @@ fn part_of(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(FolderTree
 async fn hint(app: &Services, addressed: &AddressedRun, is_default: bool) -> ReconcileResult<String> {
     let AddressedRun { run, element, .. } = addressed;
     Ok(if addressed.is_whole_array() {
-        format!("; each element of an array has its own directory, so begin the path with an index, or name the run as '{}[INDEX]'", run.name)
+        format!(
+            "; each element of an array has its own directory, so begin the path with an index, or name the run as '{}[INDEX]'",
+            run.name
+        )
     } else if is_default && !RunCheckpoints::of(app, run, element.unwrap_or(0)).await?.saves.is_empty() {
         "; for its checkpoint, add `--output-name checkpoint`".to_owned()
     } else {

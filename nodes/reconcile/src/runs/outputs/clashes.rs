@@ -18,11 +18,14 @@ pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<S
         return Ok(notes);
     }
     let outputs = RunOutputs::of(app, run.id, OutputScope::default()).await?;
-    for output in outputs.names().into_iter().filter(|output| matches!(outputs.only_tree(*output), Ok(None))) {
+    for output in outputs.names().into_iter().filter(|output| matches!(outputs.only_tree(*output), Ok(None)))
+    {
         let name = output.unwrap_or(DEFAULT_OUTPUT);
-        let is_of_user = |clash: &PathClash| output.is_some() || !DAEMON_LOGS.iter().any(|log| clash.path.starts_with(log));
-let files = outputs.files(app, output).await;
-match files.map(|whole| Vec::from_iter(whole.clashes.into_iter().filter(is_of_user))) {
+        let is_of_user = |clash: &PathClash| {
+            output.is_some() || !DAEMON_LOGS.iter().any(|log| clash.path.starts_with(log))
+        };
+        let files = outputs.files(app, output).await;
+        match files.map(|whole| Vec::from_iter(whole.clashes.into_iter().filter(is_of_user))) {
             Ok(clashes) if clashes.is_empty() => {}
             Ok(clashes) if outputs.is_file(output) => notes.push(format!(
                 "output `{name}` is one file, but the instances wrote different ones: it is that of the lowest instance, and \
@@ -44,7 +47,8 @@ match files.map(|whole| Vec::from_iter(whole.clashes.into_iter().filter(is_of_us
 }
 
 fn listed(clashes: &[PathClash]) -> String {
-    let names: Vec<String> = clashes.iter().take(NAMED).map(|clash| format!("`{:.300}`", clash.kept_as)).collect();
+    let names: Vec<String> =
+        clashes.iter().take(NAMED).map(|clash| format!("`{:.300}`", clash.kept_as)).collect();
     match clashes.len() - names.len() {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),

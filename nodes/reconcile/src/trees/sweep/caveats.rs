@@ -23,7 +23,10 @@ impl SweepSnapshot {
     /// What a user should know before using the outputs of the best trial.
     pub fn caveats(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Vec<String> {
         let Some(best) = self.best(sweep, values) else { return Vec::new() };
-        self.worse_end(sweep, values, best).into_iter().chain(self.better_stopped(sweep, values, best)).collect()
+        self.worse_end(sweep, values, best)
+            .into_iter()
+            .chain(self.better_stopped(sweep, values, best))
+            .collect()
     }
 
     /// Most programs save their last weights, which are not those of their best value.
@@ -36,7 +39,8 @@ impl SweepSnapshot {
                 "warning: {name} has diverged: its last {metric} is {last} (to rank trials by their last value, use {BY_LAST_VALUE})"
             ));
         }
-        let by_last: Vec<_> = values.iter().map(|value| TrialValue { score: value.last_value(), ..*value }).collect();
+        let by_last: Vec<_> =
+            values.iter().map(|value| TrialValue { score: value.last_value(), ..*value }).collect();
         let other = self.best(sweep, &by_last)?;
         let of_other = by_last[other as usize].score?;
         let has_ended = !self.phases[best as usize].is_open();

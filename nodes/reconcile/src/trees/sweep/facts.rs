@@ -128,11 +128,13 @@ impl SweepSnapshot {
         history::query(app, move |history| {
             let summaries = runs.iter().zip(metric.summaries(history, &runs)?);
             summaries
-                .map(|(run, summary)| Ok(TrialValue {
- score: metric.value(history, *run, summary)?,
- last: summary.map(|summary| summary.last),
- reports: summary.map_or(0, |summary| summary.count),
-}))
+                .map(|(run, summary)| {
+                    Ok(TrialValue {
+                        score: metric.value(history, *run, summary)?,
+                        last: summary.map(|summary| summary.last),
+                        reports: summary.map_or(0, |summary| summary.count),
+                    })
+                })
                 .collect()
         })
         .await
@@ -218,7 +220,7 @@ impl ObjectiveMetric {
             workspace: now.workspace.clone(),
             name: sweep.metric.clone()?,
             goal: sweep.rules.goal,
-score: sweep.rules.score,
+            score: sweep.rules.score,
         })
     }
 

@@ -71,7 +71,9 @@ impl PlanCompiler<'_> {
     }
 
     fn split(&mut self, step: &Field<'_>, mut shards: StepDraft) -> Result<[InputValues; 2], SpecError> {
-        shards.refuse_array("a parallel step divides its input itself; set `resources.instance_count` instead")?;
+        shards.refuse_array(
+            "a parallel step divides its input itself; set `resources.instance_count` instead",
+        )?;
         let (task, given) = (shards.take_task(step)?, shards.inputs.clone());
         let name = std::mem::take(&mut shards.inherited.name);
         let mut merge = shards.merging(&task);

@@ -57,7 +57,8 @@ impl PlanCompiler<'_> {
         if !is_step {
             JOB_KEYS.remove_from_map(&mut draft.job, |key| key.is_of_parent);
         }
-        draft.refuse_array("a trial cannot be an array; make its values a parameter of the `search_space`")?;
+        draft
+            .refuse_array("a trial cannot be an array; make its values a parameter of the `search_space`")?;
         self.pass_values(sweep, &mut draft, &first)?;
         let ports = self.finish(&sweep.map, draft)?;
         if let Some(step) = self.steps.last_mut() {

@@ -28,7 +28,10 @@ impl DataStaging<'_> {
             activity.limit_patience(STOPPED_PATIENCE);
             self.access.patience = activity.patience();
         }
-        if secrets.is_some() && !activity.is_stopped() && let Err(failure) = self.replace_input_links() {
+        if secrets.is_some()
+            && !activity.is_stopped()
+            && let Err(failure) = self.replace_input_links()
+        {
             activity.log(&failure.reason);
             activity.change(|status| status.unsent.push(failure.reason));
         }

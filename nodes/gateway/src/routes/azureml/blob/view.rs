@@ -99,7 +99,8 @@ pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlo
             of_run(call, &top(2), run.strip_prefix("dcid.").unwrap_or(run), name).await?
         }
         (ARTIFACT_STORE, ["Outputs", run, output, ..]) => {
-            let outputs: OutputList = call.get(&format!("/runs/{}/outputs?all_elements=true", escape(run))).await?;
+            let outputs: OutputList =
+                call.get(&format!("/runs/{}/outputs?all_elements=true", escape(run))).await?;
             let stored =
                 outputs.items.iter().find(|it| it.name == *output).map(|it| format!("tree:{}", it.tree));
             at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
