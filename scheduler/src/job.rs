@@ -3,10 +3,10 @@
 //! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings belong
 //! in [`JobSettings`], which is non-exhaustive.
 
-use crate::ids::ContentId;
-use crate::machine::Labels;
+use crate::ids::{ContentId, FNV_OFFSET, fnv1a};
+use crate::machine::{Labels, requirement_hash};
 use crate::policy::{Gang, Serverless};
-use crate::resources::Need;
+use crate::resources::{Need, Resources};
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +67,19 @@ pub struct JobSettings {
     /// The runs with which it should not share a node. It has no effect on a gang.
     #[serde(default)]
     pub spread: Option<NodeSpread>,
+    /// The run uses only machines that have at least this capacity, although it may need a whole one.
+    #[serde(default)]
+    pub least_machine: Option<Box<Resources>>,
+}
+
+impl JobSettings {
+    /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
+    pub(crate) fn requirement_hash(&self) -> u64 {
+        let of_labels = requirement_hash(&self.require);
+        let Some(least) = &self.least_machine else { return of_labels };
+        let parts = [of_labels, least.vcpu.into(), least.memory_mib, least.gpu_milli.into()];
+        fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened()).max(1)
+    }
 }
 
 /// Keeps runs apart, so that the loss of one node stops few of them.

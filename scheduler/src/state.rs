@@ -340,12 +340,13 @@ impl State {
         largest
     }
 
-    /// Whether a node has the labels that a run requires.
+    /// Whether a node has the labels and the capacity that a run requires.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
-        let required = self.settings(run).map(|settings| &settings.require).filter(|all| !all.is_empty());
-        required.is_none_or(|required| {
-            self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, required))
-        })
+        let Some(JobSettings { require, least_machine, .. }) = self.settings(run) else { return true };
+        let capacity = || self.node(node).and_then(|node| Some(node.capacity(self.pool(node.pool)?)));
+        let has_labels = require.is_empty()
+            || self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, require));
+        has_labels && least_machine.as_ref().is_none_or(|least| capacity().is_some_and(|all| all.fits(least)))
     }
 
     /// The users, and what each may do.

@@ -132,6 +132,12 @@ pub const LOCALITY: u32 = 3;
 /// From this version on a run can resume from an earlier checkpoint, and a completed member of a gang keeps its own.
 pub const LASTING_CHECKPOINTS: u32 = 4;
 
+/// From this version on a run can require a [least capacity](crate::job::JobSettings::least_machine) of its machines.
+pub const LEAST_MACHINES: u32 = 4;
+
+/// From this version on every controller decrypts the variables of a submitter's shell for nodes.
+pub const SHELL_VARIABLES: u32 = 4;
+
 /// From this version on workspaces have schedules.
 pub const SCHEDULES: u32 = 3;
 

@@ -72,6 +72,29 @@ fn nodes_of(cluster: &TestCluster, run: &str) -> Result<Vec<Value>> {
 }
 
 #[test]
+fn an_exclusive_script_gets_a_whole_machine_with_its_gpus() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _large = FolderMachine::join(&cluster, "large", (16, 4), &[])?;
+    let _small = FolderMachine::join(&cluster, "small", (4, 0), &[])?;
+    let submit = |options: &str| {
+        let script = format!("#SBATCH -p lab {options}\necho $SLURM_CPUS_ON_NODE $SLURM_GPUS_ON_NODE\n");
+        let script = cluster.home().write("project/job.sbatch", script)?;
+        let mut command = cluster.command();
+        CommandResult::run(command.current_dir(script.with_file_name("")).args([
+            "submit",
+            "job.sbatch",
+            "--stream",
+        ]))
+    };
+    assert_eq!(submit("--exclusive --gres=gpu:2")?.succeeded()?.stdout, "16 4\n");
+    assert_eq!(submit("--mem=0 -c2")?.succeeded()?.stdout, "4\n");
+    let cut = submit("--exclusive -G1 -c96")?.succeeded()?;
+    assert!(cut.stdout.ends_with(" 4\n") && cut.stderr.contains("fewer CPUs"), "{cut}");
+    submit("--exclusive -G8")?.ended_with(3)?;
+    Ok(())
+}
+
+#[test]
 fn mixed_runs_fill_unequal_machines_and_one_that_fits_none_is_told_so() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{type: amlcompute, name: lab, tidegate: {provider: static}}")?;

@@ -17,6 +17,7 @@ mod data;
 mod earlier_job;
 mod environment;
 mod error;
+mod exclusive;
 mod gpu_model;
 mod gpu_numbers;
 mod image_digest;

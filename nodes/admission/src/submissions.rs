@@ -5,6 +5,7 @@ use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
 use crate::environment::complete_environment;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
+use crate::exclusive::reserve_whole_nodes;
 use crate::gpu_model::meet_gpu_model;
 use crate::gpu_numbers::gpu_warning;
 use crate::image_digest::ImageDigests;
@@ -176,6 +177,9 @@ impl<'a> Submissions<'a> {
             .check_secrets(&submit.workspace, secrets)
             .await
             .map_err(|error| error.at("job.environment_variables"))?;
+        if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
+            warnings.extend(Box::pin(reserve_whole_nodes(controller, &mut submit, &mut settings)).await?);
+        }
         let imitated = choose_this_machine(controller, &mut submit).await?;
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;

@@ -20,6 +20,7 @@ impl ClientCommand {
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
             ClientCommand::SubmitJob(job) if job.settings.spread.is_some() => version::NODE_SPREAD,
+            ClientCommand::SubmitJob(job) if job.settings.least_machine.is_some() => version::LEAST_MACHINES,
             ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
             ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,

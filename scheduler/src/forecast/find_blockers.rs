@@ -66,7 +66,8 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     if position.by_share {
         reasons.push(team_shares(present, found, pool));
     }
-    if let Some(missing) = too_large(&state, found, pool).or_else(|| missing_labels(&state, run, found, pool))
+    if let Some(missing) =
+        too_large(&state, run, found, pool).or_else(|| missing_labels(&state, run, found, pool))
     {
         reasons.push(missing);
         return reasons;
@@ -308,9 +309,12 @@ fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a s
 
 /// Reports a run that no machine of its pool can hold. That happens if it was submitted before any joined, or the large
 /// ones have left.
-fn too_large(state: &State, run: &Run, pool: &Pool) -> Option<Blocker> {
-    let Need::Part(part) = &run.need else { return None };
-    (!pool.can_hold(&run.need)).then(|| Blocker::TooLarge {
+fn too_large(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
+    let part = match &run.need {
+        Need::Part(part) => part,
+        Need::WholeNode => state.settings(id)?.least_machine.as_deref()?,
+    };
+    (!pool.can_hold(&Need::Part(*part))).then(|| Blocker::TooLarge {
         pool: pool.settings.name.clone(),
         need: amount(part),
         largest: state.largest_machines(run.pool),

@@ -91,7 +91,7 @@ pub struct RunExtras {
     pub moved_from: Option<PoolId>,
     /// The newest checkpoint of each element that has one.
     pub checkpoints: BTreeMap<u32, Checkpoint>,
-    /// See [`requirement_hash`](crate::machine::requirement_hash). 0 if the run requires no labels.
+    /// A hash of the labels and the capacity that the run requires of a machine, or 0 if any will do.
     #[serde(default)]
     pub require: u64,
     #[serde(default)]

@@ -95,6 +95,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     tree if !tree.is_empty(),
     locality if !locality.is_empty(),
     spread if spread.is_some(),
+    least_machine if least_machine.is_some(),
 });
 
 layout!(Assignment always {

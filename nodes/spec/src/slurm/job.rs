@@ -55,7 +55,6 @@ pub(super) struct ScriptJob<'a> {
     cpus_per_gpu: u32,
     tasks_per_gpu: Option<u32>,
     least_cpus: u32,
-    is_exclusive: bool,
 }
 
 impl<'a> ScriptJob<'a> {
@@ -75,7 +74,6 @@ impl<'a> ScriptJob<'a> {
             cpus_per_gpu: 0,
             tasks_per_gpu: None,
             least_cpus: 0,
-            is_exclusive: false,
         };
         for (at, (option, place)) in options.iter().enumerate() {
             // The last of a name counts.
@@ -117,7 +115,7 @@ impl<'a> ScriptJob<'a> {
             "gpus" => self.take_gpus(option, place, AmountPer::Job)?,
             "gres" | "gpus-per-node" => self.take_gpus(option, place, AmountPer::Node)?,
             "gpus-per-task" => self.take_gpus(option, place, AmountPer::Task)?,
-            "exclusive" => self.is_exclusive = true,
+            "exclusive" => self.settings.exclusive = true,
             "array" => {
                 self.keys["tidegate"]["array"] =
                     json!(value.split('%').next().map(|it| it.trim_matches(['[', ']'])));
@@ -279,16 +277,10 @@ impl<'a> ScriptJob<'a> {
         });
         self.keys["resources"]["instance_count"] = json!(nodes);
         // `--mem=0` asks for all memory of a node.
-        if self.is_exclusive || self.mebibytes == Some((0, AmountPer::Node)) {
-            if gpus > 0 || cpus > 1 || mebibytes > Some(0) {
-                self.script.warn(
-                    &None,
-                    "the run gets whole nodes of its pool, whatever CPUs, memory and GPUs they have",
-                );
-            }
-            return;
+        self.settings.exclusive |= self.mebibytes == Some((0, AmountPer::Node));
+        if cpus > 1 || !self.settings.exclusive {
+            self.keys["resources"]["cpus"] = json!(cpus);
         }
-        self.keys["resources"]["cpus"] = json!(cpus);
         if let Some(mebibytes @ 1..) = mebibytes {
             self.keys["resources"]["memory"] = json!(format!("{mebibytes}Mi"));
         }

@@ -45,6 +45,10 @@ job_keys! {
         /// `$1` and so on.
         #[key(TEXTS, changes = Result)]
         pub arguments: Vec<String>,
+
+        /// The run gets whole nodes that have at least what `resources` names.
+        #[key(BOOLEAN, changes = Result)]
+        pub exclusive: bool,
     }
 }
 

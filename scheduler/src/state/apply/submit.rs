@@ -8,7 +8,6 @@ use crate::event::What;
 use crate::ids::{PoolId, RunId, WorkspaceId};
 use crate::job::JobSettings;
 use crate::limits::agreed;
-use crate::machine::requirement_hash;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
@@ -78,7 +77,7 @@ impl State {
             check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
         }
         check_labels(&settings.require)?;
-        let require = requirement_hash(&settings.require);
+        let require = settings.requirement_hash();
         if let Some(terms) = terms(submit, Vec::new(), require) {
             check_terms(&submit.name, submit.count, &terms)?;
         }

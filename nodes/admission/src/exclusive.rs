@@ -1,0 +1,70 @@
+//! Gives a batch script with `--exclusive` whole nodes that have at least what it names.
+
+use tidegate_controller::{Controller, Stopping};
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::{Core, version};
+
+/// Widens the run's need, and returns a warning if the run gets less than it has asked for. A need for more GPUs than any node
+/// has stays as it is, so that the core refuses it.
+pub(crate) async fn reserve_whole_nodes(
+    controller: &Controller,
+    submit: &mut Submit,
+    settings: &mut JobSettings,
+) -> Result<Option<String>, Stopping> {
+    let asked = submit.need.on(&Resources::default());
+    if let Some(serverless) = &submit.scheduling.serverless {
+        if serverless.sizes.iter().all(|size| size.capacity.fits(&asked)) {
+            submit.need = Need::WholeNode;
+        }
+        return Ok(None);
+    }
+    let Some((pool, version)) = find_pool(controller, submit).await? else { return Ok(None) };
+    // Scripts name the CPUs and the memory of the nodes for which they were written, and mean all that a node has.
+    let only_gpus = Resources { gpu_milli: asked.gpu_milli, ..Resources::default() };
+    let Some(least) = [asked, only_gpus].into_iter().find(|least| pool.can_hold(&Need::Part(*least))) else {
+        return Ok(None);
+    };
+    let name = &pool.settings.name;
+    let is_gang = submit.scheduling.gang.is_some();
+    let has_gpus = least.gpu_milli > 0;
+    let picks_machines = pool.is_unequal() && least != Resources::default();
+    if picks_machines && version < version::LEAST_MACHINES {
+        submit.need = Need::Part(least);
+        return Ok(Some(
+            "until all controllers are upgraded, the run reserves only the amounts that it names".to_owned(),
+        ));
+    }
+    if pool.is_this_machine() && is_gang && has_gpus {
+        submit.need = Need::Part(least);
+        return Ok(Some(format!("pool {name} is one machine, so the nodes of the run share it")));
+    }
+    // A need for a whole node means only a share of the server's machine, and fits any pool to which the run may move.
+    let may_move = !pool.settings.policy.fallbacks.is_empty()
+        || submit.scheduling.dedicated_after.is_some()
+        || submit.scheduling.deadline.is_some();
+    let names_amounts = pool.is_this_machine() && !is_gang || may_move && has_gpus && !picks_machines;
+    submit.need = if names_amounts { Need::Part(*pool.capacity()) } else { Need::WholeNode };
+    settings.least_machine = picks_machines.then(|| Box::new(least));
+    Ok((least != asked).then(|| {
+        format!(
+            "no node of pool {name} has {asked}, so the run gets whole nodes with fewer CPUs or less memory"
+        )
+    }))
+}
+
+/// The run's pool, and the cluster's machine version.
+async fn find_pool(controller: &Controller, submit: &Submit) -> Result<Option<(Pool, u32)>, Stopping> {
+    let workspace = submit.workspace.clone();
+    let name = submit.pool.clone();
+    let find = move |core: &Core| {
+        let state = core.state();
+        let workspace = state.workspace(&workspace)?;
+        let (_, pool) =
+            name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
+        Some((pool.clone(), state.version()))
+    };
+    controller.read(find).await
+}
