@@ -142,6 +142,8 @@ names! {
     AZUREML_RUN_ID, AZUREML_ARM_WORKSPACE_NAME, AZUREML_CR_NODE_RANK, AZ_BATCH_HOST_LIST, AZ_BATCHAI_MPI_MASTER_NODE;
     /// Set for a rank, as `torchrun` does.
     MASTER_ADDR, MASTER_PORT, RANK, NODE_RANK, LOCAL_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE;
+    /// Set for a batch script on several machines: defaults for the options of `torchrun`.
+    PET_LOCAL_ADDR, PET_RDZV_CONF;
     /// Set for a rank: the network interface by which it reaches the others.
     GLOO_SOCKET_IFNAME, NCCL_SOCKET_IFNAME, TP_SOCKET_IFNAME;
     /// Set for a rank: the cluster of TensorFlow or Ray.

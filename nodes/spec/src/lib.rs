@@ -117,7 +117,8 @@ pub use serving::{
 };
 pub use size::{MemorySize, NotAMemorySize};
 pub use slurm::{
-    SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script, slurm_options,
+    LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script,
+    slurm_options,
 };
 pub use supported::{InputFromAddress, inputs_from_addresses, supported, unsupported, unsupported_pool};
 

@@ -12,4 +12,4 @@ pub use options::{SlurmOption, SlurmOptionError, slurm_options};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script};
 pub use settings::SlurmSettings;
-pub use values::clock_time;
+pub use values::{LimitSignal, clock_time};

@@ -225,6 +225,9 @@ impl Preparer {
         }
         let report = RanksFiles::new(folder.files()).read_report();
         finish.notes.extend(report.note);
+        if report.is_requeued {
+            finish.ending.end = End::GivenBack { reason: "the script called `scontrol requeue`".to_owned() };
+        }
         if let (Some(reason), End::Exited { .. }) = (report.system, &finish.ending.end) {
             finish.ending.end = End::System { reason };
         }

@@ -139,6 +139,11 @@ impl Hub {
                 self.tell_all(&FromHub::Over);
             }
             ToHub::Over => {}
+            ToHub::NearLimit => self.tell_all(&FromHub::NearLimit),
+            ToHub::Requeue => {
+                self.over = true;
+                self.tell_all(&FromHub::Requeue);
+            }
             ToHub::StartDaemon { instance, command } if self.present.contains_key(&instance) => {
                 self.outbox.push((instance, FromHub::StartDaemon { command }));
             }

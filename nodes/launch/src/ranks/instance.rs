@@ -30,6 +30,7 @@ const PORTS_TRIED: u16 = 1000;
 /// Runs the ranks of an instance. Returns how the launcher must end.
 pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<RankEnd> {
     let mut terminate = signal(SignalKind::terminate())?;
+    let started = Instant::now();
     let _reserved = reserve_port(&mut plan)?;
     let host = uname().nodename().to_string_lossy().into_owned();
     let node =
@@ -54,7 +55,7 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
             }
         }
     }
-    let mut work = InstanceWork::begin(plan, gang, node, files)?;
+    let mut work = InstanceWork::begin(plan, gang, node, files, started)?;
     work.run(&mut terminate).await;
     settle(work, &mut terminate, files).await
 }
@@ -62,7 +63,7 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
 /// The end of an instance that has not begun. The run starts again.
 fn apart(files: &RanksFiles, why: String) -> io::Result<RankEnd> {
     eprintln!("tidegate: {why}");
-    files.write_report(&RanksReport { note: None, system: Some(why) })?;
+    files.write_report(&RanksReport { system: Some(why), ..RanksReport::default() })?;
     Ok(RankEnd::Code(1))
 }
 
@@ -87,6 +88,10 @@ fn reserve_port(plan: &mut RanksPlan) -> io::Result<Option<TcpSocket>> {
 /// No rank runs here any more. Only the instance where something failed first ends with an error, and the controllers then
 /// end the others. So the result of the run is that of its first failure.
 async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFiles) -> io::Result<RankEnd> {
+    if work.is_requeued {
+        work.gang.close().await;
+        return Ok(RankEnd::Code(1));
+    }
     if work.cause.is_none() && !work.stopped && work.end != RankEnd::SUCCESS {
         work.cause = tokio::select! {
             cause = work.gang.verdict(VERDICT) => Some(cause),
@@ -94,7 +99,7 @@ async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFil
         };
     }
     let note = work.cause.as_ref().map(ToString::to_string);
-    let mut report = RanksReport { note, system: None };
+    let mut report = RanksReport { note, ..RanksReport::default() };
     if report.note.is_some() {
         files.write_report(&report)?;
     }

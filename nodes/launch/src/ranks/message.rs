@@ -27,6 +27,10 @@ pub(super) enum ToHub {
     DaemonStarted { code: i32 },
     /// Start the supervisor of a task, which connects to `srun` at this address.
     StartTask { instance: u32, srun: String, rank: u32 },
+    /// The signal that announces the time limit of a batch script is due here.
+    NearLimit,
+    /// A process here has called `scontrol requeue`.
+    Requeue,
 }
 
 /// From the hub to an instance.
@@ -57,4 +61,8 @@ pub(super) enum FromHub {
         srun: String,
         rank: u32,
     },
+    /// Send the signal that announces the time limit.
+    NearLimit,
+    /// End all processes: the run is to be queued again.
+    Requeue,
 }

@@ -91,6 +91,9 @@ pub struct RanksReport {
     pub note: Option<String>,
     /// The reason, if the run's program is not to blame for the end.
     pub system: Option<String>,
+    /// The run has asked to be queued again, however its command ends.
+    #[serde(default)]
+    pub is_requeued: bool,
 }
 
 impl RanksPlan {
@@ -137,6 +140,20 @@ impl RanksFiles {
 
     fn report(&self) -> PathBuf {
         self.0.join("ranks.end")
+    }
+
+    fn time_limit(&self) -> PathBuf {
+        self.0.join("ranks.limit")
+    }
+
+    /// Tells the launcher a new time limit in milliseconds, or 0 for none.
+    pub fn write_time_limit(&self, limit_ms: u64) -> io::Result<()> {
+        write(&self.time_limit(), &limit_ms)
+    }
+
+    /// `None` while the run has the limit with which it has started.
+    pub(super) fn changed_time_limit(&self) -> Option<u64> {
+        read(&self.time_limit()).ok()
     }
 
     pub fn write_plan(&self, plan: &RanksPlan) -> io::Result<()> {

@@ -6,11 +6,13 @@
 mod allocation;
 mod environment;
 mod files;
+mod node_names;
 mod script;
 mod slots;
 mod srun;
 mod step;
 mod task;
+mod time_limit;
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -19,6 +21,7 @@ use tidegate_spec::{SlurmOptionError, SlurmSettings};
 
 use super::RankEnd;
 pub(super) use allocation::SlurmAllocation;
+pub(super) use time_limit::LimitAlarm;
 
 /// How long output may follow after a process has ended. Those that it left behind may hold its output open.
 const REST: Duration = Duration::from_secs(2);
@@ -32,6 +35,9 @@ pub struct SlurmPlan {
     /// The run's share of each instance.
     pub cpus: u32,
     pub gpus: u32,
+    /// The time limit at the start, or 0 for none.
+    #[serde(default)]
+    pub time_limit_ms: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +50,8 @@ enum SlurmError {
     Unsupported(&'static str),
     #[error("no command is given")]
     NoCommand,
+    #[error("a run can requeue only itself, with `scontrol requeue {0}`")]
+    OtherJob(String),
     #[error("{0} is no node of this run; SLURM_JOB_NODELIST names them")]
     UnknownNode(String),
     #[error(
@@ -56,7 +64,7 @@ enum SlurmError {
     Unreached(String),
 }
 
-/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, or the `ssh` of `mpirun`. Blocks, and writes
+/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, `requeue`, or the `ssh` of `mpirun`. Blocks, and writes
 /// errors to the run's log. The caller must exit as the result says.
 pub fn run_slurm_part(part: &str, words: &[String]) -> RankEnd {
     let run = || -> Result<RankEnd, SlurmError> {
@@ -66,6 +74,7 @@ pub fn run_slurm_part(part: &str, words: &[String]) -> RankEnd {
             ("script", []) => runtime.block_on(script::run(&job)),
             ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),
             ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, words)?)),
+            ("requeue", _) => time_limit::requeue(&job, words),
             ("ssh", [host, line @ ..]) => {
                 runtime.block_on(srun::run(&job, step::JobStep::daemon(&job, host, line)?))
             }

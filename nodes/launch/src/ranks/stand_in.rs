@@ -34,6 +34,10 @@ pub(super) enum StandInRequest {
     Daemon { host: String, command: String },
     /// Start the tasks of the `srun` at this address: for each rank, on this instance.
     Tasks { srun: String, instances: Vec<u32> },
+    /// Answer with the signal that announces the time limit of a batch script, when it is due.
+    LimitSignal,
+    /// Stop the run, and queue it again.
+    Requeue,
 }
 
 /// A request that the launcher has received.

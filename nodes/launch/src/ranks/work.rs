@@ -22,11 +22,11 @@ use super::{
     interface,
     message::{FromHub, ToHub},
     mpi::{self, MpiInstance},
-    plan::{RankStarter, RanksFiles, RanksPlan},
+    plan::{RankStarter, RanksFiles, RanksPlan, RanksReport},
     processes::{ProcessPurpose, Processes},
     ray::RayInstance,
     server,
-    slurm::SlurmAllocation,
+    slurm::{LimitAlarm, SlurmAllocation},
     stand_in::{PendingRequest, StandInRequest, StandIns},
 };
 
@@ -59,10 +59,14 @@ pub(super) struct InstanceWork {
     pub(super) stopped: bool,
     pub(super) cause: Option<FirstFailure>,
     kill_at: Option<Instant>,
+    files: RanksFiles,
+    alarm: Option<LimitAlarm>,
+    /// A batch script has called `scontrol requeue`.
+    pub(super) is_requeued: bool,
 }
 
 impl InstanceWork {
-    /// Starts what this instance has to start.
+    /// Starts what this instance has to start. Its time limit counts from `started`.
     ///
     /// # Errors
     ///
@@ -72,6 +76,7 @@ impl InstanceWork {
         gang: InstanceLink,
         node: String,
         files: &RanksFiles,
+        started: Instant,
     ) -> io::Result<Self> {
         let mpi = match plan.framework {
             RankStarter::Mpi | RankStarter::Slurm(_) => {
@@ -85,8 +90,10 @@ impl InstanceWork {
                 None
             }
         };
+        let mut alarm = None;
         if let (RankStarter::Slurm(slurm), Some((mpi, _))) = (&plan.framework, &mpi) {
             SlurmAllocation::prepare(&plan, slurm, files.folder(), mpi)?;
+            alarm = LimitAlarm::new(slurm, files, started);
         }
         let mut work = Self {
             processes: Processes::new(plan.per_instance > 1)?,
@@ -104,6 +111,9 @@ impl InstanceWork {
             stopped: false,
             cause: None,
             kill_at: None,
+            files: files.clone(),
+            alarm,
+            is_requeued: false,
         };
         work.start_all();
         Ok(work)
@@ -186,10 +196,17 @@ impl InstanceWork {
                     None => std::future::pending().await,
                 }
             };
+            let near_limit = async {
+                match &mut self.alarm {
+                    Some(alarm) => alarm.due().await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 (pid, role, end) = self.processes.ended() => self.on_end(pid, &role, end),
                 message = self.gang.hear() => self.on_message(message),
                 request = stand_in => self.on_request(request),
+                () = near_limit, if !self.ending => self.gang.tell(ToHub::NearLimit),
                 Some(pid) = self.abandoned.1.recv() => self.on_stand_in_ended(pid),
                 _ = terminate.recv() => {
                     self.stopped = true;
@@ -208,7 +225,8 @@ impl InstanceWork {
     /// The shell of a rank ends at once with SIGTERM, while its program saves its work. That program would lose its output
     /// with the launcher, or be killed by the keeper.
     fn is_in_grace_period(&self) -> bool {
-        let is_cut_short = self.stopped || self.cause.is_some() || self.end != RankEnd::SUCCESS;
+        let is_cut_short =
+            self.stopped || self.is_requeued || self.cause.is_some() || self.end != RankEnd::SUCCESS;
         is_cut_short && self.processes.is_any_ending()
     }
 
@@ -259,6 +277,10 @@ impl InstanceWork {
                 self.stop_all();
             }
             FromHub::Over => self.stop_all(),
+            FromHub::NearLimit => self.alarm.iter_mut().for_each(LimitAlarm::ring),
+            FromHub::Requeue => {
+                self.requeue();
+            }
             // Before that, `ray start` would give up on a slow machine.
             FromHub::FirstServing if self.plan.instance > 0 && !self.ending => self.start_ray(),
             FromHub::AllServing if !self.ending => {
@@ -292,7 +314,17 @@ impl InstanceWork {
     fn on_request(&mut self, pending: PendingRequest) {
         let PendingRequest { request, reply, gone } = pending;
         match request {
+            // A script may ask for it when it gets SIGTERM at its time limit.
+            StandInRequest::Requeue => {
+                self.gang.tell(ToHub::Requeue);
+                let _gone = reply.send(self.requeue());
+            }
             _ if self.ending => {}
+            StandInRequest::LimitSignal => {
+                if let Some(alarm) = &mut self.alarm {
+                    alarm.add_listener(reply);
+                }
+            }
             StandInRequest::Daemon { host, command } => match mpi::instance_of(&host) {
                 Some(instance) => {
                     self.daemons.insert(instance, reply);
@@ -324,6 +356,19 @@ impl InstanceWork {
                 });
             }
         }
+    }
+
+    /// Returns how `scontrol` ends. The report is written first, because the keeper may kill this process at the time limit.
+    fn requeue(&mut self) -> RankEnd {
+        if let Err(error) =
+            self.files.write_report(&RanksReport { is_requeued: true, ..RanksReport::default() })
+        {
+            eprintln!("tidegate: cannot requeue the run: {error}");
+            return RankEnd::Code(1);
+        }
+        self.is_requeued = true;
+        self.stop_all();
+        RankEnd::SUCCESS
     }
 
     /// A process has failed: no rank can go on without it.
@@ -378,8 +423,14 @@ mod tests {
             // Only the first instance starts `mpirun`.
             plan.instance = 1;
             let gang = InstanceLink::join(&plan, "host".to_owned()).await.unwrap();
-            let mut work =
-                InstanceWork::begin(plan, gang, "n1".to_owned(), &RanksFiles::new(temp.path())).unwrap();
+            let mut work = InstanceWork::begin(
+                plan,
+                gang,
+                "n1".to_owned(),
+                &RanksFiles::new(temp.path()),
+                Instant::now(),
+            )
+            .unwrap();
             let (reply, _answer) = oneshot::channel();
             let (stand_in, gone) = oneshot::channel();
             let request = StandInRequest::Rank { variables: BTreeMap::new() };

@@ -6,11 +6,12 @@ use tidegate_scheduler::sorting::CompactSort;
 use super::options::{SlurmOption, SlurmOptionError};
 use super::script::{BatchScript, OptionPlace, current_folder};
 use super::settings::SlurmSettings;
+use super::values::LimitSignal;
 use crate::error::SpecError;
 use crate::foreign::Converted;
 
 /// Options on which no result depends, and what there is in their place. All others that are not translated are refused.
-const WITHOUT_EFFECT: [(&str, &str); 9] = [
+const WITHOUT_EFFECT: [(&str, &str); 8] = [
     ("mail-type mail-user", "a webhook can tell of a run's end"),
     ("account wckey", "a run counts for its workspace, and for `tidegate submit --team`"),
     ("qos nice priority deadline time-min", "see `tidegate submit --priority`"),
@@ -21,10 +22,9 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ),
     (
         "hint threads-per-core cores-per-socket sockets-per-node extra-node-info ntasks-per-core ntasks-per-socket distribution \
-         mem-bind gpu-bind gres-flags core-spec thread-spec cpu-freq gpu-freq oversubscribe overcommit",
+         mem-bind gpu-bind tres-bind gres-flags core-spec thread-spec cpu-freq gpu-freq oversubscribe overcommit",
         "tasks are numbered node by node, and share the CPUs that the run has reserved",
     ),
-    ("signal", "a run gets SIGTERM at its time limit, and SIGKILL after `tidegate.grace_period`"),
     ("no-requeue no-kill", "a run starts again if one of its nodes is lost"),
     ("kill-on-invalid-dep", "a run whose dependency cannot be met is always cancelled"),
     (
@@ -125,6 +125,10 @@ impl<'a> ScriptJob<'a> {
                 }
             }
             "dependency" => self.take_dependency(option, place)?,
+            "signal" => {
+                LimitSignal::parse(value).ok_or_else(|| option.invalid(LimitSignal::EXPECTED))?;
+                self.settings.signal = Some(value.clone());
+            }
             "hold" => self.keys["tidegate"]["hold"] = json!(true),
             "output" => self.settings.output = Some(value.clone()),
             "error" => self.settings.error = Some(value.clone()),
@@ -290,7 +294,7 @@ impl<'a> ScriptJob<'a> {
     }
 
     fn choose_folder(&mut self, code: &str, nodes: u32) -> Result<(), SpecError> {
-        if self.settings.chdir.as_ref().is_some_and(|folder| folder.starts_with('/')) {
+        if self.settings.works_in_place() {
             self.set_variable("submit-dir", current_folder()?);
             return Ok(());
         }

@@ -11,7 +11,7 @@ const WITH_VALUE: &str = "account/A acctg-freq array/a batch bb bbf begin/b chdi
     mincpus mpi network nodefile/F nodelist/w nodes/N ntasks/n ntasks-per-core ntasks-per-gpu ntasks-per-node ntasks-per-socket \
     open-mode output/o partition/p prefer priority profile prolog qos/q relative/r reservation signal sockets-per-node switches \
     task-epilog task-prolog tasks-per-node thread-spec threads-per-core time/t time-min tmp tres-per-task uid wait-all-nodes wckey \
-    workdir wrap";
+    workdir wrap accel-bind mem_bind tres-bind";
 /// These have a value only if it is attached.
 const MAYBE_WITH_VALUE: &str = "bcast exclusive get-user-env kill-on-bad-exit/K nice no-kill/k propagate";
 const WITHOUT_VALUE: &str = "contiguous exact external-launcher hold/H ignore-pbs label/l multi-prog no-requeue overcommit/O \

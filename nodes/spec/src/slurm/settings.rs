@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::values::LimitSignal;
+use crate::error::SpecError;
+use crate::fields::Field;
 use crate::keys::job_keys;
-use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least};
+use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least, text};
 
 job_keys! {
     /// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
@@ -49,10 +52,30 @@ job_keys! {
         /// The run gets whole nodes that have at least what `resources` names.
         #[key(BOOLEAN, changes = Result)]
         pub exclusive: bool,
+
+        /// A signal before the time limit: `USR1@300` for the tasks of `srun`, or `B:USR1@300` for the script.
+        #[key(text(read_signal), changes = Result)]
+        pub signal: Option<String>,
     }
 }
 
+fn read_signal(field: &Field<'_>) -> Result<String, SpecError> {
+    let written = field.text()?;
+    LimitSignal::parse(&written).ok_or_else(|| field.invalid(LimitSignal::EXPECTED))?;
+    Ok(written)
+}
+
 impl SlurmSettings {
+    /// What `signal` asks for.
+    pub fn limit_signal(&self) -> Option<LimitSignal> {
+        LimitSignal::parse(self.signal.as_deref()?)
+    }
+
+    /// Whether the script works in a directory of its nodes, and not in a copy of its code.
+    pub fn works_in_place(&self) -> bool {
+        self.chdir.as_ref().is_some_and(|directory| directory.starts_with('/'))
+    }
+
     /// The tasks of a run with so many nodes.
     pub fn tasks(&self, nodes: u32) -> u32 {
         self.ntasks.unwrap_or(self.ntasks_per_node.unwrap_or(1).saturating_mul(nodes))

@@ -75,6 +75,8 @@ fn mistakes_are_refused() {
         ("--partiton=a", "did you mean `--partition`"),
         ("--mem-per=1", "ambiguous"),
         ("--mem=1.5G", "found `1.5G`"),
+        ("--signal=USR3@9", "such as USR1@300"),
+        ("--signal=X:10", "such as USR1@300"),
         ("-J", "needs a value"),
         ("-J two words", "`words` is no option"),
         ("-J 'a", "quote"),

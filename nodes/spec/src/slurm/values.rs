@@ -1,4 +1,4 @@
-//! The values of Slurm's options: counts, times, memory and GPUs.
+//! The values of Slurm's options: counts, times, memory, GPUs and signals.
 
 use super::options::{SlurmOption, SlurmOptionError};
 
@@ -53,6 +53,36 @@ impl SlurmOption {
         found
             .filter(|_| of_gpus.next().is_none())
             .ok_or_else(|| self.invalid("a number of GPUs of one model"))
+    }
+}
+
+/// The signals of Linux, in the order of their numbers.
+const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
+    TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+/// The signal that announces a time limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LimitSignal {
+    pub number: i32,
+    pub seconds_before: u16,
+    /// The script gets it, and not the tasks of `srun`.
+    pub is_for_script: bool,
+}
+
+impl LimitSignal {
+    pub(super) const EXPECTED: &str = "a signal and up to 65535 seconds, such as USR1@300 or B:TERM@60";
+
+    /// Reads `[{R|B}:]SIGNAL[@SECONDS]`. `R` concerns Slurm's reservations.
+    pub(super) fn parse(text: &str) -> Option<LimitSignal> {
+        let text = text.to_ascii_uppercase();
+        let (flags, rest) = text.split_once(':').unwrap_or(("", &text));
+        let (signal, seconds) = rest.split_once('@').unwrap_or((rest, "60"));
+        let (number, _) = (1..).zip(SIGNAL_NAMES.split(' ')).find(|(number, name)| {
+            signal.trim_start_matches("SIG") == *name || signal.parse::<i32>() == Ok(*number)
+        })?;
+        let signal =
+            LimitSignal { number, seconds_before: seconds.parse().ok()?, is_for_script: flags.contains('B') };
+        flags.trim_matches(['R', 'B']).is_empty().then_some(signal)
     }
 }
 

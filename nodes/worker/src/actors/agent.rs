@@ -162,7 +162,10 @@ impl AgentActor {
             match action {
                 Action::Prepare(assignment) => self.prepare(assignment, ctx.address()),
                 Action::CancelPreparing(fence) => self.cancel_preparing(fence),
-                Action::Order(order) => self.order(order),
+                Action::Order(order) => {
+                    self.tell_time_limit(&order);
+                    self.order(order);
+                }
                 Action::Notify(fence, notice) => self.notify(fence, notice),
                 Action::Finish(finish) => self.finish(finish, ctx.address()),
                 Action::Follow(link) => self.link.do_send(Follow(link)),

@@ -9,6 +9,8 @@ use std::{
 
 use actix::Addr;
 use futures_util::FutureExt;
+use tidegate_keeper::protocol::ToKeeper;
+use tidegate_launch::ranks::RanksFiles;
 use tidegate_scheduler::{
     ids::Fence,
     message::{Assignment, End},
@@ -116,6 +118,18 @@ impl AgentActor {
         let written = folder.act_as_owner().and_then(|_acting| notice.write(&folder.notice()));
         if let Err(error) = written {
             tracing::warn!(%error, "cannot write the notice file of an attempt");
+        }
+    }
+
+    /// If an order changes a time limit, tells the attempt's launcher too, which signals a batch script before that limit.
+    pub(super) fn tell_time_limit(&self, order: &ToKeeper) {
+        let ToKeeper::Timeout { fence, timeout_ms } = order else { return };
+        let folder = self.preparer.node.attempt(Fence(*fence));
+        let files = RanksFiles::new(folder.files());
+        if let Err(error) =
+            folder.act_as_owner().and_then(|_acting| files.write_time_limit(timeout_ms.unwrap_or(0)))
+        {
+            tracing::warn!(fence, %error, "cannot tell an attempt its new time limit");
         }
     }
 

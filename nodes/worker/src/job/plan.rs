@@ -100,6 +100,12 @@ impl JobPlan {
         self.code.is_none() && self.inputs.is_empty()
     }
 
+    /// The time limit with which an attempt starts.
+    pub(crate) fn timeout_ms(&self, assignment: &Assignment) -> Option<u64> {
+        let submitted = self.spec.limits.and_then(|limits| limits.timeout).map(|seconds| seconds * 1000);
+        assignment.settings.time_limit.map(|limit| limit.0).or(submitted).filter(|limit| *limit > 0)
+    }
+
     /// The checkpoint of another run that the job names for an attempt's element.
     pub(crate) fn checkpoint(&self, assignment: &Assignment) -> Option<Digest> {
         let named = &self.spec.tidegate.checkpoints;

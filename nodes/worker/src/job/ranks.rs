@@ -22,7 +22,7 @@ pub(crate) fn ranks_plan(
     let distribution = job.spec.distribution.as_ref();
     let per_instance = distribution.map_or(1, Distribution::processes_per_instance);
     let is_cluster = distribution.is_some_and(Distribution::is_cluster);
-    let slurm = super::slurm::slurm_plan(assignment, &job.spec).map(Box::new).map(RankStarter::Slurm);
+    let slurm = super::slurm::slurm_plan(assignment, job).map(Box::new).map(RankStarter::Slurm);
     if slurm.is_none() && assignment.gang.is_none() && per_instance == 1 && !is_cluster {
         return None;
     }

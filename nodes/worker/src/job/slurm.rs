@@ -2,10 +2,13 @@
 
 use tidegate_launch::ranks::SlurmPlan;
 use tidegate_scheduler::message::Assignment;
-use tidegate_spec::{ArrayElements, CommandJob};
+use tidegate_spec::ArrayElements;
+
+use super::JobPlan;
 
 /// `None` if the job is no batch script.
-pub(super) fn slurm_plan(assignment: &Assignment, job: &CommandJob) -> Option<SlurmPlan> {
+pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<SlurmPlan> {
+    let job = &plan.spec;
     let settings = job.tidegate.slurm.as_deref()?.clone();
     let Assignment { slot, count, resources, .. } = assignment;
     let array = job.tidegate.array.as_ref();
@@ -46,5 +49,11 @@ pub(super) fn slurm_plan(assignment: &Assignment, job: &CommandJob) -> Option<Sl
     }
     let variables =
         variables.into_iter().filter_map(|(name, value)| Some((format!("SLURM_{name}"), value?))).collect();
-    Some(SlurmPlan { settings, variables, cpus: resources.vcpu, gpus })
+    Some(SlurmPlan {
+        settings,
+        variables,
+        cpus: resources.vcpu,
+        gpus,
+        time_limit_ms: plan.timeout_ms(assignment).unwrap_or(0),
+    })
 }

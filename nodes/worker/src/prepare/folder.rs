@@ -195,17 +195,12 @@ impl Preparer {
             stdout: folder.stdout(),
             stderr: folder.stderr(),
             limits: limits(&assignment.resources),
-            timeout_ms: timeout_ms(assignment, job),
+            timeout_ms: job.timeout_ms(assignment),
             grace_ms: assignment.grace.0,
             log_limit_bytes: self.environments.live().log_limit_bytes,
             is_leased: assignment.is_leased,
         })
     }
-}
-
-fn timeout_ms(assignment: &Assignment, job: &JobPlan) -> Option<u64> {
-    let submitted = job.spec.limits.and_then(|limits| limits.timeout).map(|seconds| seconds * 1000);
-    assignment.settings.time_limit.map(|limit| limit.0).or(submitted).filter(|limit| *limit > 0)
 }
 
 /// Puts the job's preparation in front of its command.

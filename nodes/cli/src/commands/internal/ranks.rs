@@ -14,7 +14,7 @@ pub(crate) enum RanksCommand {
     },
     /// Be one of the processes of a batch script
     Slurm {
-        /// `script`, `srun`, `task` or `ssh`
+        /// `script`, `srun`, `task`, `requeue` or `ssh`
         part: String,
         /// The arguments of that part
         words: Vec<String>,

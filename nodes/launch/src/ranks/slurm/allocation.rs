@@ -2,7 +2,6 @@
 
 use std::{
     env, fs, io,
-    net::Ipv4Addr,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -13,7 +12,7 @@ use tidegate_os::env_vars::{self, TIDEGATE_RANKS_FOLDER};
 use tidegate_os::search_path::shell_program;
 use tidegate_transport::tls::SealingKey;
 
-use super::{SlurmPlan, environment::Variables};
+use super::{SlurmPlan, environment::Variables, node_names};
 use crate::ranks::{
     interface,
     mpi::{self, MpiInstance},
@@ -52,12 +51,7 @@ impl SlurmAllocation {
         let work = env::current_dir()?;
         let shown = env::var_os(env_vars::PWD).map_or(work.clone(), PathBuf::from);
         let mut job = SlurmAllocation {
-            // Other hosts may not know a host by its name.
-            nodes: if plan.instances() == 1 {
-                vec![host_name()]
-            } else {
-                (0..).zip(&plan.addresses).map(node_name).collect()
-            },
+            nodes: node_names::of_instances(&plan),
             plan,
             slurm: slurm.clone(),
             folder: attempt.join(FOLDER),
@@ -154,7 +148,10 @@ impl SlurmAllocation {
             (env_vars::MASTER_ADDR, plan.first_address().to_owned()),
             (env_vars::MASTER_PORT, plan.port.to_string()),
         ];
-        let others = others.into_iter().chain(interface::variables(plan.own_address()));
+        let others = others
+            .into_iter()
+            .chain(interface::variables(plan.own_address()))
+            .chain(node_names::for_torchrun(plan));
         let all = named(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
         self.variables.extend(all.filter(|(name, _)| env::var_os(name).is_none()));
     }
@@ -175,17 +172,4 @@ pub(super) fn repeated(counts: &[u32]) -> String {
         if same.len() == 1 { same[0].to_string() } else { format!("{}(x{})", same[0], same.len()) }
     };
     counts.chunk_by(u32::eq).map(text).collect::<Vec<_>>().join(",")
-}
-
-/// All loopback addresses lead to this host, so local instances can have one each.
-fn node_name((instance, address): (u32, &String)) -> String {
-    if address == "127.0.0.1" {
-        Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + instance).to_string()
-    } else {
-        address.clone()
-    }
-}
-
-pub(super) fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

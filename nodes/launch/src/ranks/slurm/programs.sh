@@ -10,8 +10,10 @@ case $name in
     exec "${0%/*}/srun" --overlap --mpi=none --ntasks-per-node=1 \
       sh -c 'new=$(mktemp "$0.XXXXXX") && cat > "$new" && chmod "$1" "$new" && mv -T "$new" "$0"' "$2" "$(stat -Lc %a "$1")" < "$1" ;;
   scontrol)
+    # The run is stopped at once, but its program must learn that the call has succeeded.
+    if [ "$1" = requeue ]; then trap '' TERM; exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- "$@"; fi
     case "$1 $2" in 'show hostname' | 'show hostnames') IFS=,; set -f; printf '%s\n' ${3:-$SLURM_JOB_NODELIST}; exit ;; esac
-    echo "scontrol: \`$*\` has no counterpart in Tidegate, which has only \`show hostnames\`; see \`tidegate run --help\`" >&2
+    echo "scontrol: \`$*\` has no counterpart in Tidegate, which has only \`requeue\` and \`show hostnames\`; see \`tidegate run --help\`" >&2
     [ "$1" = show ] ;;
   mpirun | mpiexec)
     # The working folder has another path on each node. The daemons are in it already.

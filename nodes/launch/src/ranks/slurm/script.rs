@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::join_all};
-use tidegate_os::env_vars::PATH;
+use tidegate_os::env_vars::{PATH, PWD};
 use tokio::{
     process::Command,
     signal::unix::{SignalKind, signal},
@@ -15,18 +15,19 @@ use tokio::{
     time::timeout,
 };
 
-use super::{REST, SlurmAllocation, SlurmError, environment::ScriptStart, files};
+use super::{REST, SlurmAllocation, SlurmError, environment::ScriptStart, files, time_limit};
 use crate::ranks::RankEnd;
 
 pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     // The script gets the signal itself, and may print more.
     let mut terminate = signal(SignalKind::terminate())?;
     let settings = &job.slurm.settings;
-    let variables = ScriptStart::read(job)?.variables;
+    let mut variables = ScriptStart::read(job)?.variables;
     let mut output = settings.output.as_deref();
     if let Some(folder) = &settings.chdir {
         env::set_current_dir(folder)
             .map_err(|error| SlurmError::Path { path: format!("--chdir={folder}"), error })?;
+        variables.insert(PWD.to_owned(), env::current_dir()?.display().to_string());
         let is_array = variables.contains_key("SLURM_ARRAY_JOB_ID");
         output = output.or(Some(if is_array { "slurm-%A_%a.out" } else { "slurm-%j.out" }));
     }
@@ -55,7 +56,13 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         spawn_blocking(|| copy(stdout, io::stdout(), output_file)),
         spawn_blocking(|| copy(stderr, io::stderr(), error_file)),
     ]);
-    let status = child.wait().await?;
+    let wants_signal = settings.limit_signal().is_some_and(|signal| signal.is_for_script);
+    let status = loop {
+        tokio::select! {
+            status = child.wait() => break status?,
+            Some(number) = time_limit::next_signal(), if wants_signal => time_limit::send_signal(child.id(), number)?,
+        }
+    };
     let copied = match timeout(REST, &mut copies).await {
         Ok(copied) => copied,
         // A shell ends at once when the run is stopped, but its programs have the grace period. Its end may be known here

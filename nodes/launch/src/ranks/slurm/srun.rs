@@ -28,6 +28,7 @@ use super::{
     slots::{self, NodeShare},
     step::JobStep,
     task::{FromTask, PIECE_BYTES, SIGNALS, StepTask, ToTask},
+    time_limit,
 };
 use crate::ranks::{
     RankEnd,
@@ -79,6 +80,9 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     };
     let (events, received) = mpsc::channel(16);
     pass_signals_on(&events)?;
+    if !step.is_daemon && job.slurm.settings.limit_signal().is_some_and(|signal| !signal.is_for_script) {
+        tokio::spawn(announce_limits(events.clone()));
+    }
     for (rank, (mut to, from)) in links.into_iter().enumerate() {
         to.send(&tasks[rank]).await?;
         running[rank].to = Some(to);
@@ -215,6 +219,12 @@ fn pass_signals_on(events: &mpsc::Sender<StepEvent>) -> io::Result<()> {
         });
     }
     Ok(())
+}
+
+async fn announce_limits(events: mpsc::Sender<StepEvent>) {
+    while let Some(number) = time_limit::next_signal().await {
+        let _step_has_ended = events.send(StepEvent::ForAll(ToTask::LimitSignal(number))).await;
+    }
 }
 
 /// Reads a piece of input for each permit, so that it is read only as fast as a task takes it.

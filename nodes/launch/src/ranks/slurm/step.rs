@@ -12,8 +12,8 @@ use tidegate_spec::{SlurmOption, slurm_options};
 
 use super::{
     SlurmAllocation, SlurmError,
-    allocation::host_name,
     environment::{ScriptStart, Variables},
+    node_names::host_name,
 };
 use crate::ranks::{mpi, own_variables};
 
@@ -23,7 +23,7 @@ const AS_ALWAYS: &str =
 /// Options on which no result depends.
 const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint distribution threads-per-core ntasks-per-core \
     ntasks-per-socket cpu-freq gpu-freq gres-flags mem mem-per-cpu mem-per-gpu cpus-per-gpu whole pty no-kill propagate \
-    constraint network preserve-env comment";
+    constraint network preserve-env comment accel-bind mem_bind tres-bind";
 /// A program names its libraries within so many bytes.
 const HEAD_BYTES: u64 = 4 << 20;
 
@@ -70,6 +70,7 @@ impl JobStep {
             candidates: (0..job.plan.instances()).collect(),
             cpus_per_task: settings.cpus_per_task.unwrap_or(1),
             gpus_per_task: settings.gpus_per_task.unwrap_or(0),
+            append: settings.append,
             // A nested step shares the CPUs of the step that starts it.
             overlaps: variables.contains_key("SLURM_STEP_ID") || variables.contains_key("SLURM_OVERLAP"),
             variables,
@@ -161,6 +162,7 @@ impl JobStep {
                 let set = value.split(',').filter_map(|item| item.split_once('='));
                 self.variables.extend(set.map(|(name, value)| (name.to_owned(), value.to_owned())));
             }
+            "cpu-bind" | "cpu_bind" if ["q", "quiet", "no", "none"].contains(&value.as_str()) => {}
             _ if is_among(AS_ALWAYS) => {}
             _ if is_among(WITHOUT_EFFECT) => eprintln!("srun: warning: --{name} has no effect in Tidegate"),
             _ => return Err(SlurmError::Unsupported(name)),

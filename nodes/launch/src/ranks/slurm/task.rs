@@ -18,6 +18,7 @@ use tokio::{
 use super::{
     REST, SlurmAllocation, SlurmError,
     environment::{ScriptStart, ShellLimits, Variables},
+    node_names, time_limit,
 };
 use crate::ranks::{
     RankEnd,
@@ -52,6 +53,8 @@ pub(super) enum ToTask {
     /// Empty at the end.
     Input(#[serde(with = "serde_bytes")] Vec<u8>),
     Signal(i32),
+    /// For the task's own process alone.
+    LimitSignal(i32),
 }
 
 /// What a supervisor sends to `srun` after its rank.
@@ -78,8 +81,10 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
     to.send(&rank.parse::<usize>().map_err(io::Error::other)?).await?;
     let task: StepTask = from.receive().await?.ok_or(SlurmError::NoCommand)?;
     let (to, (input, pieces)) = (Mutex::new(to), mpsc::unbounded_channel());
+    let started = start(job, &task);
+    let process = started.as_ref().ok().and_then(Child::id);
     let supervise = async {
-        let end = match start(job, &task) {
+        let end = match started {
             Ok(child) => watch_task(child, pieces, &to, Duration::from_millis(job.plan.grace_ms)).await?,
             Err(error) => {
                 let program = &task.command[0];
@@ -91,7 +96,7 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
         };
         tell(&to, FromTask::Ended(end)).await.map(|()| end)
     };
-    let mut listening = std::pin::pin!(listen(&mut from, input));
+    let mut listening = std::pin::pin!(listen(&mut from, input, process));
     let ended = tokio::select! {
         ended = supervise => ended.ok(),
         _broken = &mut listening => None,
@@ -124,6 +129,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
         shell
     } else {
         variables.extend(task.place.clone());
+        node_names::keep_one_host(&mut variables);
         let program = words.next().unwrap_or_default();
         // Slurm also looks in the working folder, after the PATH.
         let path = variables.get(tidegate_os::env_vars::PATH).map_or("", String::as_str);
@@ -147,12 +153,17 @@ async fn tell(to: &Mutex<SealedSender>, message: FromTask) -> io::Result<()> {
     to.lock().await.send(&message).await
 }
 
-async fn listen(from: &mut SealedReceiver, input: mpsc::UnboundedSender<Vec<u8>>) -> io::Result<()> {
+async fn listen(
+    from: &mut SealedReceiver,
+    input: mpsc::UnboundedSender<Vec<u8>>,
+    process: Option<u32>,
+) -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     while let Some(message) = from.receive().await? {
         match message {
             // The task may have closed its input.
             ToTask::Input(piece) => drop(input.send(piece)),
+            ToTask::LimitSignal(number) => time_limit::send_signal(process, number)?,
             // The whole run is being stopped. A second signal could interrupt a task that saves its work.
             ToTask::Signal(libc::SIGTERM) if terminate.recv().now_or_never().is_some() => {}
             ToTask::Signal(number) => {
