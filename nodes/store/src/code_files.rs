@@ -15,7 +15,7 @@ use crate::beneath;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
 
 /// The files and links of a run's code as they were before its command started.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CodeFiles(BTreeMap<String, (u64, u64, i64, i64)>);
 
 impl CodeFiles {
@@ -29,6 +29,11 @@ impl CodeFiles {
         };
         let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
         files.map(note).collect::<io::Result<_>>().map(CodeFiles)
+    }
+
+    /// Notes one more file that is no result unless it changes.
+    pub fn add(&mut self, path: &str, found: &Metadata) {
+        self.0.insert(path.to_owned(), stamp(found));
     }
 
     /// Whether the file at this path came with the code and was not written to.

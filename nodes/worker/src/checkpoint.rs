@@ -19,6 +19,7 @@ mod saver;
 mod snapshot;
 mod unfinished;
 mod upload;
+mod working_copy;
 
 use std::{
     collections::BTreeMap,

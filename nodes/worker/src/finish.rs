@@ -9,6 +9,6 @@ mod tree_collector;
 mod unsent;
 mod upload;
 
-pub(crate) use beside::size;
+pub(crate) use beside::{select as files_beside_outputs, size};
 pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
 pub(crate) use upload::store;

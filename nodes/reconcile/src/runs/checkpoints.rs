@@ -55,6 +55,10 @@ impl RunCheckpoints {
     pub async fn view(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
         let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
         let (directory, _) = save.directory().map_err(internal)?;
+        // The save may hold nothing but the working directory of a batch script.
+        if directory.entries().is_empty() {
+            return Ok(None);
+        }
         let (tree, mut blobs) = CheckpointRecord::export(save, self.store).map_err(internal)?;
         blobs.push(tree.encode());
         let store = async {

@@ -7,6 +7,8 @@ use crate::TreeKind;
 
 /// In a save, the directory of the named outputs. A program's own top-level names with a dot are never stored.
 pub const OUTPUTS: &str = ".outputs";
+/// In a save, what precedes the paths of the files that a batch script has written in its working directory.
+pub const WORKING_COPY: &str = ".work/";
 /// transformers keeps this file in a directory while it saves there after a signal.
 pub const INCOMPLETE_MARK: &str = "checkpoint-is-incomplete.txt";
 

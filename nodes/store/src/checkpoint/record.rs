@@ -119,7 +119,7 @@ impl CheckpointRecord {
             return Err(DamagedCheckpoint::TooLarge);
         }
         let mut shown = self.saves.first().cloned().unwrap_or_default();
-        shown.entries.retain(|entry| entry.is_kept_by(rank) && !entry.is_output());
+        shown.entries.retain(|entry| entry.is_kept_by(rank) && entry.is_in_directory());
         let mut hidden: BTreeMap<Digest, u64> =
             self.entries().filter(|entry| entry.is_kept_by(rank)).filter_map(SavedEntry::content).collect();
         for (digest, _) in shown.entries.iter().filter_map(SavedEntry::content) {
@@ -141,7 +141,7 @@ impl CheckpointRecord {
         mut save: CheckpointSave,
         store: Option<String>,
     ) -> Result<(FolderTree, Vec<Vec<u8>>), DamagedCheckpoint> {
-        save.entries.retain(|entry| !entry.is_output());
+        save.entries.retain(SavedEntry::is_in_directory);
         if save.objects().is_empty() {
             return with_times(&save, Vec::new());
         }

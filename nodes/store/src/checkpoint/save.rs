@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{OUTPUTS, SavedRole};
+use super::layout::{OUTPUTS, SavedRole, WORKING_COPY};
 use crate::{Digest, FileTimes, FolderTree, TreeEntry, TreeError, TreeKind, tree};
 
 /// In place of a rank: the writer of what a job brings from another run.
@@ -48,6 +48,10 @@ impl SavedEntry {
         self.kind != TreeKind::Dir && SavedRole::of(&self.path) == SavedRole::State
     }
 
+    pub(super) fn is_in_directory(&self) -> bool {
+        !self.is_output() && !self.path.starts_with(WORKING_COPY)
+    }
+
     pub(super) fn is_output(&self) -> bool {
         SavedRole::of(&self.path) == SavedRole::Output
     }
@@ -62,15 +66,23 @@ pub struct CheckpointSave {
 impl CheckpointSave {
     /// The checkpoint directory.
     pub fn directory(&self) -> Result<(FolderTree, FileTimes), TreeError> {
-        let entries = self.entries.iter().filter(|entry| !entry.is_output());
+        let entries = self.entries.iter().filter(|entry| entry.is_in_directory());
         tree_of(entries.map(|entry| (entry.path.as_str(), entry)).collect())
     }
 
     /// One named output. It is empty if the save has nothing of it.
     pub fn output(&self, name: &str) -> Result<(FolderTree, FileTimes), TreeError> {
-        let above = format!("{OUTPUTS}/{name}/");
+        self.below(&format!("{OUTPUTS}/{name}/"))
+    }
+
+    /// What a batch script has written in its working directory.
+    pub fn working_copy(&self) -> Result<(FolderTree, FileTimes), TreeError> {
+        self.below(WORKING_COPY)
+    }
+
+    fn below(&self, above: &str) -> Result<(FolderTree, FileTimes), TreeError> {
         tree_of(
-            self.entries.iter().filter_map(|entry| Some((entry.path.strip_prefix(&above)?, entry))).collect(),
+            self.entries.iter().filter_map(|entry| Some((entry.path.strip_prefix(above)?, entry))).collect(),
         )
     }
 

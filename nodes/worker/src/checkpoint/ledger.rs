@@ -7,7 +7,7 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_store::checkpoint::CheckpointRecord;
 
-use super::{datastore::CheckpointDatastore, snapshot::FileStamps};
+use super::{datastore::CheckpointDatastore, snapshot::FileStamps, working_copy::WorkingCopy};
 use crate::folder::AttemptFolder;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -18,6 +18,8 @@ pub(super) struct CheckpointLedger {
     /// The files of the record's newest save. One that still has its stamp is not read again.
     pub(super) stamps: FileStamps,
     pub(super) datastore: Option<CheckpointDatastore>,
+    #[serde(default)]
+    pub(super) working_copy: Option<WorkingCopy>,
 }
 
 impl CheckpointLedger {

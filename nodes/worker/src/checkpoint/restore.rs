@@ -25,6 +25,7 @@ use super::{
     ledger::CheckpointLedger,
     rank,
     snapshot::{ScratchDirectory, scan},
+    working_copy::{WorkingCopy, make_room},
 };
 use crate::{
     environments::PreparationLog,
@@ -143,13 +144,20 @@ impl FetchedCheckpoint {
         Ok(())
     }
 
-    /// Writes the files into the attempt's folder, whose directories for them are empty. Blocks.
-    pub(crate) fn write(&self, job: &JobPlan, folder: &AttemptFolder) -> Result<(), FolderFailure> {
+    /// Writes the files into the attempt's folder, which has its code already. Blocks.
+    pub(crate) fn write(
+        &self,
+        job: &JobPlan,
+        assignment: &Assignment,
+        folder: &AttemptFolder,
+    ) -> Result<(), FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
+        let working_copy = WorkingCopy::of(job, assignment, folder).map_err(in_folder)?;
+        let ledger = CheckpointLedger { working_copy, ..(*self.ledger).clone() };
         let (Some(save), Some(cache)) = (self.ledger.record.earlier.first(), &self.cache) else {
-            // There is nothing to restore, but the saver must know the datastore.
-            if self.ledger.datastore.is_some() {
-                self.ledger.write(folder).map_err(in_folder)?;
+            // There is nothing to restore, but the saver must know what to store and where.
+            if ledger.datastore.is_some() || ledger.working_copy.is_some() {
+                ledger.write(folder).map_err(in_folder)?;
             }
             return Ok(());
         };
@@ -158,10 +166,13 @@ impl FetchedCheckpoint {
         let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
         let objects = save.objects();
         let mut placed = BTreeMap::new();
-        for (part, place) in parts.chain([(save.directory(), folder.checkpoint())]) {
+        for (part, place) in
+            parts.chain([(save.directory(), folder.checkpoint()), (save.working_copy(), folder.work())])
+        {
             let damaged =
                 |error: tidegate_store::TreeError| end_of("the checkpoint is damaged", &error.into());
             let (tree, times) = part.map_err(damaged)?;
+            make_room(&tree, &place).map_err(in_folder)?;
             let is_downloaded = |entry: &TreeEntry| matches!(&entry.kind, TreeKind::File { digest, .. } if objects.contains_key(digest));
             let (downloaded, cached): (Vec<_>, Vec<_>) =
                 tree.entries().iter().cloned().partition(is_downloaded);
@@ -172,7 +183,10 @@ impl FetchedCheckpoint {
                 .map_err(in_folder)?;
             times.apply(&tree, &place).map_err(in_folder)?;
         }
-        let mut stamps = scan(folder, &outputs).map_err(in_folder)?;
+        if let Some(copy) = &ledger.working_copy {
+            copy.disown_others(save, rank(assignment), folder).map_err(in_folder)?;
+        }
+        let mut stamps = scan(folder, &outputs, &ledger, &mut Vec::new()).map_err(in_folder)?;
         // Without their stamps, the files of another run are stored again, as this run's own.
         for entry in &save.entries {
             if let (Some(datastore), Some(object)) = (&self.ledger.datastore, &entry.object)
@@ -181,7 +195,7 @@ impl FetchedCheckpoint {
                 stamps.remove(&entry.path);
             }
         }
-        CheckpointLedger { stamps, ..(*self.ledger).clone() }.write(folder).map_err(in_folder)
+        CheckpointLedger { stamps, ..ledger }.write(folder).map_err(in_folder)
     }
 
     /// Moves a downloaded file into place, so that it takes disk space only once. Further files with the same content are

@@ -13,7 +13,8 @@ use tidegate_scheduler::message::End;
 use tidegate_store::{
     Digest, DigestWriter, TreeKind,
     checkpoint::{
-        CheckpointSave, INCOMPLETE_MARK, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, step_directory,
+        CheckpointSave, INCOMPLETE_MARK, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, WORKING_COPY,
+        step_directory,
     },
 };
 
@@ -22,7 +23,7 @@ use super::{
     ledger::CheckpointLedger,
     rank,
     snapshot::{FileStamp, FileStamps, Snapshot, StampKind, place_of, scan, with_role},
-    unfinished::{is_whole, open_files},
+    unfinished::{is_part_of_save, is_whole, open_files},
 };
 use crate::{
     attempts::{AttemptEnding, AttemptRecord},
@@ -41,6 +42,8 @@ const WAIT_FOR_CHANGING: Duration = Duration::from_secs(5);
 const TELL_AFTER: Duration = Duration::from_secs(30);
 /// Files that a killed command wrote this shortly before its end may be incomplete.
 const DOUBTFUL_NANOS: i64 = 1_000_000_000;
+/// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
+const SCAN_PAUSE: u32 = 10;
 const MAX_NOTES: usize = 20;
 
 /// Why a file is not stored now.
@@ -84,6 +87,7 @@ pub(super) struct CheckpointSaver {
     /// The files as of the last check that left nothing to store.
     handled: FileStamps,
     logs_due: Instant,
+    scan_due: Instant,
     /// What `begin` leaves for `complete`: the snapshot, and the device and inode of each file that was open for writing.
     pending: Option<(Snapshot, BTreeSet<(u64, u64)>)>,
     unfinished: BTreeMap<String, UnfinishedFile>,
@@ -97,6 +101,7 @@ impl CheckpointSaver {
             aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
             handled: ledger.stamps.clone(),
             logs_due: Instant::now(),
+            scan_due: Instant::now(),
             pending: None,
             unfinished: BTreeMap::new(),
             notes: BTreeMap::new(),
@@ -152,12 +157,26 @@ impl CheckpointSaver {
 
     /// Begins a check of a running command: takes a snapshot if files have changed. Returns whether it took one.
     pub(super) fn begin(&mut self, command: Option<u32>) -> Result<bool, CheckpointError> {
-        let acting = self.folder.act_as_owner()?;
-        let with_outputs = self.is_secondary_rank() && Instant::now() >= self.logs_due;
         self.pending = None;
-        if self.has_changes(&scan(&self.folder, if with_outputs { &self.attempt.outputs } else { &[] })?) {
-            let snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger.stamps)?;
-            drop(acting);
+        let began = Instant::now();
+        if began < self.scan_due {
+            return Ok(false);
+        }
+        let acting = self.folder.act_as_owner()?;
+        let with_outputs = self.is_secondary_rank() && began >= self.logs_due;
+        let outputs = if with_outputs { &self.attempt.outputs[..] } else { &[] };
+        let mut left_out = Vec::new();
+        let stamps = scan(&self.folder, outputs, &self.ledger, &mut left_out)?;
+        if self.ledger.working_copy.is_some() {
+            self.scan_due = began + began.elapsed() * SCAN_PAUSE;
+        }
+        let take = || Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger);
+        let snapshot = self.has_changes(&stamps).then(take).transpose()?;
+        drop(acting);
+        if let Some(text) = left_out.pop() {
+            self.tell("left out", format!("a later attempt would miss files; {text}"));
+        }
+        if let Some(snapshot) = snapshot {
             self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
         }
         Ok(self.pending.is_some())
@@ -177,7 +196,10 @@ impl CheckpointSaver {
             snapshot.has_changed(path).then_some(FileDoubt::Changing)
         })?;
         self.keep_rewritten_logs(&mut snapshot, &|snapshot, path| snapshot.has_changed(path));
-        let slow = self.unfinished.iter().find(|(_, file)| file.since.elapsed() > TELL_AFTER);
+        let slow = self
+            .unfinished
+            .iter()
+            .find(|(path, file)| file.since.elapsed() > TELL_AFTER && is_part_of_save(path));
         if let Some(path) = slow.map(|(path, _)| path.clone()) {
             let what = match step_directory(&path) {
                 Some(step) => format!("`{step}` is not stored"),
@@ -201,8 +223,12 @@ impl CheckpointSaver {
     /// Makes the save of a command that has ended.
     pub(super) fn last(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
         self.pending = None;
+        // The working directory is now among the results. Only a gang may still start again.
+        if ending.end == End::Succeeded && self.attempt.assignment.gang.is_none() {
+            self.ledger.working_copy = None;
+        }
         let acting = self.folder.act_as_owner()?;
-        let mut snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger.stamps)?;
+        let mut snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger)?;
         drop(acting);
         self.find_unfinished(&snapshot, &|saver, path, stamp| saver.doubt_after(ending, path, stamp))?;
         if let Some(path) = self.unfinished.keys().next() {
@@ -254,6 +280,10 @@ impl CheckpointSaver {
         if let Some(is_whole) = is_whole(&place, path) {
             return (!is_whole).then_some(FileDoubt::Partial);
         }
+        // A shared disk would have the file as far as it was written.
+        if !is_part_of_save(path) {
+            return None;
+        }
         // A program that has made or renamed something afterwards was done with this file.
         let mut above = place
             .ancestors()
@@ -301,7 +331,7 @@ impl CheckpointSaver {
         for (path, file) in &self.unfinished {
             let patience =
                 if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
-            let may_belong_to_save = file.since.elapsed() < patience;
+            let may_belong_to_save = file.since.elapsed() < patience && is_part_of_save(path);
             match step_directory(path) {
                 Some(step) if may_belong_to_save || file.doubt == FileDoubt::Partial => {
                     withheld.insert(Path::new(step))
@@ -335,14 +365,16 @@ impl CheckpointSaver {
         let save = self.read_entries(&mut new, end.is_none())?;
         drop(acting);
         let is_final = end == Some(&End::Succeeded);
-        if !is_final && self.ledger.record.would_lose_state(&save) {
+        // A script that requeues itself means what it has deleted, such as a lock file.
+        let is_requeued = matches!(end, Some(End::GivenBack { .. }));
+        if !is_final && !is_requeued && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
             self.mark_handled(new.ledger.stamps);
             return Ok(None);
         }
         let (tree, _) = save.directory()?;
-        if let Some((path, _)) =
-            with_role(&new.ledger.stamps, SavedRole::State).find(|(path, _)| tree.get(path).is_none())
+        if let Some((path, _)) = with_role(&new.ledger.stamps, SavedRole::State)
+            .find(|(path, _)| !path.starts_with(WORKING_COPY) && tree.get(path).is_none())
         {
             let rule =
                 "a checkpoint has only files, directories and links within itself, with names in UTF-8";
@@ -412,6 +444,7 @@ impl CheckpointSaver {
     fn relative(&self, path: &str, target: &str) -> Option<String> {
         let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
             [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
+            _ if let Some(link) = path.strip_prefix(WORKING_COPY) => (vec![self.folder.work()], link),
             _ => ([vec![self.folder.checkpoint()], self.aliases.clone()].concat(), path),
         };
         roots.extend(roots[0].canonicalize());

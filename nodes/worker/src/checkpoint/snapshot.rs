@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::closed_folders::remove_folder;
 use tidegate_store::{
     Digest,
-    checkpoint::{OUTPUTS, SavedRole},
+    checkpoint::{OUTPUTS, SavedRole, WORKING_COPY},
 };
 
+use super::ledger::CheckpointLedger;
 use crate::folder::{AttemptFolder, ignore_absent, make};
 
 /// How often to start again when the directory changes while its files are linked.
@@ -77,27 +78,38 @@ pub(super) fn with_role(stamps: &FileStamps, role: SavedRole) -> impl Iterator<I
 
 /// Where an entry of a save is in the attempt's folder.
 pub(super) fn place_of(folder: &AttemptFolder, path: &str) -> PathBuf {
+    if let Some(rest) = path.strip_prefix(WORKING_COPY) {
+        return folder.work().join(rest);
+    }
     match path.split_once('/') {
         Some((OUTPUTS, rest)) => folder.output(rest),
         _ => folder.checkpoint().join(path),
     }
 }
 
-/// Lists the checkpoint directory and these outputs. The outputs come second, so that they contain at least the work that the
-/// checkpoint counts as done.
-pub(super) fn scan(folder: &AttemptFolder, outputs: &[String]) -> io::Result<FileStamps> {
-    let mut stamps = FileStamps::new();
-    ignore_absent(add(&folder.checkpoint(), "", &mut stamps))?;
+/// Lists the ledger's working copy, the checkpoint directory and these outputs. The outputs come last, so that they contain at
+/// least the work that the checkpoint counts as done. Notes name the files that are left out.
+pub(super) fn scan(
+    folder: &AttemptFolder,
+    outputs: &[String],
+    ledger: &CheckpointLedger,
+    notes: &mut Vec<String>,
+) -> io::Result<FileStamps> {
+    let mut stamps = match &ledger.working_copy {
+        Some(copy) => copy.scan(&folder.work(), notes)?,
+        None => FileStamps::new(),
+    };
+    ignore_absent(add_entries(&folder.checkpoint(), "", &mut stamps))?;
     for name in outputs {
         let place = folder.output(name);
         if fs::symlink_metadata(&place).is_ok_and(|found| found.is_dir()) {
-            ignore_absent(add(&place, &format!("{OUTPUTS}/{name}/"), &mut stamps))?;
+            ignore_absent(add_entries(&place, &format!("{OUTPUTS}/{name}/"), &mut stamps))?;
         }
     }
     Ok(stamps)
 }
 
-fn add(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()> {
+pub(super) fn add_entries(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = format!("{above}{}", entry.file_name().to_string_lossy());
@@ -107,7 +119,7 @@ fn add(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()>
         }
         ignore_absent(FileStamp::of(&entry.path()).and_then(|stamp| {
             if stamp.kind == StampKind::Directory {
-                add(&entry.path(), &format!("{path}/"), stamps)?;
+                add_entries(&entry.path(), &format!("{path}/"), stamps)?;
             }
             stamps.insert(path, stamp);
             Ok(())
@@ -150,14 +162,14 @@ impl Snapshot {
     pub(super) fn take(
         folder: &AttemptFolder,
         outputs: &[String],
-        stored: &FileStamps,
+        stored: &CheckpointLedger,
     ) -> io::Result<Snapshot> {
         for _ in 0..TAKE_TRIES {
             let mut snapshot = Snapshot {
                 directory: ScratchDirectory::make(folder.linked())?,
-                stamps: scan(folder, outputs)?,
+                stamps: scan(folder, outputs, stored, &mut Vec::new())?,
             };
-            if snapshot.link_all(folder, stored)? {
+            if snapshot.link_all(folder, &stored.stamps)? {
                 return Ok(snapshot);
             }
         }

@@ -9,6 +9,7 @@ use std::{
 
 use serde_json::Value;
 use tidegate_keeper::terminate::family;
+use tidegate_store::checkpoint::{WORKING_COPY, step_directory};
 
 use crate::link::open_log;
 
@@ -29,7 +30,9 @@ pub(super) fn open_files(command: u32) -> io::Result<BTreeSet<(u64, u64)>> {
             let is_write_only = entry.metadata().is_ok_and(|link| link.mode() & 0o600 == 0o200);
             // Other files may be on a mount that hangs.
             let may_be_ours = || {
-                fs::read_link(entry.path()).is_ok_and(|file| file.to_string_lossy().contains("checkpoint"))
+                fs::read_link(entry.path()).is_ok_and(|file| {
+                    ["checkpoint", "/wd/"].iter().any(|part| file.to_string_lossy().contains(part))
+                })
             };
             if is_write_only && may_be_ours() && !appends(&process.join("fdinfo").join(entry.file_name())) {
                 open.extend(fs::metadata(entry.path()).map(|file| (file.dev(), file.ino())));
@@ -44,6 +47,13 @@ fn appends(description: &Path) -> bool {
     let flags =
         text.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
     flags.is_some_and(|flags| flags & libc::O_APPEND != 0)
+}
+
+/// Whether a file is one of those that make up a save together. A working directory also has unrelated files.
+pub(super) fn is_part_of_save(path: &str) -> bool {
+    !path.starts_with(WORKING_COPY)
+        || step_directory(path).is_some()
+        || path.rsplit_once('.').is_some_and(|(_, extension)| TENSOR_EXTENSIONS.contains(&extension))
 }
 
 /// Whether the file with this name is whole, if its format tells. `torch.save` and NumPy write ZIP files.

@@ -12,7 +12,7 @@ use std::{
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_store::{CodeFiles, is_recreated};
 
-use crate::folder::KEPT_FOLDERS;
+use crate::folder::{KEPT_FOLDERS, ignore_absent};
 
 /// More files than this are a data set that the run has unpacked, and would take long to store.
 const MAX_FILES: usize = 10_000;
@@ -26,7 +26,7 @@ struct WrittenFile {
 }
 
 /// The paths of the files to keep within `keep_bytes`. A note names the others. Blocks.
-pub(super) fn select(
+pub(crate) fn select(
     work: &Path,
     code: &CodeFiles,
     keep_bytes: Option<u64>,
@@ -83,7 +83,11 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
             for entry in fs::read_dir(work.join(&folder))? {
                 let entry = entry?;
                 let path = format!("{folder}{}", entry.file_name().to_string_lossy());
-                let found = entry.metadata()?;
+                let found = match entry.metadata() {
+                    // A command that still runs has deleted it.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    found => found?,
+                };
                 if KEPT_FOLDERS.contains(&path.as_str()) {
                     continue;
                 }
@@ -96,7 +100,7 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
             }
             Ok(())
         };
-        if let Err(error) = list() {
+        if let Err(error) = ignore_absent(list()) {
             unreadable
                 .get_or_insert(format!("`./{}` was not kept: it cannot be read: {error}", short(&folder)));
         }

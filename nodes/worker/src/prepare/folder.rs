@@ -74,7 +74,7 @@ impl Preparer {
         let mut paths = write_inputs(self, job, contents, &folder)?;
         paths.extend(data.paths.iter().cloned());
         make_outputs(job, &folder).map_err(in_folder)?;
-        checkpoint.write(job, &folder)?;
+        checkpoint.write(job, assignment, &folder)?;
         let place =
             self.checkpoint_paths().claim(assignment, &folder, chosen.image.is_some(), account.as_deref());
         paths.push((CHECKPOINT_PATH.to_owned(), place.path.display().to_string()));

@@ -1,0 +1,88 @@
+//! Lets the working directory of a batch script last through attempts, as on Slurm's shared disk. What the script has written
+//! there is a part of each save, and is laid over the code of the next attempt.
+
+use std::{fs, io, path::Path};
+
+use serde::{Deserialize, Serialize};
+use tidegate_os::closed_folders::remove_folder;
+use tidegate_scheduler::message::Assignment;
+use tidegate_store::{
+    CodeFiles, FolderTree, TreeKind,
+    checkpoint::{CheckpointSave, WORKING_COPY},
+};
+
+use super::snapshot::{FileStamp, FileStamps, StampKind, add_entries};
+use crate::{
+    finish::files_beside_outputs,
+    folder::{AttemptFolder, KEPT_FOLDERS, ignore_absent},
+    job::JobPlan,
+};
+
+/// Tells which files of the working directory are saved: those that would be the run's results.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct WorkingCopy {
+    code: CodeFiles,
+    keep_bytes: Option<u64>,
+}
+
+impl WorkingCopy {
+    /// `None` unless the job is a batch script that works in a copy of its code.
+    pub(super) fn of(
+        job: &JobPlan,
+        assignment: &Assignment,
+        folder: &AttemptFolder,
+    ) -> io::Result<Option<Self>> {
+        if job.spec.tidegate.slurm.as_ref().is_none_or(|slurm| slurm.works_in_place()) {
+            return Ok(None);
+        }
+        Ok(Some(Self { code: folder.read_code_files()?, keep_bytes: assignment.settings.keep_bytes }))
+    }
+
+    /// Lists the files by their paths in a save. Notes name those that are left out.
+    pub(super) fn scan(&self, work: &Path, notes: &mut Vec<String>) -> io::Result<FileStamps> {
+        let mut stamps = FileStamps::new();
+        for kept in KEPT_FOLDERS {
+            if fs::symlink_metadata(work.join(kept)).is_ok_and(|found| found.is_dir()) {
+                ignore_absent(add_entries(&work.join(kept), &format!("{kept}/"), &mut stamps))?;
+            }
+        }
+        stamps.retain(|path, stamp| {
+            stamp.kind != StampKind::Directory
+                && fs::symlink_metadata(work.join(path))
+                    .is_ok_and(|found| !self.code.has_unchanged(path, &found))
+        });
+        for path in files_beside_outputs(work, &self.code, self.keep_bytes, notes) {
+            ignore_absent(FileStamp::of(&work.join(&path)).map(|stamp| drop(stamps.insert(path, stamp))))?;
+        }
+        Ok(stamps.into_iter().map(|(path, stamp)| (format!("{WORKING_COPY}{path}"), stamp)).collect())
+    }
+
+    /// Keeps the restored files of other instances out of this one's results, where they could hide newer versions.
+    pub(super) fn disown_others(
+        &self,
+        save: &CheckpointSave,
+        rank: u32,
+        folder: &AttemptFolder,
+    ) -> io::Result<()> {
+        let mut brought = self.code.clone();
+        let of_others = save.entries.iter().filter(|entry| entry.writer != rank);
+        for path in of_others.filter_map(|entry| entry.path.strip_prefix(WORKING_COPY)) {
+            ignore_absent(
+                fs::symlink_metadata(folder.work().join(path)).map(|found| brought.add(path, &found)),
+            )?;
+        }
+        folder.write_code_files(&brought)
+    }
+}
+
+/// Removes the files of the code that a saved tree replaces. A directory precedes its entries, so no link is followed.
+pub(super) fn make_room(saved: &FolderTree, place: &Path) -> io::Result<()> {
+    saved.entries().iter().try_for_each(|entry| {
+        let path = place.join(&entry.path);
+        ignore_absent(fs::symlink_metadata(&path).and_then(|found| match found.is_dir() {
+            true if entry.kind == TreeKind::Dir => Ok(()),
+            true => remove_folder(&path),
+            false => fs::remove_file(&path),
+        }))
+    })
+}
