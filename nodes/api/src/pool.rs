@@ -9,6 +9,9 @@ use utoipa::{IntoParams, ToSchema};
 pub struct PoolView {
     /// The pool's name.
     pub name: String,
+    /// `true` if runs that name no pool go to this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default: bool,
     /// The workspace that owns the pool.
     pub workspace: String,
     /// What makes the pool's nodes: `local`, `static` for machines that join, or the account from which they are rented.

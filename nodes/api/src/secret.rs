@@ -2,6 +2,7 @@
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A stored secret, without its value.
@@ -25,4 +26,20 @@ pub struct SecretView {
 pub struct SecretPut {
     /// Text without a zero byte.
     pub value: String,
+}
+
+/// The environment of a shell that submits a batch script.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShellCreate {
+    /// Its variables and exported functions, by name.
+    pub variables: BTreeMap<String, String>,
+}
+
+/// The stored environment of a shell.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ShellView {
+    /// The value for the variable `TIDEGATE_SHELL` of a job. Absent until all controllers are upgraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }

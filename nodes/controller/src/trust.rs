@@ -8,4 +8,5 @@ pub(crate) mod certificate;
 pub(crate) mod certificate_names;
 pub(crate) mod joining;
 pub(crate) mod secrets;
+mod shells;
 mod vm_tokens;

@@ -84,7 +84,7 @@ fn by_role() -> Vec<Route> {
         ],
         InWorkspace(Contributor) => [
             change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-            control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
+            control::delete, exec::exec, secrets::put, secrets::delete, secrets::store_shell, pools::dry_run, models::set,
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
             schedules::run_now,
             assets::batch::invoke,

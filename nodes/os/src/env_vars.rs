@@ -15,6 +15,9 @@ macro_rules! names {
 /// The beginning of all of Tidegate's own variables.
 pub const PREFIX: &str = "TIDEGATE_";
 
+/// The shell function `module`, as Bash exports it.
+pub const MODULE_FUNCTION: &str = "BASH_FUNC_module%%";
+
 names! {
     /// The URLs of the servers that commands ask, as `--server`.
     TIDEGATE_SERVER;
@@ -82,6 +85,8 @@ names! {
     TIDEGATE_RUN_MARK;
     /// Internal: with a number after it, a value that the keeper masks in the logs of a run.
     TIDEGATE_MASK;
+    /// Internal: in the job of a batch script, the address of the encrypted variables of the shell that has submitted it.
+    TIDEGATE_SHELL;
     /// Internal: tell the processes that `mpirun` starts the launcher's program and directory.
     TIDEGATE_RANKS_LAUNCHER, TIDEGATE_RANKS_FOLDER;
 

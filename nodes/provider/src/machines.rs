@@ -30,6 +30,9 @@ pub struct MachineSettings {
     /// Where runs keep their checkpoints. Admission reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
+    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_directories: Vec<String>,
 }
 
 /// The value of `kind`, which names the provider.

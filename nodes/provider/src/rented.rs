@@ -29,6 +29,9 @@ pub struct RentedSettings {
     /// Where runs keep their checkpoints. Admission reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
+    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_directories: Vec<String>,
 }
 
 impl Default for RentedSettings {
@@ -44,6 +47,7 @@ impl Default for RentedSettings {
             accelerator: None,
             mounts: serde_json::Map::new(),
             checkpoint_store: None,
+            shared_directories: Vec::new(),
         }
     }
 }

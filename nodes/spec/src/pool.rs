@@ -262,6 +262,11 @@ impl PoolSpec {
         self.sharing.checkpoint_store.as_deref()
     }
 
+    /// The directories that the nodes share with the machines from which users call `tidegate sbatch`.
+    pub fn shared_directories(&self) -> &[String] {
+        &self.sharing.shared_directories
+    }
+
     /// The mounts as a pool stores them among the settings of its provider.
     pub fn stored_mounts(&self) -> Map<String, Value> {
         self.mounts().iter().map(|(name, mount)| (name.clone(), serde_json::json!(mount))).collect()
@@ -324,6 +329,9 @@ impl PoolSpec {
             own.insert("mounts".to_owned(), self.stored_mounts().into());
         }
         own.extend(self.checkpoint_store().map(|address| ("checkpoint_store".to_owned(), address.into())));
+        if !self.shared_directories().is_empty() {
+            own.insert("shared_directories".to_owned(), self.shared_directories().into());
+        }
         (!own.is_empty()).then_some(own)
     }
 }

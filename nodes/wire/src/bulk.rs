@@ -39,6 +39,11 @@ pub const MAX_SECRETS: usize = 256;
 /// controllers of 0037fe1 answer that there is no such secret.
 pub const GANG_KEY: &str = "/gang";
 
+/// In `GetSecrets`, this and the address of a shell's encrypted variables ask for them as a JSON object.
+pub const SHELL_PREFIX: &str = "/shell/";
+/// The most bytes of that object.
+pub const MAX_SHELL_BYTES: usize = 250_000;
+
 /// From this protocol version of a link on, its controller reads [`BulkRequest::Api`].
 pub const API_PROTOCOL: u32 = 6;
 

@@ -7,13 +7,14 @@ mod environment;
 mod folder;
 mod own_packages;
 mod secrets;
+mod submitting_shell;
 mod user;
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_launch::{container::NOT_STARTED, ranks::RanksFiles};
-use tidegate_os::unix_user::Accounts;
+use tidegate_os::{env_vars::TIDEGATE_SHELL, unix_user::Accounts};
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
 use tidegate_wire::bulk::SecretText;
@@ -33,6 +34,7 @@ use crate::{
 use contents::FetchedContents;
 pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
 use secrets::SecretValues;
+use submitting_shell::SubmittingShell;
 
 /// What all preparations share.
 #[derive(Debug)]
@@ -70,6 +72,7 @@ pub(crate) struct AttemptInputs {
     chosen: ChosenEnvironment,
     contents: FetchedContents,
     secrets: SecretValues,
+    shell: SubmittingShell,
     gang_key: Option<SecretText>,
     data: TransferStatus,
     checkpoint: FetchedCheckpoint,
@@ -87,6 +90,7 @@ impl Preparer {
         if job.checkpoint(assignment).is_some()
             || assignment.checkpoint.is_some()
             || assignment.gang.is_some()
+            || job.spec.environment_variables.contains_key(TIDEGATE_SHELL)
             || job.spec.tidegate.data.is_some()
         {
             return None;
@@ -99,6 +103,7 @@ impl Preparer {
             chosen,
             contents,
             secrets,
+            shell: SubmittingShell::default(),
             gang_key: None,
             data: TransferStatus::default(),
             checkpoint: FetchedCheckpoint::default(),
@@ -123,8 +128,9 @@ impl Preparer {
         let checkpoint = FetchedCheckpoint::fetch(self, job, assignment).await.map_err(failed)?;
         let data = data::stage(self, assignment, &job.spec).await.map_err(failed)?;
         let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
+        let shell = SubmittingShell::fetch(&self.remote, assignment, &job.spec).await.map_err(failed)?;
         let gang_key = secrets::gang_key(&self.remote, assignment).await.map_err(failed)?;
-        Ok(AttemptInputs { parsed, chosen, contents, secrets, gang_key, data, checkpoint })
+        Ok(AttemptInputs { parsed, chosen, contents, secrets, shell, gang_key, data, checkpoint })
     }
 
     /// Makes the folder of an attempt from what was gathered; `None` if the cache has dropped some of it since. Blocks.

@@ -42,7 +42,8 @@ fn a_command_is_executed_as_it_is_meant() -> Result<()> {
 fn submit_warns_about_what_will_not_be_as_it_is_meant() -> Result<()> {
     let cluster = TestCluster::up()?;
     printed(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
-    let unexported = sh(&cluster, "RATE=1 tidegate sbatch --test-only --wrap 'echo RATE=$RATE'")?;
+    let unexported =
+        sh(&cluster, "RATE=1 tidegate sbatch --test-only --export=NONE --wrap 'echo RATE=$RATE'")?;
     says(&unexported.stderr, &["does not get $RATE"]);
     for (typed, warning) in [
         ("--count 2 -- echo '$TIDEGATE_ARRAY_IDX'", "did you mean TIDEGATE_ARRAY_INDEX?"),

@@ -50,6 +50,7 @@ use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::{ChildView, SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_os::env_vars::TIDEGATE_SHELL;
 use tidegate_spec::{
     CommandJob, PipelineDocument, SbatchCall, SpecError, ignored, inputs_from_addresses, is_batch_script,
     unsupported,
@@ -447,6 +448,10 @@ fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>)
         )));
     }
     let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
+    if job.environment_variables.contains_key(TIDEGATE_SHELL) && client.whoami()?.name != run.summary.owner {
+        job.environment_variables.shift_remove(TIDEGATE_SHELL);
+        note(format_args!("warning: the run does not get the shell variables of {}", run.summary.owner));
+    }
     job.tidegate.code_times = run.settings.code_times.clone();
     job.tidegate.keep_files = run.settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
     if let Some(timeout) = run.settings.timeout {

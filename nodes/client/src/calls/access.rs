@@ -4,8 +4,9 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use tidegate_api::{
-    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, SignInCode, UnixUserPut,
-    UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits, WorkspaceView,
+    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate, ShellCreate, ShellView,
+    SignInCode, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate, UserView, WorkspaceLimits,
+    WorkspaceView,
 };
 
 /// Which changes are listed. The fields are the query parameters of `GET /audit`.
@@ -73,6 +74,11 @@ impl Client {
 
     pub fn set_secret(&self, name: &str, body: &SecretPut) -> Result<(), ClientError> {
         self.put_without_answer(&format!("/secrets/{}", segment(name)), body)
+    }
+
+    /// Stores the variables of a shell, encrypted, for the caller's own runs.
+    pub fn store_shell(&self, body: &ShellCreate) -> Result<ShellView, ClientError> {
+        self.post("/shells", &[], body)
     }
 
     pub fn delete_secret(&self, name: &str) -> Result<(), ClientError> {

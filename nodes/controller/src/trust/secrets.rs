@@ -12,7 +12,7 @@ use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RequestKey};
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
-use tidegate_wire::bulk::{BulkRefusal, BulkReply, GANG_KEY, MAX_SECRETS, SecretText};
+use tidegate_wire::bulk::{BulkRefusal, BulkReply, GANG_KEY, MAX_SECRETS, SHELL_PREFIX, SecretText};
 
 /// Why a secret was not stored or read.
 #[derive(Debug, Error)]
@@ -88,7 +88,7 @@ impl Controller {
     }
 }
 
-fn open(key: &SealingKey, context: &[u8], value: &[u8]) -> Result<SecretText, SealError> {
+pub(super) fn open(key: &SealingKey, context: &[u8], value: &[u8]) -> Result<SecretText, SealError> {
     String::from_utf8(key.open(context, value)?).map(SecretText).map_err(|_| SealError::Unreadable)
 }
 
@@ -102,6 +102,14 @@ pub(crate) async fn answer(
     let refused = |reason: String| BulkReply::Refused { reason: BulkRefusal::Other(reason) };
     if names.len() > MAX_SECRETS {
         return refused(format!("{} secrets in one request; at most {MAX_SECRETS} are allowed", names.len()));
+    }
+    if let [name] = &names[..]
+        && let Some(address) = name.strip_prefix(SHELL_PREFIX)
+    {
+        return match Box::pin(super::shells::open_for(node, fence, address, handles)).await {
+            Ok(value) => BulkReply::Secrets { values: vec![value] },
+            Err(error) => refused(error.to_string()),
+        };
     }
     let wanted = names.clone();
     // Read before the state, which then has the key for this CA.

@@ -359,6 +359,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
             .to_owned(),
         rental: rented.map(|rented| rented_pools::view(settings, rented)),
         name: settings.name.clone(),
+        is_default: core.state().default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
         workspace: settings.workspace.clone(),
         team: settings.team.clone(),
         order: word(&settings.order),

@@ -61,6 +61,9 @@ pub struct LocalSettings {
     /// Where runs keep their checkpoints. Admission reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
+    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_directories: Vec<String>,
 }
 
 /// 30 seconds, as in Azure.
@@ -94,6 +97,7 @@ impl Default for LocalSettings {
             setup: None,
             mounts: serde_json::Map::new(),
             checkpoint_store: None,
+            shared_directories: Vec::new(),
         }
     }
 }
@@ -208,7 +212,7 @@ mod tests {
         );
         assert!(refused(r#"{"kind":"cloud"}"#).contains("unknown variant `cloud`, expected `local`"));
         let keys = format!(
-            "expected one of `{}`, `mounts`, `checkpoint_store` at",
+            "expected one of `{}`, `mounts`, `checkpoint_store`, `shared_directories` at",
             LocalSettings::KEYS.join("`, `")
         );
         assert!(refused(r#"{"x":1}"#).contains(&keys));

@@ -11,7 +11,7 @@ use crate::job::{MountRequest, read_mounts};
 use crate::nearest::nearest;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 10] = [
+pub const POOL_SETTINGS: [&str; 11] = [
     "provider",
     "team",
     "order",
@@ -21,6 +21,7 @@ pub const POOL_SETTINGS: [&str; 10] = [
     "headroom",
     "fallbacks",
     "checkpoint_store",
+    "shared_directories",
     "mounts",
 ];
 
@@ -44,6 +45,7 @@ pub(crate) struct PoolSharing {
     pub(crate) policy: PoolPolicy,
     pub(crate) mounts: IndexMap<String, MountRequest>,
     pub(crate) checkpoint_store: Option<String>,
+    pub(crate) shared_directories: Vec<String>,
 }
 
 impl PoolSharing {
@@ -68,12 +70,22 @@ impl PoolSharing {
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = pools(&value)?,
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
+                "shared_directories" => sharing.shared_directories = absolute_paths(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,
                 _ => {}
             }
         }
         Ok(sharing)
     }
+}
+
+fn absolute_paths(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+    let path = |item: &Field<'_>| {
+        Some(item.text()?)
+            .filter(|path| path.starts_with('/'))
+            .ok_or_else(|| item.invalid("an absolute path"))
+    };
+    field.list()?.iter().map(path).collect()
 }
 
 /// Checks the types of the local provider's settings here, where their lines are known. The provider checks their values.

@@ -224,9 +224,10 @@ impl<'a> ScriptJob<'a> {
             match (item.split_once('='), item.to_uppercase().as_str()) {
                 (Some((name, value)), _) => self.keys["environment_variables"][name] = json!(value),
                 (None, "NONE" | "NIL") => {}
-                (None, "ALL") => {
-                    self.script.warn(place, "--export=ALL: a run gets only the variables that are named")
-                }
+                (None, "ALL") => self.script.warn(
+                    place,
+                    "--export=ALL: only `tidegate sbatch` passes on all variables of this shell",
+                ),
                 (None, _) => match std::env::var(item) {
                     Ok(value) => self.keys["environment_variables"][item] = json!(value),
                     Err(error) => self.script.warn(place, format!("--export={item}: {error}")),
@@ -303,7 +304,7 @@ impl<'a> ScriptJob<'a> {
         if self.keys["tidegate"].get("after").is_some() {
             self.script.warn(&None, format!("each run of a chain {OWN_COPY}"));
         } else if nodes > 1 {
-            self.script.warn(&None, format!("each machine {OWN_COPY}"));
+            self.script.warn(&None, format!("until the run ends or restarts, each machine {OWN_COPY}"));
         }
         Ok(())
     }

@@ -35,6 +35,14 @@ impl SbatchCall {
         self.convert(&SourceText::new(name, script), ".")
     }
 
+    /// The value of an option: that of the command line, or else the last in the script.
+    pub fn value_of(&self, script: &str, name: &str) -> Result<Option<String>, SpecError> {
+        let source = SourceText::new("the script", script);
+        let of_script = BatchScript::read(&source)?.options.into_iter().map(|(option, _)| option);
+        let last = of_script.chain(self.options.iter().cloned()).rfind(|option| option.name == name);
+        Ok(last.map(|option| option.value))
+    }
+
     fn convert(&self, source: &Arc<SourceText>, code: &str) -> Result<Converted, SpecError> {
         let mut script = BatchScript::read(source)?;
         script.options.extend(self.options.iter().map(|option| (option.clone(), None)));
@@ -84,7 +92,8 @@ pub(super) struct BatchScript<'a> {
 impl<'a> BatchScript<'a> {
     fn read(source: &'a Arc<SourceText>) -> Result<Self, SpecError> {
         let mut script = BatchScript { source, options: Vec::new(), notes: Vec::new() };
-        let (mut offset, mut is_head, mut loads_modules) = (0, true, false);
+        let mut offset = 0;
+        let mut is_head = true;
         for line in source.text.split('\n') {
             let (place, text) = (Some(offset..offset + line.len()), line.trim_start());
             offset += line.len() + 1;
@@ -112,10 +121,6 @@ impl<'a> BatchScript<'a> {
                 );
             } else if is_head && (text.starts_with("#PBS") || text.starts_with("#BSUB")) {
                 script.warn(&place, "this line has no effect; write it as `#SBATCH`");
-            } else if text.starts_with("module ") && !std::mem::replace(&mut loads_modules, true) {
-                let what = "`module` works only on nodes that have it, with `#!/bin/bash -l`; elsewhere name the packages \
-                            with `tidegate submit --environment`";
-                script.warn(&place, what);
             }
         }
         Ok(script)

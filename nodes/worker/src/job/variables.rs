@@ -64,6 +64,10 @@ impl NodeVariables {
         &self.gpus
     }
 
+    pub(crate) fn home(&self) -> Option<&str> {
+        self.variables.get(env_vars::HOME)
+    }
+
     /// The node's own `PATH`.
     pub(crate) fn path(&self) -> &str {
         self.variables.get(env_vars::PATH).unwrap_or(DEFAULT_PATH)

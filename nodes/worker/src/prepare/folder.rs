@@ -18,7 +18,7 @@ use tidegate_spec::{ContainerOptions, UnknownContainerOption};
 use tidegate_wire::bulk::SecretText;
 
 use super::{
-    AttemptInputs, FetchedContents, Preparer, SecretValues,
+    AttemptInputs, FetchedContents, Preparer,
     contents::{FolderFailure, folder_failure},
     own_packages::add_own_package,
     record,
@@ -84,7 +84,7 @@ impl Preparer {
         let widened = self.with_whole_machine(assignment, job);
         let usable = widened.as_ref().unwrap_or(assignment);
         let sources = CommandSources { assignment: usable, job, chosen, folder: &folder, paths: &paths };
-        let mut start = self.start_request(sources, secrets, account.as_deref())?;
+        let mut start = self.start_request(sources, gathered, account.as_deref())?;
         self.api.add_variables(&mut start.env, assignment, &job.spec.command, &start.cwd);
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
@@ -162,20 +162,22 @@ impl Preparer {
     fn start_request(
         &self,
         sources: CommandSources<'_>,
-        secrets: &SecretValues,
+        AttemptInputs { secrets, shell, .. }: &AttemptInputs,
         account: Option<&UnixAccount>,
     ) -> Result<StartRequest, End> {
         let CommandSources { assignment, job, chosen, folder, paths } = sources;
         let command = job
             .command(&assignment.run, folder, paths)
             .map_err(|error| End::CannotStart { reason: error.to_string() })?;
-        let mut environment = match &chosen.image {
-            None => {
-                let own = chosen.variables(self.base.path()).into_iter();
-                own.chain(account.into_iter().flat_map(UnixAccount::variables)).collect()
-            }
-            Some(image) => image.variables(|path| chosen.variables(path), account),
-        };
+        let path = shell.path(self.base.path());
+        let of_account: Vec<(String, String)> =
+            account.into_iter().flat_map(UnixAccount::variables).collect();
+        let home = of_account.iter().find(|(name, _)| name == env_vars::HOME).map(|(_, home)| home.as_str());
+        let mut environment = shell.variables(&path, home.or(self.base.home()));
+        match &chosen.image {
+            None => environment.extend(chosen.variables(&path).into_iter().chain(of_account)),
+            Some(image) => environment.extend(image.variables(|path| chosen.variables(path), account)),
+        }
         environment.extend(container_options(job)?.variables);
         let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, folder, paths);
         let job_variables = secrets.fill(&job.spec, expand)?;

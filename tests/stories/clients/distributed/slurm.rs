@@ -26,7 +26,7 @@ fn scripts_of_guides_print_what_they_print_under_slurm() -> Result<()> {
         return Ok(());
     }
     let said = on_cluster(
-        "fetch() { tidegate run download $1 >&2; }
+        "fetch() { :; }
          . $scripts/examples.sh serial threads gpu array chain tasks steps mpirun mpi",
     )?
     .succeeded()?;

@@ -34,7 +34,8 @@ pub(super) fn command_warnings(
 ) -> Vec<String> {
     let mut warnings = unset_variables(job, is_array);
     warnings.extend(words_as_text(words));
-    if !words.is_empty() || job.tidegate.slurm.is_some() {
+    let has_shell = job.environment_variables.contains_key(env_vars::TIDEGATE_SHELL);
+    if !has_shell && (!words.is_empty() || job.tidegate.slurm.is_some()) {
         warnings.extend(left_in_shell(job));
     }
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
@@ -44,7 +45,15 @@ pub(super) fn command_warnings(
                         --chdir it works in place";
             warnings.push(copy.to_owned());
         }
-        warnings.extend(not_exported(job));
+        if !has_shell {
+            warnings.extend(not_exported(job));
+        }
+        let has_module = has_shell && std::env::var_os(env_vars::MODULE_FUNCTION).is_some();
+        if !has_module && job.command.lines().any(|line| line.trim_start().starts_with("module ")) {
+            let modules = "`module` works only on nodes that have Lmod or Environment Modules; elsewhere name the packages with \
+                           `tidegate submit --environment`";
+            warnings.push(modules.to_owned());
+        }
         warnings.extend(slurm_client(&job.command));
     } else if let Some(code) = code {
         let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
@@ -95,7 +104,7 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
     names.into_iter().filter(|name| !is_set_or_optional(name)).filter_map(warning).collect()
 }
 
-/// Variables of this shell that a batch script reads. Slurm would pass on all, but a job is stored, and others can read it.
+/// Variables of this shell that a batch script reads. Only `tidegate sbatch` passes on all.
 fn not_exported(job: &CommandJob) -> Vec<String> {
     let names = job.command.split('$').skip(1).filter_map(|rest| {
         rest.trim_start_matches('{')
@@ -113,7 +122,7 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
     };
     let warning = |name| {
         format!(
-            "the run does not get ${name} of this shell; pass it with `submit --env {name}` or `sbatch --export={name}`"
+            "the run does not get ${name} of this shell; pass it with `submit --env {name}` or `sbatch --export=ALL`"
         )
     };
     names.filter(is_missing).collect::<BTreeSet<_>>().into_iter().map(warning).collect()
@@ -188,9 +197,9 @@ pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
 fn slurm_client(script: &str) -> Option<String> {
     let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
     let mut words = lines.flat_map(|line| line.split([' ', '\t', ';', '(', '`', '\'', '&', '|']));
-    let found = words.find(|word| ["sbatch", "squeue", "scancel", "sacct", "sinfo"].contains(word))?;
+    let found = words.find(|word| ["sbatch", "squeue", "scancel", "sinfo"].contains(word))?;
     Some(format!(
-        "the script names `{found}`, which fails within a run; submit a chain from outside, with `--dependency`"
+        "the script names `{found}`, which needs a link and a login on the node; otherwise submit a chain from outside, with `--dependency`"
     ))
 }
 

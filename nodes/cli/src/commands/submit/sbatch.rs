@@ -1,5 +1,8 @@
 //! `tidegate sbatch` submits a script with the command line of Slurm's `sbatch`.
 
+mod directory;
+mod shell;
+
 use super::source::standard_input;
 use super::{JobSource, SubmitArgs};
 use crate::error::CliError;
@@ -9,7 +12,8 @@ use clap::Args;
 use std::ffi::OsString;
 use std::path::Path;
 use tidegate_client::Client;
-use tidegate_spec::{CommandJob, SbatchCall, slurm_options};
+use tidegate_os::env_vars::TIDEGATE_SHELL;
+use tidegate_spec::{CommandJob, Converted, SbatchCall, SlurmOption, SpecError, slurm_options};
 
 const NAME: &str = "sbatch";
 
@@ -55,15 +59,46 @@ impl SbatchArgs {
             ..SubmitArgs::default()
         };
         let wrapped = take("wrap");
-        let call = SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect() };
-        let script = match (wrapped, rest.first()) {
+        let mut call = SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect() };
+        let (text, name) = match (wrapped, rest.first()) {
             (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
-            (Some(line), None) => call.convert_text(&format!("#!/bin/sh\n{}\n", line.value), "wrap")?,
-            (None, Some(file)) => call.convert_file(Path::new(file))?,
-            (None, None) => call.convert_text(&standard_input()?, NAME)?,
+            (Some(line), None) => (format!("#!/bin/sh\n{}\n", line.value), "wrap"),
+            (None, Some(file)) => (text_of(&call.convert_file(Path::new(file))?), file.as_str()),
+            (None, None) => (standard_input()?, NAME),
         };
+        // Mistakes are reported without a server.
+        let as_written = call.convert_text(&text, name)?;
+        let client = global.client()?;
+        if let Some(value) = directory::in_place(&client, &as_written.keys)? {
+            if !submit.dry_run {
+                directory::make_expected(&text, Path::new(&value))?;
+            }
+            call.options.push(SlurmOption { name: "chdir", value });
+        }
+        let shell =
+            if take_export_all(&mut call, &text)? { shell::store(&client, submit.dry_run)? } else { None };
+        let mut script = call.convert_text(&text, name)?;
+        if let Some(address) = shell {
+            // Nodes of earlier releases would refuse a new key of the job, but ignore a variable.
+            script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
+        }
         submit.submit(Some(JobSource::Script(&script)), format, global)
     }
+}
+
+fn text_of(script: &Converted) -> String {
+    script.keys["command"].as_str().unwrap_or_default().to_owned()
+}
+
+/// Whether the script is to get all variables of this shell. If so, leaves only the assignments in its `--export`.
+fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecError> {
+    let Some(list) = call.value_of(script, "export")? else { return Ok(true) };
+    let has_all = list.split(',').any(|item| item.eq_ignore_ascii_case("all"));
+    if has_all {
+        let assignments: Vec<&str> = list.split(',').filter(|item| item.contains('=')).collect();
+        call.options.push(SlurmOption { name: "export", value: assignments.join(",") });
+    }
+    Ok(has_all)
 }
 
 /// A free name for the run of a script. Scripts expect a number of 31 bits, which is also their `SLURM_JOB_ID`.

@@ -8,6 +8,7 @@ use crate::output::note;
 use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
+use tidegate_os::env_vars::TIDEGATE_TOKEN;
 use tidegate_spec::{CommandJob, Converted, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
 /// A typed command keeps what it writes in its folder, as it does at home, up to this size.
@@ -84,6 +85,7 @@ impl<'a> JobSource<'a> {
                 report_notes(Some(script.clone()))?;
                 let mut script = script.clone();
                 drop_private_code(&mut script.keys);
+                drop_own_token(&mut script.keys);
                 declared.into_iter().for_each(|(key, value)| script.keys[key] = value);
                 (script.document("the script", Path::new("."))?, String::new())
             }
@@ -123,6 +125,17 @@ fn drop_private_code(job: &mut Value) {
             "the run gets no code, because your home directory and / are never uploaded\n  If it needs files, put them into a \
              directory of their own and submit from there",
         );
+    }
+}
+
+/// The `--export` of a script can name any variable of this shell, and every reader of the job would see its value.
+fn drop_own_token(job: &mut Value) {
+    if let Some(Value::Object(variables)) = job.get_mut("environment_variables")
+        && let Ok(own) = std::env::var(TIDEGATE_TOKEN)
+        && variables.get(TIDEGATE_TOKEN).and_then(Value::as_str) == Some(&own)
+    {
+        variables.shift_remove(TIDEGATE_TOKEN);
+        note(format_args!("warning: a script never gets your ${TIDEGATE_TOKEN}"));
     }
 }
 

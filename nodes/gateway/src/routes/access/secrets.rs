@@ -6,9 +6,11 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiResult, bad_request, too_large};
 use crate::routes::parameters::WorkspaceQuery;
-use actix_web::{HttpResponse, delete, get, put, web};
-use tidegate_api::{Page, SecretPut, SecretView, Timestamp};
+use actix_web::{HttpResponse, delete, get, post, put, web};
+use tidegate_api::{Page, SecretPut, SecretView, ShellCreate, ShellView, Timestamp};
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::version;
+use tidegate_wire::bulk::MAX_SHELL_BYTES;
 
 /// The largest value. Linux lets a process have no longer environment variable.
 const MAX_BYTES: usize = 60_000;
@@ -81,4 +83,46 @@ pub(crate) async fn delete(
     app.ask(&caller, key, ClientCommand::DeleteSecret { workspace: scope.name(), name: name.into_inner() })
         .await?;
     Ok(HttpResponse::NoContent().finish())
+}
+
+/// Stores the environment of a shell, encrypted as a whole, as `tidegate sbatch` does.
+///
+/// Only runs of the caller in this workspace get it, and its values are not masked in their logs. It is kept as long as a run
+/// names it.
+#[utoipa::path(operation_id = "store_shell", tag = "secrets", params(WorkspaceQuery), request_body = ShellCreate, responses(
+    (status = 200, description = "The address for a job", body = ShellView),
+))]
+#[post("/api/v1/shells")]
+pub(crate) async fn store_shell(
+    app: web::Data<App>,
+    caller: Caller,
+    scope: web::Query<WorkspaceQuery>,
+    shell: JsonBody<ShellCreate>,
+) -> ApiResult {
+    if shell
+        .variables
+        .iter()
+        .any(|(name, value)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0'))
+    {
+        return Err(
+            bad_request("a variable needs a name without `=`, and can contain no zero byte").at("variables")
+        );
+    }
+    let text = serde_json::json!(shell.variables).to_string();
+    if text.len() > MAX_SHELL_BYTES {
+        let detail = format!(
+            "the variables of the shell have {} bytes, but the limit is {MAX_SHELL_BYTES}; unset the largest, or name those \
+             that the script needs with --export",
+            text.len()
+        );
+        return Err(too_large(detail).at("variables"));
+    }
+    if app.read(|core| core.state().version()).await? < version::SHELL_VARIABLES {
+        return Ok(HttpResponse::Ok().json(ShellView { address: None }));
+    }
+    let sealed = app.controller.seal_shell(&scope.name(), caller.user(), &text).await?;
+    let blobs = app.controller.blobs();
+    blobs.check_room_for(sealed.len() as u64)?;
+    let address = blobs.put_many(vec![sealed]).await?.first().map(|digest| format!("blob:{digest}"));
+    Ok(HttpResponse::Ok().json(ShellView { address }))
 }

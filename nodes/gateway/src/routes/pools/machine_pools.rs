@@ -46,6 +46,7 @@ pub(super) async fn command(
         accelerator: super::accelerators::stored(spec),
         mounts: spec.stored_mounts(),
         checkpoint_store: spec.checkpoint_store().map(str::to_owned),
+        shared_directories: spec.shared_directories().to_vec(),
         ..MachineSettings::default()
     }
     .to_json();
@@ -95,15 +96,24 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
 }
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
-pub(super) fn file_settings(
-    MachineSettings { setup, conda, containers, accelerator, mounts, checkpoint_store, .. }: MachineSettings,
-) -> Value {
+pub(super) fn file_settings(settings: MachineSettings) -> Value {
+    let MachineSettings {
+        setup,
+        conda,
+        containers,
+        accelerator,
+        mounts,
+        checkpoint_store,
+        shared_directories,
+        ..
+    } = settings;
     let given = [
         ("setup", setup.map(Value::from)),
         ("conda", conda.map(Value::from)),
         ("containers", containers.map(Value::from)),
         ("accelerator", accelerator),
         ("checkpoint_store", checkpoint_store.map(Value::from)),
+        ("shared_directories", (!shared_directories.is_empty()).then(|| shared_directories.into())),
         ("mounts", (!mounts.is_empty()).then(|| mounts.into())),
     ];
     let given = given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));

@@ -132,6 +132,7 @@ fn provider_settings(
         accelerator: super::accelerators::stored(spec),
         mounts: spec.stored_mounts(),
         checkpoint_store: spec.checkpoint_store().map(str::to_owned),
+        shared_directories: spec.shared_directories().to_vec(),
     })
 }
 
@@ -158,6 +159,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
         "provider": provider, "image": Some(&terms.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
         "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
         "boot_timeout": format!("{}s", terms.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
+        "shared_directories": Some(&own.shared_directories).filter(|all| !all.is_empty()),
         "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tidegate_os::env_vars::{self, TIDEGATE_RANKS_FOLDER};
+use tidegate_os::env_vars::{self, MODULE_FUNCTION, TIDEGATE_RANKS_FOLDER};
 use tidegate_os::search_path::shell_program;
 use tidegate_transport::tls::SealingKey;
 
@@ -21,6 +21,9 @@ use crate::ranks::{
 
 const FOLDER: &str = "slurm";
 const FILE: &str = "allocation";
+/// Where Lmod and Environment Modules define `module` for login shells.
+const MODULE_PROFILES: [&str; 3] =
+    ["/etc/profile.d/z00_lmod.sh", "/etc/profile.d/lmod.sh", "/etc/profile.d/modules.sh"];
 
 /// A run as one of its instances sees it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -110,6 +113,15 @@ impl SlurmAllocation {
         for name in ["mpirun", "mpiexec"].iter().filter(|_| self.plan.instances() > 1) {
             let function = format!("() {{ \"${TIDEGATE_RANKS_FOLDER}/{FOLDER}/bin/{name}\" \"$@\"; }}");
             self.variables.insert(format!("BASH_FUNC_{name}%%"), function);
+        }
+        if env::var_os(MODULE_FUNCTION).is_none()
+            && let Some(profile) = MODULE_PROFILES.iter().find(|profile| Path::new(profile).exists())
+        {
+            // Lmod's profile does nothing within a job of Slurm, where it expects the function of the submitting shell.
+            let function = format!(
+                "() {{ local -; set +eu; unset -f module; SLURM_NODELIST= . {profile}; module \"$@\"; }}"
+            );
+            self.variables.insert(MODULE_FUNCTION.to_owned(), function);
         }
         let path = format!("{}:{}", programs.display(), env::var(env_vars::PATH).unwrap_or_default());
         self.variables.insert(env_vars::PATH.to_owned(), path);

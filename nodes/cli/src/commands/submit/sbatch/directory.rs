@@ -1,0 +1,70 @@
+//! Finds out whether a script can work in the current directory itself, as under Slurm.
+
+use crate::error::CliError;
+use crate::output::note;
+use anyhow::Context;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use tidegate_api::PoolView;
+use tidegate_client::Client;
+use tidegate_os::env_vars::USER;
+
+/// The absolute path of the directory in which the script of this job starts, if all nodes that it can get have it. `None` also
+/// if the script names such a path itself.
+pub(super) fn in_place(client: &Client, job: &Value) -> Result<Option<String>, CliError> {
+    let named = Path::new(job["tidegate"]["slurm"]["chdir"].as_str().unwrap_or("."));
+    if named.is_absolute() {
+        return Ok(None);
+    }
+    let here = std::env::current_dir().context("cannot find the current directory")?;
+    let directory: PathBuf = here.join(named).components().collect();
+    let pools = client.pools()?.items;
+    let find = |name: &str| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
+    let pool = match job["compute"].as_str() {
+        // The server knows other names of pools. The submission reports one that it does not know.
+        Some(name) => find(name).cloned().or_else(|| client.pool(name).ok()),
+        None => pools.iter().find(|pool| pool.is_default).cloned(),
+    };
+    let Some(pool) = pool else { return Ok(None) };
+    let is_own_server = is_own_server(client)?;
+    let mut possible = [&pool].into_iter().chain(pool.fallbacks.iter().filter_map(|name| find(name)));
+    let has_it = |pool: &PoolView| is_own_server && pool.provider == "local" || declares(pool, &directory);
+    let Some(without) = possible.find(|pool| !has_it(pool)) else {
+        return Ok(Some(directory.display().to_string()));
+    };
+    note(format_args!(
+        "the script works in a copy, because {} is not among the `shared_directories` of pool {}",
+        directory.display(),
+        without.name
+    ));
+    Ok(None)
+}
+
+/// Whether local nodes are on this machine, and execute the caller's runs as the caller.
+fn is_own_server(client: &Client) -> Result<bool, CliError> {
+    Ok(client.data_folder()?.is_some_and(|data| data.exists())
+        && client.whoami()?.unix_user.is_none_or(|user| std::env::var(USER).is_ok_and(|own| own == user)))
+}
+
+fn declares(pool: &PoolView, directory: &Path) -> bool {
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let shared = pool.tidegate["shared_directories"].as_array().into_iter().flatten();
+    shared.filter_map(Value::as_str).any(|shared| real(directory).starts_with(real(Path::new(shared))))
+}
+
+/// A copy has `outputs` and `logs` from the start, so a script that was written for one may use them without `mkdir`.
+pub(super) fn make_expected(script: &str, directory: &Path) -> Result<(), CliError> {
+    for name in ["outputs", "logs"] {
+        let names_it = |line: &str| {
+            let mut words = line.split([' ', '\t', '>', '=', '"', '\'']);
+            !line.starts_with('#')
+                && words.any(|word| word.trim_start_matches("./").starts_with(&format!("{name}/")))
+        };
+        let makes_it = script.lines().any(|line| line.contains("mkdir") && line.contains(name));
+        let path = directory.join(name);
+        if !makes_it && !path.exists() && script.lines().any(names_it) {
+            std::fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        }
+    }
+    Ok(())
+}

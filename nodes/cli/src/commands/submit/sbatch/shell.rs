@@ -1,0 +1,64 @@
+//! Hands the variables and the exported functions of this shell to the server, which encrypts them.
+
+use crate::error::CliError;
+use crate::output::note;
+use std::collections::BTreeMap;
+use tidegate_api::ShellCreate;
+use tidegate_client::{Client, ClientError};
+use tidegate_os::env_vars::{
+    MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PREFIX, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN,
+};
+
+/// Every shell sets these for itself.
+const OF_ONE_SHELL: [&str; 4] = ["_", "PWD", "OLDPWD", "SHLVL"];
+/// The beginnings of the variables that describe a job. One that submits another must not pass for it.
+const OF_ONE_JOB: &str = "SLURM AZUREML_ AZURE_ML_ AZ_BATCH MLFLOW_RUN_ID MASTER_ OMPI_ PRTE_ PMIX_ PET_ BASH_FUNC_mpi \
+    GLOO_SOCKET_IFNAME NCCL_SOCKET_IFNAME TP_SOCKET_IFNAME";
+
+/// Returns the address for the job, which is empty in a dry run. `None` if the server cannot store variables.
+pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>, CliError> {
+    let variables = passed_variables(client.token());
+    if is_dry_run {
+        return Ok(Some(String::new()));
+    }
+    let address = match client.store_shell(&ShellCreate { variables }) {
+        Err(ClientError::Refused(problem)) if [404, 405].contains(&problem.status) => None,
+        stored => stored?.address,
+    };
+    if address.is_none() {
+        note(
+            "warning: until all controllers are upgraded, a script gets only the variables that --export names",
+        );
+    }
+    Ok(address)
+}
+
+fn passed_variables(token: Option<&str>) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for (name, value) in std::env::vars_os() {
+        match name.to_str().zip(value.to_str()) {
+            Some((name, value)) => all.extend([(name.to_owned(), value.to_owned())]),
+            None => {
+                note(format_args!("warning: the script does not get ${}, which is not UTF-8", name.display()))
+            }
+        }
+    }
+    let mut tokens: Vec<String> =
+        [TIDEGATE_TOKEN, TIDEGATE_RUN_TOKEN].iter().filter_map(|name| all.remove(*name)).collect();
+    tokens.extend(token.map(str::to_owned));
+    let has_token = |value: &str| tokens.iter().any(|token| !token.is_empty() && value.contains(token));
+    // The run gets a login of its own for this server.
+    if all.get(MLFLOW_TRACKING_TOKEN).is_some_and(|value| has_token(value)) {
+        all.remove(MLFLOW_TRACKING_TOKEN);
+        all.remove(MLFLOW_TRACKING_URI);
+    }
+    let is_in_job = all.contains_key(TIDEGATE_RUN) || all.contains_key("SLURM_JOB_ID");
+    all.retain(|name, _| {
+        let is_of_job = is_in_job && OF_ONE_JOB.split(' ').any(|start| name.starts_with(start));
+        !is_of_job && !name.starts_with(PREFIX) && !OF_ONE_SHELL.contains(&name.as_str())
+    });
+    for (name, _) in all.extract_if(.., |_, value| has_token(value)) {
+        note(format_args!("warning: the script does not get ${name}, which contains your token"));
+    }
+    all
+}

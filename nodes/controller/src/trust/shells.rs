@@ -1,0 +1,112 @@
+//! Encrypts the variables of the shell that submits a batch script, and decrypts them for the runs of the same user.
+//!
+//! They are a blob and not a part of the state, since each submission may bring others. A job names the blob, which keeps it.
+
+use super::ca::id_of;
+use super::secrets::{SecretError, open};
+use crate::BlobError;
+use crate::controller::Controller;
+use crate::core_handle::Stopping;
+use crate::handles::Handles;
+use crate::replicate::blobs::blocking;
+use std::io::{self, Read};
+use thiserror::Error;
+use tidegate_scheduler::access::SERVER_USER;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::state::users::Users;
+use tidegate_scheduler::{Core, Refusal};
+use tidegate_transport::error::SealError;
+use tidegate_wire::bulk::{MAX_SHELL_BYTES, SecretText};
+
+/// The name of the secret that brings the key into the state.
+const FIRST_SECRET: &str = "tidegate-first-key";
+
+#[derive(Debug, Error)]
+pub(super) enum UnreadShell {
+    #[error("attempt {0} is not on this node")]
+    OtherNode(Fence),
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
+    #[error(transparent)]
+    Blob(#[from] BlobError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Key(#[from] SealError),
+}
+
+/// Everyone who reads a job sees the address. With this context it is of no use to others, nor to a later user of the same name.
+fn context(users: &Users, workspace: &str, user: &str) -> Vec<u8> {
+    let created = users.get(user).filter(|_| user != SERVER_USER).map_or(0, |known| known.created.0);
+    format!("/shell {workspace} {user} {created}").into_bytes()
+}
+
+impl Controller {
+    /// Encrypts the variables of a user's shell, with the key of all secrets.
+    pub async fn seal_shell(
+        &self,
+        workspace: &str,
+        user: &str,
+        variables: &str,
+    ) -> Result<Vec<u8>, SecretError> {
+        if self.read(|core| core.state().secrets().key().is_none()).await? {
+            self.store_first_key(workspace).await?;
+        }
+        let (key, _) = self.sealing_key().await?;
+        Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
+    }
+
+    /// The state gets its key with the first secret, and keeps it when that secret is deleted.
+    async fn store_first_key(&self, workspace: &str) -> Result<(), SecretError> {
+        let (_, key) = self.sealing_key().await?;
+        let name = format!("{FIRST_SECRET}-{:08x}", rand::random::<u32>());
+        let workspace = workspace.to_owned();
+        let set = ClientCommand::SetSecret {
+            workspace: workspace.clone(),
+            name: name.clone(),
+            key,
+            value: Vec::new(),
+        };
+        match self.ask_leader(None, set).await {
+            // Another request was faster.
+            Err(Refusal::OtherSecretsKey)
+                if self.read(|core| core.state().secrets().key().is_some()).await? =>
+            {
+                return Ok(());
+            }
+            stored => stored?,
+        };
+        self.ask_leader(None, ClientCommand::DeleteSecret { workspace, name }).await?;
+        Ok(())
+    }
+}
+
+/// The variables at an address. `None` if they are gone, or if the attempt's owner has not stored them in its workspace.
+pub(super) async fn open_for(
+    node: NodeId,
+    fence: Fence,
+    address: &str,
+    handles: &Handles,
+) -> Result<Option<SecretText>, UnreadShell> {
+    // Read before the state, which then has the key for this CA.
+    let authority = handles.authority.now();
+    let id = id_of(&authority);
+    let find = move |core: &Core| {
+        let state = core.state();
+        let run = state.attempt(fence).filter(|attempt| attempt.node == node)?.slot.run;
+        let owner = state.settings(run).and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER);
+        let context = context(state.users(), state.workspace_name(state.run(run)?.workspace), owner);
+        Some((context, state.secrets_key(id).map(<[u8]>::to_vec)))
+    };
+    let (context, key) = handles.core.read(find).await?.ok_or(UnreadShell::OtherNode(fence))?;
+    let (Some(key), Ok(digest)) = (key, address.trim_start_matches("blob:").parse()) else { return Ok(None) };
+    let Some(blob) = handles.blobs.open_blob(digest).await? else { return Ok(None) };
+    // A job can name a blob of any size.
+    let read = move || {
+        let mut sealed = Vec::new();
+        Ok(blob.take(2 * MAX_SHELL_BYTES as u64).read_to_end(&mut sealed).map(|_| sealed))
+    };
+    let sealed = blocking(read).await??;
+    Ok(open(&authority.unwrap_key(&key)?, &context, &sealed).ok())
+}

@@ -1,0 +1,67 @@
+//! The variables of the shell that has submitted a batch script. They are kept in memory alone, but are not masked in logs.
+
+use std::{collections::BTreeMap, fmt};
+
+use tidegate_os::env_vars::{HOME, PATH, PREFIX, TIDEGATE_SHELL};
+use tidegate_scheduler::message::{Assignment, End};
+use tidegate_spec::CommandJob;
+use tidegate_wire::bulk::{SHELL_PREFIX, SecretText};
+
+use crate::link::LeaderClient;
+
+/// These describe the Unix user, the session and the devices, all of which a run has its own of.
+const OF_THE_NODE: &str = "HOME USER LOGNAME HOSTNAME XDG_RUNTIME_DIR CUDA_VISIBLE_DEVICES NVIDIA_VISIBLE_DEVICES \
+    ROCR_VISIBLE_DEVICES HIP_VISIBLE_DEVICES MASTER_ADDR";
+
+#[derive(Default)]
+pub(super) struct SubmittingShell(BTreeMap<String, String>);
+
+impl fmt::Debug for SubmittingShell {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} variables", self.0.len())
+    }
+}
+
+impl SubmittingShell {
+    pub(super) async fn fetch(
+        remote: &LeaderClient,
+        assignment: &Assignment,
+        job: &CommandJob,
+    ) -> Result<Self, End> {
+        let Some(address) = job.environment_variables.get(TIDEGATE_SHELL) else { return Ok(Self::default()) };
+        let values =
+            remote.secrets(assignment.fence, &[format!("{SHELL_PREFIX}{}", address.to_text())]).await;
+        let values = values.map_err(|error| End::System {
+            reason: format!("cannot get the variables of the shell that has submitted the run: {error}"),
+        })?;
+        let variables =
+            values.into_iter().flatten().find_map(|SecretText(text)| serde_json::from_str(&text).ok());
+        variables.map(Self).ok_or_else(|| End::CannotStart {
+            reason: format!(
+                "the shell variables that {TIDEGATE_SHELL} names belong to another user or workspace, or are gone; submit the \
+                 script with `tidegate sbatch`"
+            ),
+        })
+    }
+
+    /// The shell's `PATH`, and then what it lacks of the node's, since the shell may be on another machine.
+    pub(super) fn path(&self, of_node: &str) -> String {
+        let Some(own) = self.0.get(PATH).filter(|own| !own.is_empty()) else { return of_node.to_owned() };
+        let missing = of_node.split(':').filter(|directory| !own.split(':').any(|known| known == *directory));
+        [own.as_str()].into_iter().chain(missing).collect::<Vec<_>>().join(":")
+    }
+
+    /// The variables for a run with this `PATH` and this home directory.
+    pub(super) fn variables(&self, path: &str, home: Option<&str>) -> Vec<(String, String)> {
+        let has_same_home = self.0.get(HOME).map(String::as_str) == home;
+        let is_passed = |name: &str| {
+            !name.starts_with(PREFIX)
+                && !OF_THE_NODE.split(' ').any(|own| own == name)
+                && (has_same_home || !name.starts_with("XDG_"))
+        };
+        let passed = self.0.iter().filter(|(name, _)| is_passed(name));
+        passed
+            .map(|(name, value)| (name.clone(), if name == PATH { path.to_owned() } else { value.clone() }))
+            .collect()
+    }
+}
