@@ -5,6 +5,7 @@ mod commands;
 mod failures;
 mod looking;
 mod options;
+mod sbatch;
 
 use std::io::Write;
 use std::process::{Command, Stdio};

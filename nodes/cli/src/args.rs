@@ -18,7 +18,7 @@ use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
 use crate::commands::{
-    apply, assets, completions, convert, man, plan, progress, run, sim, spec, ssh, submit,
+    apply, assets, completions, convert, man, plan, progress, run, sim, slurm_tools, spec, ssh, submit,
 };
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -165,6 +165,9 @@ pub(crate) enum CliCommand {
     /// Run the processes of a distributed run; started by nodes and by mpirun
     #[command(hide = true, subcommand)]
     Ranks(ranks::RanksCommand),
+    /// Answer as one of Slurm's commands; started by a link with its name
+    #[command(hide = true)]
+    AsSlurm(slurm_tools::SlurmToolArgs),
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
@@ -233,6 +236,7 @@ impl Cli {
             CliCommand::SshConfig(config) => config.run(format, &global),
             CliCommand::SshProxy(proxy) => proxy.run(&global),
             CliCommand::Inside(inside) => return inside.run(),
+            CliCommand::AsSlurm(tool) => tool.run(&global),
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Transfer(transfer) => transfer.run(),
             CliCommand::FindCredentials(find) => find.run(),

@@ -15,6 +15,7 @@ pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod run;
 pub(crate) mod sim;
+pub(crate) mod slurm_tools;
 pub(crate) mod spec;
 pub(crate) mod ssh;
 pub(crate) mod submit;

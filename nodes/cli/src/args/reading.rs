@@ -2,6 +2,7 @@
 
 use super::{Cli, tips};
 use crate::commands::plan::mark_questions;
+use crate::commands::slurm_tools::SlurmToolArgs;
 use crate::commands::submit::SbatchArgs;
 use crate::error::CliError;
 use crate::help::{self, HelpDetail};
@@ -120,7 +121,7 @@ pub(crate) fn completed(program: &Command, mut words: Vec<OsString>) -> Vec<OsSt
 
 /// Reads the arguments of this process. `None` if they asked for the help, which is then printed.
 pub(crate) fn read() -> Result<Option<Cli>, CliError> {
-    let words = mark_questions(SbatchArgs::mark(std::env::args_os()));
+    let words = mark_questions(SbatchArgs::mark(SlurmToolArgs::mark(std::env::args_os())));
     let mut parser = program();
     let parsed = parser.try_get_matches_from_mut(completed(&parser, words.clone())).and_then(|mut found| {
         Cli::from_arg_matches_mut(&mut found).map_err(|error| error.format(&mut parser))

@@ -174,6 +174,12 @@ impl Client {
         self.get(&format!("/runs/{}/elements", segment(name)), &query)
     }
 
+    /// A page of the elements in any state.
+    pub fn all_elements(&self, name: &str, cursor: Option<String>) -> Result<Page<ElementView>, ClientError> {
+        let query = present([("limit", Some("1000".to_owned())), ("cursor", cursor)]);
+        self.get(&format!("/runs/{}/elements", segment(name)), &query)
+    }
+
     pub fn outputs(&self, name: &str, element: Option<u32>) -> Result<OutputList, ClientError> {
         self.outputs_of_attempt(name, element, None)
     }

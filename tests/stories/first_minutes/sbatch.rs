@@ -1,0 +1,116 @@
+//! What users of Slurm rely on: their directory, their shell, signals and requeues, and the commands that their tools call.
+
+use anyhow::Result;
+use tidegate_tests::TestCluster;
+
+use super::{printed, says, sh};
+
+const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
+    for name in sbatch squeue sacct scancel sinfo srun; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+
+#[test]
+fn a_script_works_in_place_with_the_shell_that_only_its_owner_can_use() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script =
+        "#!/bin/bash\nmodule load cuda\necho $KEY ${TIDEGATE_TOKEN:-none} ${COPY:-none} | tee outputs/seen\n";
+    cluster.home().write("project/job.sh", script)?;
+    let lines = r#"module() { echo "loaded $2"; }; export -f module; export KEY=private-$((6 * 7))
+        token() { tidegate user create $1 --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])'; }
+        ann=$(token ann); ben=$(token ben); export TIDEGATE_TOKEN=$ann COPY="Bearer $ann"
+        job=$(tidegate sbatch --parsable --wait job.sh)
+        cat slurm-$job.out; tidegate logs $job | tail -n 1
+        tidegate show $job -o json > shown; grep -c $KEY shown || true
+        tidegate sbatch --export=TIDEGATE_TOKEN --wait job.sh >&2; cat outputs/seen
+        export TIDEGATE_TOKEN=$ben
+        tidegate submit --like $job --wait >&2; cat outputs/seen
+        tidegate submit --env TIDEGATE_SHELL=$(grep -o 'blob:[^"]*' shown) --wait -- true >&2 || echo refused"#;
+    let said = sh(&cluster, lines)?.succeeded()?;
+    let seen = "private-42 none none";
+    assert_eq!(
+        said.stdout,
+        format!("loaded cuda\n{seen}\n{seen}\n0\nnone none\nnone none\nrefused\n"),
+        "{said}"
+    );
+    says(
+        &said.stderr,
+        &["$COPY, which contains your token", "shell variables of ann", "belong to another user"],
+    );
+    Ok(())
+}
+
+#[test]
+fn a_pool_of_other_machines_has_only_the_directories_that_it_declares() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"mkdir -p shared/below shared-not
+        echo "{type: amlcompute, name: lab, tidegate: {provider: static, shared_directories: [$PWD/shared]}}" > pool.yml
+        tidegate pool apply pool.yml >&2
+        for directory in shared/below shared-not; do
+          tidegate show $(cd $directory; tidegate sbatch --parsable -p lab --wrap true) -o json | grep -oE '"(code|chdir)":'
+        done"#;
+    assert_eq!(printed(&cluster, lines)?, "\"chdir\":\n\"code\":\n");
+    Ok(())
+}
+
+/// The second node writes into its own copy, as it would on another machine.
+const REQUEUES: &str = r#"#!/bin/bash -e
+#SBATCH --nodes=2 --exclusive
+attempt=${SLURM_RESTART_COUNT:-0}
+echo "$attempt:" $(cat step shard-* 2>/dev/null) $(ls lock 2>/dev/null) >> history
+echo $attempt > step
+srun --accel-bind=gn sh -c 'cd "$TIDEGATE_RANKS_FOLDER/wd"; echo $SLURM_PROCID.$0 > shard-$SLURM_PROCID' $attempt
+case $attempt in
+  0) touch lock; if scontrol requeue 1x; then exit 1; fi; scontrol requeue $SLURM_JOB_ID ;;
+  1) rm lock; srun -n1 -r1 scontrol requeue $SLURM_JOB_ID ;;
+esac
+"#;
+
+#[test]
+fn a_copy_lasts_through_requeues_and_collects_the_files_of_all_nodes() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/job.sh", REQUEUES)?;
+    let lines = "echo code > step; tidegate submit job.sh -n again --wait >&2; tidegate download again >&2
+        cat again/history again/shard-*";
+    assert_eq!(printed(&cluster, lines)?, "0: code\n1: 0 0.0 1.0 lock\n2: 1 0.1 1.1\n0.2\n1.2\n");
+    Ok(())
+}
+
+#[test]
+fn the_signal_follows_the_time_limit_and_reaches_the_script_or_its_tasks() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let task = "sleep 1000 & trap 'kill $! && echo signal; exit' USR1; echo > begun; wait";
+    cluster.home().write("project/task.sh", task)?;
+    let lines = r#"mkfifo begun; exec 3<>begun
+        finish() { tidegate run set $job time=601s >&2; tidegate run wait $job >&2; cat slurm-$job.out; }
+        job=$(tidegate sbatch --parsable -t 60 --signal=B:USR1@600 task.sh); read -u 3; finish
+        job=$(tidegate sbatch --parsable -t 60 --signal=SIGUSR1@600 -N2 --wrap 'srun sh task.sh; echo end')
+        read -u 3; read -u 3; finish"#;
+    assert_eq!(printed(&cluster, lines)?, "signal\nsignal\nsignal\nend\n");
+    Ok(())
+}
+
+#[test]
+fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"failed=$(sbatch --parsable -J flow --wait --wrap 'exit 3' || true)
+        array=$(sbatch --parsable -J flow --hold -a 3,5 --wrap true); sbatch -J flow2 --hold --wrap true >&2
+        { scancel ${array}_5 $failed --clusters=all
+          sacct -o JobID,State,NodeList --parsable2 -j $array -j 1
+          sacct -X --parsable2 --clusters all --noheader --format=JobIdRaw,State --starttime 2020-01-01T10:00 --endtime now --name flow
+          squeue '--format=%i|%T' --states=all --noheader --name flow
+          squeue -h --me -o '%.6j %t'; sacct -nP -s F -o ExitCode; sacct -j $failed.0 --format=Reason --noheader; sinfo -o %P
+        } | sed "s/$array/A/; s/$failed/F/""#;
+    let flow = "F|FAILED\nA_3|PENDING\nA_5|CANCELLED\n";
+    let tasks = "JobID|State|NodeList\nA_3|PENDING|None assigned\nA_5|CANCELLED|None assigned\n";
+    let expected = format!("{tasks}{flow}{flow}  flow PD\n flow2 PD\n3:0\nPARTITION\ndefault*\n");
+    says(&printed(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
+    for (line, named) in [
+        ("squeue --start", "`--start`"),
+        ("squeue -o %Q", "`%Q`"),
+        ("sacct -o MaxRSS", "`MaxRSS`"),
+        ("scancel 1 --signal USR1", "`--signal`"),
+        ("srun true", "only within a batch script"),
+    ] {
+        says(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
+    }
+    Ok(())
+}
