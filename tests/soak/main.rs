@@ -16,6 +16,7 @@ mod mpi;
 mod ray;
 mod rented;
 mod slurm;
+mod slurm_tools;
 mod spark;
 mod sweeps;
 mod systemd;

@@ -7,7 +7,7 @@ export SOAK_MINUTES ?= 20
 SOAK_SEED ?= $(shell date +%s)
 
 # Each of these parts runs the tests of nextest's profile `soak` that its filter selects.
-SOAK_PLACES := crashes faults replicas requests planner machines clouds environments training spark sweeps automl \
+SOAK_PLACES := crashes faults replicas requests planner machines clouds environments training slurm-tools spark sweeps automl \
 	flaml-digits flaml-diabetes flaml-cancer
 soak_modules = package(tidegate-tests) and test(/^($(1))::/)
 SOAK_FILTER.crashes := binary(soak) and not test(/::/)
@@ -19,6 +19,7 @@ SOAK_FILTER.machines := $(call soak_modules,machines|systemd|virtual_machine|dat
 SOAK_FILTER.clouds := $(call soak_modules,rented|clients::clouds)
 SOAK_FILTER.environments := $(call soak_modules,environments|azure_jobs)
 SOAK_FILTER.training := $(call soak_modules,language_model|mpi|ray|slurm|torch)
+SOAK_FILTER.slurm-tools := $(call soak_modules,slurm_tools)
 SOAK_FILTER.spark := $(call soak_modules,spark)
 SOAK_FILTER.sweeps := $(call soak_modules,sweeps)
 SOAK_FILTER.automl := $(call soak_modules,automl)
@@ -63,6 +64,7 @@ soak-machines: $(STORES) $(SOAK_STORES) ## Test installed machines, systemd, pow
 soak-clouds: $(PYTHON_TOOLS) ## Rent VMs from stand-ins for clouds, and from the example provider
 soak-environments: $(PYTHON_TOOLS) $(TOOLS)/bin/docker-registry ## Compare environments with pip and podman, and run Azure ML's public jobs
 soak-training: $(RAY) $(TOOLS)/slurm/installed ## Run PyTorch, MPI, Ray and Slurm's scripts, and fine-tune a language model
+soak-slurm-tools: $(TOOLS)/trainers/installed $(TOOLS)/slurm-tools/installed ## Run Lightning, torchrun, submitit, Hydra and Snakemake as under Slurm
 soak-spark: $(TOOLS)/spark/installed ## Run Spark and Dask on several machines
 soak-sweeps: $(OPTUNA) ## Compare the Bayesian sampler with Optuna's, and measure early stopping
 soak-automl: $(AUTOML_TOOLS) ## Test AutoML's trials, its manual and its public files
@@ -126,6 +128,11 @@ $(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
 	.ci/needs venv
 	python3 -m venv --clear $(@D)
 	$(@D)/bin/$(PIP_INSTALL) pytest==9.2.0 -r $<
+	touch $@
+
+$(TOOLS)/slurm-tools/installed: tests/requirements-slurm-tools.txt | $(PYTHON_TOOLS)
+	python3 -m venv --clear $(@D)
+	$(INSTALL_REQUIREMENTS)
 	touch $@
 
 $(TOOLS)/spark/installed:
