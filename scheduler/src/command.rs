@@ -19,7 +19,7 @@ pub use observation::Observation;
 pub use plan::{Place, PlanCommand, ReleaseReason};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
-pub use tree::{RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
+pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
 pub use webhook::{TroubleKey, WebhookCommand, WebhookEvent};
 
 use crate::ids::RequestKey;

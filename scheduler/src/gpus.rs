@@ -46,6 +46,15 @@ impl Devices {
         (n < Gpus::COUNT).then(|| Devices(1 << n))
     }
 
+    /// The devices that are in either set.
+    pub(crate) fn union(self, other: Devices) -> Devices {
+        Devices(self.0 | other.0)
+    }
+
+    pub(crate) fn contains(self, device: usize) -> bool {
+        Devices::one(device).is_some_and(|one| self.0 & one.0 != 0)
+    }
+
     /// The device numbers in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         let mut left = self.0;

@@ -11,6 +11,7 @@ pub mod elements;
 pub mod environments;
 pub mod failures;
 pub mod idempotency_keys;
+pub mod loans;
 mod locality;
 pub mod machines;
 mod names;

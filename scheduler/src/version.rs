@@ -126,6 +126,9 @@ pub const MACHINE_ALIAS: u32 = 4;
 /// From this version on runs have children.
 pub const TREES: u32 = 3;
 
+/// From this version on an attempt that waits for its children can [lend](crate::state::loans) them its place.
+pub const LOANS: u32 = 4;
+
 /// From this version on runs prefer nodes that have their data and environment.
 pub const LOCALITY: u32 = 3;
 

@@ -466,6 +466,15 @@ pub struct Reason {
     pub details: serde_json::Value,
 }
 
+/// What came of an attempt's offer to lend its place to the children of its run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LoanAnswer {
+    /// Number of elements that have started in its place.
+    pub started: u64,
+    /// Children that can never start while it waits, because they need nodes or quota that waiting runs hold. Cancel them.
+    pub deadlocked: Vec<String>,
+}
+
 /// Result of a request that changes elements of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Touched {

@@ -6,6 +6,7 @@ use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, stopping};
 use crate::routes::azureml::blob::{LastListings, upload::OpenUploads};
+use crate::routes::runs::lend::WaitingAttempts;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ pub(crate) struct App {
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
+    pub(crate) waiting: WaitingAttempts,
     /// The URL for clients on this machine.
     pub(crate) url: String,
 }
@@ -64,6 +66,7 @@ impl App {
             https_files: None,
             uploads: OpenUploads::default(),
             listings: LastListings::default(),
+            waiting: WaitingAttempts::default(),
             services: Arc::new(Services::new(controller, admission)),
             config,
         }

@@ -83,6 +83,7 @@ fn by_role() -> Vec<Route> {
             assets::data::lineage, assets::data::files::list, assets::data::files::content,
         ],
         InWorkspace(Contributor) => [
+            runs::lend::lend,
             change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
             control::delete, exec::exec, secrets::put, secrets::delete, secrets::store_shell, pools::dry_run, models::set,
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,

@@ -4,7 +4,7 @@ use super::asset::AssetCommand;
 use super::configuration::ConfigCommand;
 use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
-use super::tree::TreeCommand;
+use super::tree::{LoanOffer, TreeCommand};
 use super::webhook::WebhookCommand;
 use crate::access::{Act, Requester, UserChange};
 use crate::allowance::Allowance;
@@ -198,6 +198,8 @@ pub enum ClientCommand {
     Track(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Submits or cancels steps, or ends their parent. The leader sends this itself.
     Tree(Box<TreeCommand>),
+    /// Starts elements of a child in the place of a parent that waits. The server sends this itself.
+    Lend(Box<LoanOffer>),
     /// Records which API has created a pool.
     SetPoolOrigin {
         workspace: String,
@@ -252,6 +254,7 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }
+            | ClientCommand::Lend(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }
             | ClientCommand::SetRun { .. }

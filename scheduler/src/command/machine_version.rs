@@ -24,6 +24,7 @@ impl ClientCommand {
             ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
             ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,
+            ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
             ClientCommand::SetRun { settings, .. }

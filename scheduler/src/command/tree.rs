@@ -1,6 +1,6 @@
-//! What the leader does for a parent whose children are steps.
+//! What the leader does for a parent: it steers its steps, or lends its place to its children.
 
-use crate::ids::{ContentId, RunId};
+use crate::ids::{ContentId, Fence, RunId};
 use crate::job::{Ending, Job};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,17 @@ pub enum TreeCommand {
     Stop { parent: RunId, trials: Vec<(u32, TrialVerdict)> },
     /// Retries these trials if their verdict is [`TrialVerdict::Again`].
     Resume { parent: RunId, positions: Vec<u32> },
+}
+
+/// What an attempt that waits for its children [lends](crate::state::loans) to one of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoanOffer {
+    pub lender: Fence,
+    pub child: RunId,
+    /// All attempts on the lender's node that wait for their children, including the lender.
+    pub waiting: Vec<Fence>,
+    /// Memory and GPUs are lent too. Unlike its CPUs, a process that waits may still have data in these.
+    pub is_last_resort: bool,
 }
 
 /// What is known of a step beyond its run.

@@ -73,7 +73,13 @@ pub fn no_room(
     let mut kept_vcpu = 0;
     for (node, used) in kept {
         let of = state.node(*node)?.pool;
-        kept_vcpu += u64::from(state.pool(of)?.capacity().vcpu);
+        let holder = state.pool(of)?;
+        let shares_quota = holder.settings.region == pool.settings.region
+            && holder.settings.tier == pool.settings.tier
+            && holder.settings.size.family == pool.settings.size.family;
+        if shares_quota {
+            kept_vcpu += u64::from(holder.capacity().vcpu);
+        }
         if of == id {
             nodes += 1;
             lacking = lacking.saturating_sub(size.minus(used)?.times(&need));

@@ -1,5 +1,7 @@
 //! Detects deadlocks: attempts that wait for runs which need the capacity that those attempts hold.
 
+pub mod loans;
+
 use super::admission::no_room;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;

@@ -11,6 +11,7 @@ mod dependencies;
 mod evictions;
 mod failing_nodes;
 mod gangs;
+mod loans;
 mod machine_health;
 mod machines;
 mod moves;

@@ -18,6 +18,7 @@ use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
+use crate::state::loans::Loan;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -286,6 +287,21 @@ pub struct Attempt {
     pub saved: Millis,
     /// Set once the attempt was asked to stop.
     pub stopping: Option<StopCause>,
+    /// Set if it runs in the place of attempts that wait. `resources` and `devices` are then only what it has not borrowed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loan: Option<Box<Loan>>,
+}
+
+impl Attempt {
+    /// What it may use of its node, including what it has borrowed.
+    pub fn granted(&self) -> Resources {
+        self.loan.as_ref().map_or(self.resources, |loan| loan.resources)
+    }
+
+    /// The GPUs that it may use, including those that it has borrowed.
+    pub fn granted_devices(&self) -> Devices {
+        self.loan.as_ref().map_or(self.devices, |loan| loan.devices)
+    }
 }
 
 /// All runs, by number and by name.

@@ -1,5 +1,6 @@
 //! Holds, changes and deletions of runs, and drains by clients.
 
+mod loans;
 mod trees;
 
 use crate::manual_cluster::{ManualCluster, pool, run, select, vcpu};

@@ -1,4 +1,4 @@
-//! What the token of a run may do beside MLflow's API: submit children of that run, and follow and cancel them.
+//! What the token of a run may do beside MLflow's API: submit children of that run, and follow, cancel and retry them.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -12,7 +12,8 @@ pub(crate) fn may_call(route: &Route) -> bool {
     match route.method.as_str() {
         "GET" if path.starts_with("/runs/{name}") => !path.ends_with("/exec"),
         "GET" => path.starts_with("/components/") || ["/blobs/{digest}", "/readyz"].contains(&path),
-        "POST" => ["/runs", "/runs/{name}/cancel", "/blobs:missing", "/folders"].contains(&path),
+        "POST" if ["/runs/{name}/cancel", "/runs/{name}/retry", "/runs/{name}/lend"].contains(&path) => true,
+        "POST" => ["/runs", "/blobs:missing", "/folders"].contains(&path),
         "PUT" => path == "/blobs/{digest}",
         _ => false,
     }

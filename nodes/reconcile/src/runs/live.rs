@@ -60,7 +60,7 @@ impl LiveRun {
         let state = core.state();
         let terms = run.terms.as_ref();
         // What a whole one of unequal machines offers is known only while the run is there.
-        let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.resources);
+        let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.granted());
         let takes = state
             .pool(run.pool)
             .and_then(|pool| match run.need {

@@ -118,6 +118,7 @@ impl State {
             | ClientCommand::Webhook(_)
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
+            | ClientCommand::Lend(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -211,7 +212,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Rental(command) => describe_rental(command),
         ClientCommand::Configure(command) => describe_configuration(command),
         ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
-        ClientCommand::Tree(_) => cluster("run.steer", String::new()),
+        ClientCommand::Tree(_) | ClientCommand::Lend(_) => cluster("run.steer", String::new()),
         ClientCommand::Track(_) => cluster("tracking.log", String::new()),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),

@@ -31,6 +31,7 @@ impl State {
             ClientCommand::Submit(submit) => self.submit_without_settings(submit, context),
             ClientCommand::SubmitJob(job) => self.submit_job(job, context),
             ClientCommand::Tree(command) => self.steer(command, context),
+            ClientCommand::Lend(offer) => Ok(self.lend(offer, context)),
             ClientCommand::Cancel(which) => self.cancel(which, context),
             ClientCommand::Retry(which) => self.retry_tree(self.select(which)?, which, context),
             ClientCommand::ApplyPool(settings) => self.apply_pool(settings, context),

@@ -205,6 +205,7 @@ impl State {
                 context.touch(IndexUpdate::Node(attempt.node));
             }
         }
+        self.pass_to_borrowers(fence, &attempt);
         Some(attempt)
     }
 

@@ -85,12 +85,31 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<Fence> {
         let (free, gpus) = self.capacity_after(slot.run, &place, None)?;
+        let run = self.runs.get(slot.run)?;
+        let resources = run.need.on(self.nodes.get(&place.node)?.capacity(self.pools.get(&run.pool)?));
+        let fence = self.add_attempt(slot, place, resources, context)?;
+        let node = self.nodes.get_mut(&place.node)?;
+        node.free = free;
+        if !mutants::is(Mutant::ShareDevices) {
+            node.gpus = gpus;
+        }
+        node.since = self.now;
+        Some(fence)
+    }
+
+    /// Adds the attempt of an element. The caller takes its resources from the node.
+    pub(super) fn add_attempt(
+        &mut self,
+        slot: Slot,
+        place: Place,
+        resources: Resources,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<Fence> {
         self.bill(place.node);
         let run = self.runs.get(slot.run)?;
         let pool = run.pool;
         let until = self.now.after(run.expected_time());
         let capacity = *self.pools.get(&pool)?.capacity();
-        let resources = run.need.on(&self.nodes.get(&place.node)?.size.unwrap_or(capacity));
         let fence = context.fence()?;
         debug_assert!(self.attempts.last().is_none_or(|(last, _)| last < fence), "fences must increase");
         debug_assert!(
@@ -109,12 +128,7 @@ impl State {
         }
 
         let node = self.nodes.get_mut(&place.node)?;
-        node.free = free;
-        if !mutants::is(Mutant::ShareDevices) {
-            node.gpus = gpus;
-        }
         node.attempts.insert(fence);
-        node.since = self.now;
         node.clears = node.clears.max(until);
         let run = self.runs.get_mut(slot.run)?;
         run.waits_since = self.now;
@@ -122,7 +136,7 @@ impl State {
         let Place { node, devices } = place;
         let placed = self.now;
         let saved = self.now;
-        let attempt = Attempt { slot, node, resources, devices, tries, placed, until, saved, stopping: None };
+        let attempt = Attempt { slot, node, resources, devices, tries, placed, until, saved, stopping: None, loan: None };
         self.attempts.insert(fence, attempt);
         context.touch(IndexUpdate::Run(slot.run));
         context.touch(IndexUpdate::Node(node));
@@ -143,8 +157,8 @@ impl State {
             run: run.name.to_string(),
             workspace: self.workspace_name(run.workspace).to_owned(),
             attempt: attempt.tries.next_attempt(),
-            resources: attempt.resources,
-            devices: attempt.devices,
+            resources: attempt.granted(),
+            devices: attempt.granted_devices(),
             checkpoint: run.checkpoint(attempt.slot.element),
             resume: run.resume_order(attempt.slot.element),
             gang: self.rendezvous(run),

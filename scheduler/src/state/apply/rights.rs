@@ -227,6 +227,7 @@ impl State {
             | ClientCommand::Webhook(_)
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
+            | ClientCommand::Lend(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })

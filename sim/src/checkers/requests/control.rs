@@ -45,6 +45,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
+        | ClientCommand::Lend(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)

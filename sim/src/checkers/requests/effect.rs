@@ -73,6 +73,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
+        | ClientCommand::Lend(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::RemoveJoinToken { .. }

@@ -65,6 +65,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
         | ClientCommand::Tree(_)
+        | ClientCommand::Lend(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))

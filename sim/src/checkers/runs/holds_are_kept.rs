@@ -74,6 +74,7 @@ impl HoldsAreKept {
             | ClientCommand::Webhook(_)
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
+            | ClientCommand::Lend(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

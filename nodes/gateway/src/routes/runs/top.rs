@@ -73,7 +73,7 @@ fn item(core: &Core, fence: Fence, attempt: &Attempt, query: &TopQuery) -> Optio
         started_at: live_view::running_since(core, fence).and_then(Timestamp::of),
         reserved: NeedView {
             whole_node: run.need == Need::WholeNode,
-            ..live_view::need(&Need::Part(attempt.resources))
+            ..live_view::need(&Need::Part(attempt.granted()))
         },
         usage: None,
     })

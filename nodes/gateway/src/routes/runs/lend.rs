@@ -1,0 +1,70 @@
+//! Lets an attempt that waits for its children lend them its place.
+
+use crate::app::{App, blocking};
+use crate::caller::Caller;
+use crate::problem::{ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, post, web};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tidegate_api::LoanAnswer;
+use tidegate_scheduler::Outcome;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::plan::deadlocks::loans;
+
+/// How long an attempt counts as waiting after its last request.
+const WAIT_LASTS: Duration = Duration::from_secs(3);
+
+/// When attempts last said that they wait. They repeat it, so like a heartbeat it needs no place in the log.
+#[derive(Default)]
+pub(crate) struct WaitingAttempts(Mutex<BTreeMap<Fence, Instant>>);
+
+impl WaitingAttempts {
+    /// Adds an attempt, and returns all that wait.
+    fn add(&self, attempt: Fence) -> BTreeSet<Fence> {
+        let now = Instant::now();
+        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.retain(|_, last| now.duration_since(*last) < WAIT_LASTS);
+        heard.insert(attempt, now);
+        heard.keys().copied().collect()
+    }
+}
+
+/// Says that the calling attempt waits for the children of its run, which may then start in its place.
+///
+/// It needs the token of that run. Repeat it every second for as long as the attempt waits.
+#[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run that waits"), WorkspaceQuery), responses(
+    (status = 200, description = "What has started, and what never will", body = LoanAnswer),
+))]
+#[post("/api/v1/runs/{name}/lend")]
+pub(crate) async fn lend(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    // The search reads all children, so it does not hold up the core.
+    let state = app.read(|core| core.state().fork()).await?;
+    let named = state.find_run(&scope.name(), &name).map(|(run, _)| run);
+    let is_of_run = |fence: &Fence| state.attempt(*fence).is_some_and(|attempt| Some(attempt.slot.run) == named);
+    let Some(lender) = caller.attempt().filter(is_of_run) else {
+        return Err(bad_request("only a run itself can lend its place; use TIDEGATE_RUN_API and TIDEGATE_RUN_TOKEN"));
+    };
+    let waiting = app.waiting.add(lender);
+    let search = blocking(move || {
+        let stuck = loans::deadlocked_children(&state, lender, &waiting);
+        let names = stuck.into_iter().filter_map(|child| Some(state.run(child)?.name.to_string()));
+        ApiResult::Ok((loans::offer(&state, lender, &waiting), names.collect::<Vec<_>>()))
+    });
+    let (offer, deadlocked) = search.await?;
+    let mut answer = LoanAnswer { started: 0, deadlocked };
+    if let Some(offer) = offer
+        && let Outcome::Touched { elements } =
+            app.controller.ask_leader(None, ClientCommand::Lend(Box::new(offer))).await?
+    {
+        answer.started = elements;
+    }
+    Ok(HttpResponse::Ok().json(answer))
+}

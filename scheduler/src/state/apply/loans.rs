@@ -1,0 +1,81 @@
+//! Starts children in the place of parents that wait, and keeps that place for them if a parent ends first.
+
+use super::{ApplyContext, State};
+use crate::command::{LoanOffer, Outcome, Place};
+use crate::gpus::{Devices, GpuNeed};
+use crate::ids::{Fence, Slot};
+use crate::resources::Resources;
+use crate::state::runs::Attempt;
+
+/// The most elements that one command starts.
+const MAX_STARTS: u64 = 256;
+
+impl State {
+    /// Starts as many elements as the offer still covers.
+    pub(super) fn lend(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Outcome {
+        let mut elements = 0;
+        while elements < MAX_STARTS && self.start_borrower(offer, context).is_some() {
+            elements += 1;
+        }
+        Outcome::Touched { elements }
+    }
+
+    fn start_borrower(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Option<()> {
+        let loan = self.loan_for(offer)?;
+        let slot = Slot { run: offer.child, element: self.run(offer.child)?.elements.next_waiting()? };
+        let place = Place { node: self.attempt(offer.lender)?.node, devices: Devices::default() };
+        let fence = self.add_attempt(slot, place, Resources::default(), context)?;
+        self.attempts.get_mut(&fence)?.loan = Some(Box::new(loan));
+        self.take_free_capacity(fence);
+        self.send_start(fence, context);
+        Some(())
+    }
+
+    /// Keeps what an ended attempt had lent from being given to a third run.
+    pub(super) fn pass_to_borrowers(&mut self, fence: Fence, ended: &Attempt) {
+        // Only parents lend, so other runs do not pay for the search.
+        if self.trees.children(ended.slot.run).next().is_none() {
+            return;
+        }
+        let borrowers = self
+            .attempts_on(ended.node)
+            .filter(|(_, attempt)| attempt.loan.as_ref().is_some_and(|loan| loan.waiting.contains(&fence)));
+        let borrowers: Vec<Fence> = borrowers.map(|(borrower, _)| borrower).collect();
+        for borrower in borrowers {
+            self.take_free_capacity(borrower);
+        }
+    }
+
+    /// Replaces as much of a loan as possible by free capacity of the node.
+    fn take_free_capacity(&mut self, fence: Fence) -> Option<()> {
+        let attempt = self.attempts.get_mut(&fence)?;
+        let node = self.nodes.get_mut(&attempt.node)?;
+        let pool = self.pools.get_mut(&node.pool)?;
+        let team = self.runs.get(attempt.slot.run)?.team();
+        let borrowed = attempt.granted().minus(&attempt.resources)?;
+        let mut taken = Resources {
+            vcpu: borrowed.vcpu.min(node.free.vcpu),
+            memory_mib: borrowed.memory_mib.min(node.free.memory_mib),
+            gpu_milli: 0,
+        };
+        let of_each = match attempt.granted().gpus()? {
+            GpuNeed::Whole(_) => GpuNeed::Whole(1),
+            part @ (GpuNeed::Share(_) | GpuNeed::None) => part,
+        };
+        let own = attempt.devices;
+        let devices = attempt.granted_devices().iter().filter(|device| !own.contains(*device));
+        for device in devices.filter_map(Devices::one) {
+            if let Some(left) = node.gpus.minus(of_each, device) {
+                node.gpus = left;
+                attempt.devices = attempt.devices.union(device);
+                taken.gpu_milli += of_each.milli();
+            }
+        }
+        node.free = node.free.minus(&taken)?;
+        let capacity = *pool.capacity();
+        pool.remove_team_use(team, attempt.resources.dominant_part(&capacity), self.now);
+        attempt.resources = attempt.resources.plus(&taken);
+        pool.add_team_use(team, attempt.resources.dominant_part(&capacity), self.now);
+        Some(())
+    }
+}

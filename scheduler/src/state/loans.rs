@@ -1,0 +1,99 @@
+//! Loans: a child runs in the place of attempts that only wait for their children, so that these cannot deadlock a pool.
+//!
+//! A node never counts more than its capacity. The borrower's attempt takes what is free, and its loan covers the rest.
+
+use super::State;
+use super::runs::Attempt;
+use crate::command::LoanOffer;
+use crate::gpus::{Devices, Gpus};
+use crate::ids::{Fence, NodeId, RunId};
+use crate::resources::Resources;
+use crate::sorting::CompactSort;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+
+/// The terms on which an attempt has started in the place of others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loan {
+    /// The attempt of its parent.
+    pub lender: Fence,
+    /// The attempts that waited on the node. If one of them ends first, the borrower keeps what it needs of its place.
+    pub waiting: Vec<Fence>,
+    /// All that the borrower may use.
+    pub resources: Resources,
+    pub devices: Devices,
+}
+
+impl State {
+    pub(crate) fn attempts_on(&self, node: NodeId) -> impl Iterator<Item = (Fence, &Attempt)> {
+        let fences = self.node(node).into_iter().flat_map(|node| &node.attempts);
+        fences.filter_map(|fence| Some((*fence, self.attempt(*fence)?)))
+    }
+
+    /// What an element of a run needs on a node; `None` if it could not run there even alone.
+    pub(crate) fn need_on(&self, id: RunId, node: NodeId) -> Option<Resources> {
+        let run = self.run(id)?;
+        let capacity = self.node(node).filter(|node| node.pool == run.pool)?.capacity(self.pool(run.pool)?);
+        let has_labels = run.demand().require == 0 || self.fulfils(node, id);
+        Some(run.need.on(capacity)).filter(|need| has_labels && capacity.fits(need))
+    }
+
+    /// The loan with which one more element of the child can start now.
+    pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<Loan> {
+        let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
+        let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
+        let node = self.node(lender.node)?;
+        // A drain that waits for the lender would never end without its children.
+        let is_open = node.is_ready() || (offer.is_last_resort && (node.gives_way() || node.is_cordoned()));
+        if !is_open || self.trees.parent(offer.child) != Some(lender.slot.run) {
+            return None;
+        }
+        let need = self.need_on(offer.child, lender.node)?;
+        let mut unused = *node.capacity(self.pool(node.pool)?);
+        let mut lent: Option<Resources> = None;
+        for (fence, attempt) in self.attempts_on(lender.node) {
+            let granted = attempt.granted();
+            let waits = offer.waiting.contains(&fence);
+            if !waits {
+                unused.vcpu = unused.vcpu.saturating_sub(granted.vcpu);
+            }
+            if !waits || !offer.is_last_resort {
+                unused.memory_mib = unused.memory_mib.saturating_sub(granted.memory_mib);
+            }
+            if attempt.loan.as_ref().is_some_and(|loan| loan.lender == offer.lender) {
+                lent = Some(lent.unwrap_or_default().plus(&granted));
+            }
+        }
+        // One borrower is enough for progress. Without a bound on more, a recursion would start all its calls at once.
+        let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
+        let is_allowed = lent.is_none_or(|lent| may_run_more && lender.granted().fits(&lent.plus(&need)));
+        if !is_allowed || !unused.fits(&need) {
+            return None;
+        }
+        let devices = self.devices_for(offer, lender, &need)?;
+        Some(Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices })
+    }
+
+    /// Free GPUs come first, then the lender's. Those of another user are never lent.
+    fn devices_for(&self, offer: &LoanOffer, lender: &Attempt, need: &Resources) -> Option<Devices> {
+        let (count, each) = need.gpus()?.parts();
+        let free = self.node(lender.node)?.gpus.free();
+        let mut unused = vec![Gpus::WHOLE; free.len()];
+        for (fence, attempt) in self.attempts_on(lender.node) {
+            let is_same_user = self.owner(attempt.slot.run) == self.owner(offer.child);
+            if offer.is_last_resort && is_same_user && offer.waiting.contains(&fence) {
+                continue;
+            }
+            let (_, used) = attempt.granted().gpus()?.parts();
+            for device in attempt.granted_devices().iter() {
+                let left = unused.get_mut(device)?;
+                *left = left.saturating_sub(used);
+            }
+        }
+        let mut devices: Vec<usize> = (0..free.len()).filter(|device| unused[*device] >= each).collect();
+        let own = lender.granted_devices();
+        devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
+        let chosen = devices.get(..count)?.iter().copied().filter_map(Devices::one);
+        Some(chosen.fold(Devices::default(), Devices::union))
+    }
+}
