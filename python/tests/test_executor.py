@@ -367,13 +367,12 @@ def test_an_interpreter_ends_after_its_number_of_calls_and_no_log_has_a_secret(c
     assert client.variables()["TIDEGATE_TOKEN"] not in caplog.text and "HTTP Request" not in caplog.text
 
 
-def test_calls_within_calls_finish_on_one_slot(executor):
+def test_an_executor_without_needs_executes_in_its_caller(executor):
     def outer():
-        with tidegate.Executor(gpus=1, env={"A": "1"}) as inner:
-            return sum(inner.map(tidegate.function(abs).remote, [-1, -2]))
+        with tidegate.Executor() as inner:
+            return inner.submit(os.getpid).result() == os.getpid(), sum(inner.map(abs, [-1, -2]))
 
-    future = executor.submit(outer)
-    assert future.result() == 3 and "resources of its caller, not gpus=1, env=\n" in future.stderr()
+    assert executor.submit(outer).result() == (True, 3)
 
 
 def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):

@@ -79,7 +79,9 @@ class Calls(DataCalls[Mode]):
             raise KeyboardInterrupt("the run may have been submitted; `client.runs()` lists it then") from None
         run = self.run(answer["name"])
         # The caller would take the other user's results for its own, and unpickle those of a function.
-        owner = (await run._ask("GET")).get("owner") if answer["known"] else None
+        # The token of a run finds only its own children by their names.
+        may_be_foreign = answer["known"] and self._link._token != os.environ.get("TIDEGATE_RUN_TOKEN", "")
+        owner = (await run._ask("GET")).get("owner") if may_be_foreign else None
         if owner and owner != (await self._link.ask("GET", "/whoami"))["name"]:
             raise Refused(f"run {run.name} belongs to {owner}; choose another `name`, or get it by `client.run({run.name!r})`")
         return run

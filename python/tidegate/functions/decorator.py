@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
-from .inside import NEEDS, Here, InlineExecutor, building
+from .inside import Here, building, sendable, use_bundled_packages
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -29,8 +29,10 @@ class Function(Generic[P, T]):
         self._function, self._options = function, options
         if not Here.is_node:
             from .jobs import check_options
+            from .modules import add_environment
 
             check_options(options)
+            add_environment(options.get("environment"))
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
         if graph := building.get():
@@ -55,25 +57,29 @@ class Function(Generic[P, T]):
         return super().__reduce_ex__(protocol)
 
     def __getstate__(self) -> dict[str, Any]:
-        # A node only says that it ignores these. Clients and runs have a token, which it must not get.
-        return {**vars(self), "_options": {name: value for name, value in self._options.items() if name in (*NEEDS, "env")}}
+        return {**vars(self), "_options": sendable(self._options)}
 
     def options(self, **options: Unpack[CallOptions]) -> Function[P, T]:
         """The same function with other needs, or with a `name` for its run."""
         return Function(self, {**self._options, **options})
 
-    def spawn(self, *args: P.args, **kwargs: P.kwargs) -> Call[T]:
-        """Submits a call as a run, and returns its future."""
-        if Here.is_node:
-            return cast("Call[T]", InlineExecutor(**self._options).submit(self, *args, **kwargs))
+    def _submit(self, calls: list[Any], is_map: bool) -> Any:
+        use_bundled_packages()
         from .durable import submit
 
-        return cast("Call[T]", submit(self, self._options, [(args, kwargs)], is_map=False))
+        # The options are keys of the job. Only a function of a module keeps its decorator, since it is pickled by that name.
+        function: Any = self
+        while isinstance(function, Function) and not isinstance(function.__reduce_ex__(5), str):
+            function = function._function
+        return submit(function, self._options, calls, is_map)
+
+    def spawn(self, *args: P.args, **kwargs: P.kwargs) -> Call[T]:
+        """Submits a call as a run, and returns its future. Inside a run, that is a child of it."""
+        return cast("Call[T]", self._submit([(args, kwargs)], is_map=False))
 
     def remote(self, *args: P.args, **kwargs: P.kwargs) -> T:
         """Submits a call as a run, prints what it prints, and returns its result."""
-        call = self.spawn(*args, **kwargs)
-        return call.result() if Here.is_node else call.watch()
+        return self.spawn(*args, **kwargs).watch()
 
     def map(
         self,
@@ -83,17 +89,13 @@ class Function(Generic[P, T]):
         order_outputs: bool = True,
     ) -> CallMap[T]:
         """Submits a call for each item, each with `kwargs`, as the elements of one run. The option `max_concurrent` limits them."""
-        if Here.is_node:
-            inline = InlineExecutor(**self._options)
-            return cast("CallMap[T]", list(inline.map(self, *iterables, kwargs=kwargs, return_exceptions=return_exceptions)))
-        from .durable import submit
-
         if not (arguments := [(args, dict(kwargs or {})) for args in zip(*iterables, strict=False)]):
             # A run has at least one element.
             return cast("CallMap[T]", [])
-        calls = cast("CallMap[T]", submit(self, self._options, arguments, is_map=True))
+        calls = cast("CallMap[T]", self._submit(arguments, is_map=True))
         calls.return_exceptions, calls.order_outputs = return_exceptions, order_outputs
-        return calls
+        # On a node, `map` has always given a list, which a function may return or add to.
+        return cast("CallMap[T]", list(calls)) if Here.is_node else calls
 
 
 @overload

@@ -16,9 +16,9 @@ import httpx
 from .._modes import finish
 from .._program import log
 from ..client import Client
-from ..errors import Refused, Unreachable, UsageError, WaitTimeout
+from ..errors import CallFailed, Refused, Unreachable, UsageError, WaitTimeout
 from ..run import ENDED, Run
-from . import modules
+from . import children, modules
 from .inside import building
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .node import ERROR_FILE, INDEX_ENTRY, RESULT_FILE, input_name
@@ -59,6 +59,9 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
     requests = [Request(own, function, packed, args, kwargs) for args, kwargs in calls]
     client, name = options.get("client") or _default_client(), options.get("name") or new_name(name_of(function))
     count, held = len(requests) if is_map else None, None
+    inherited: dict[str, Any] = {}
+    if isinstance(client, children.ParentClient):
+        inherited, options = client.for_child(options)
 
     def start() -> Run:
         job, given = prepare(client, options, start_command("call", name_of(function)), _inputs(requests))
@@ -68,7 +71,7 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
             job |= {key: value for key, value in details["job"].items() if key in ("code", "environment")}
             given.pop("environment", None)
         try:
-            return client.submit(job, **{**given, "name": name, "count": count})
+            return client.submit(inherited | job, **{**given, "name": name, "count": count})
         except Refused as error:
             if error.kind == "name-conflict":
                 error.args = (f"{error}\nIn a call's job, `inputs.calls` holds the arguments, the function and your modules",)
@@ -79,6 +82,9 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
     futures |= {call._submission for call in (after if isinstance(after, list | tuple) else [after]) if isinstance(call, _Handle)}
     if all(future.done() and not future.cancelled() and not future.exception() for future in futures):
         submission = Submission(name, start())
+    elif inherited:
+        # The parent would wait for a held child for ever if this process were killed.
+        (submission := Submission(name)).later(futures, None, start)
     else:
         # This refuses wrong options at once, and stores `code` and the environment as they are now.
         job, given = prepare(client, options, "echo 'this run only keeps the files of a call that waits' >&2; exit 1", {})
@@ -99,7 +105,7 @@ _clients: dict[object, Client] = {}
 def _default_client() -> Client:
     """Calls share a client, and so its connections."""
     chosen = *Client._started, *(item for item in os.environ.items() if item[0].startswith("TIDEGATE_"))
-    return _clients.get(chosen) or _clients.setdefault(chosen, Client())
+    return _clients.get(chosen) or _clients.setdefault(chosen, children.ParentClient() if children.is_in_run() else Client())
 
 
 def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
@@ -118,6 +124,8 @@ def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
 def _exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
     """Of a call that has ended."""
     subject = f"the call {run.name}" if element is None else f"call {element} of {run.name}"
+    if state == "Canceled" and children.is_deadlocked(run):
+        return CallFailed(f"{subject} was given up: {children.DEADLOCK}")
     if state != "Failed":
         return CancelledError(f"{subject} was cancelled") if state == "Canceled" else None
     try:
@@ -140,6 +148,7 @@ def _going_on(kind: str, run: Run) -> Iterator[None]:
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"the wait has ended, and run {run.name} goes on: {advice}") from None
     except WaitTimeout as error:
+        children.note_poll(run)
         raise concurrent.futures.TimeoutError(str(error)) from None
 
 
@@ -204,7 +213,7 @@ class Call(_Handle, Future[T]):
         """Whether the run has ended. The result stays in the cluster until it is asked for."""
         if state in ENDED and not self._end:
             self._end = (_exception(self.run, state),)
-            self._announce(self._end[0], state == "Canceled")
+            self._announce(self._end[0], state == "Canceled" and self.cancelled())
         return state in ENDED
 
     def _announce(self, error: BaseException | None, is_cancelled: bool = False) -> None:
@@ -241,8 +250,17 @@ class Call(_Handle, Future[T]):
             self._value = self._value or (_result(self.run),)
         return self._value[0]
 
-    def done(self) -> bool:
+    def _is_done(self) -> bool:
         return self._end is not None or super().done()
+
+    def done(self) -> bool:
+        if self._has_run and not self._is_done():
+            children.note_poll(self.run)
+        return self._is_done()
+
+    def _is_awaited(self) -> bool:
+        """Whether `wait`, `as_completed`, asyncio or a later call waits for it."""
+        return bool(self._waiters or self._done_callbacks)  # type: ignore[attr-defined]
 
     def running(self) -> bool:
         return not self.done() and self._has_run and self.run.status()["elements"]["running"] > 0
@@ -270,7 +288,7 @@ class Call(_Handle, Future[T]):
 
     def watch(self) -> T:
         """Prints what the call prints as it comes, and returns its result."""
-        with _going_on("Call", self.run):
+        with _going_on("Call", self.run), self.run._going_on():
             told = ""
             # A call that is queued prints nothing, so say why it waits.
             query = {"until": "changed", "state": "Queued", "timeout_s": 5}
@@ -304,6 +322,8 @@ class _Watchers:
                 call, others = self._calls.popleft(), len(self._calls)
             try:
                 if call._has_run and not call._end:
+                    if call._is_awaited():
+                        children.note_poll(call.run)
                     # Among many calls, one that is slow must not hide those that have ended.
                     query, link = {"timeout_s": 0 if others else 1}, call.run._link
                     call._note(finish(link.ask("GET", f"/runs/{call.name}/wait", query, held=1, retry_for=0))["state"])
@@ -313,7 +333,7 @@ class _Watchers:
                     call._announce(error)
             except Exception as error:
                 call._announce(error)
-            if not call.done():
+            if not call._is_done():
                 time.sleep(0.1 if call._has_run else 0.1 / (others + 1))
                 self._calls.append(call)
 
@@ -363,7 +383,9 @@ class CallMap(_Handle, Generic[T]):
                         first += 1
                 has_all = len(given) >= counts["completed"] + counts["failed"] + counts["canceled"]
                 cursor = None if has_all or (in_order and first <= item["element"]) else page.get("next_cursor")
-            time.sleep(pause if first < wanted.stop else 0)
+            if first < wanted.stop:
+                children.note_poll(self.run)
+                time.sleep(pause)
 
     def _results(self, wanted: range, in_order: bool) -> Iterator[Any]:
         with _going_on("CallMap", self.run):

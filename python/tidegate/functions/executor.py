@@ -23,7 +23,7 @@ from ..client import Client
 from ..errors import CallFailed, Refused, Unreachable, UsageError
 from ..run import Run
 from ..types import NeedView, PoolView
-from .inside import InlineExecutor
+from .inside import NodeExecutor
 from .interpreter import Interpreter
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .modules import LoadedModules
@@ -120,7 +120,7 @@ class Executor(concurrent.futures.Executor):
     each interpreter needs.
     """
 
-    # Pickled by this name, which on a node is that of `InlineExecutor`.
+    # Pickled by this name, which on a node is that of `NodeExecutor`.
     __module__ = "tidegate"
 
     def __init__(
@@ -166,7 +166,7 @@ class Executor(concurrent.futures.Executor):
         atexit.register(_finish_all)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return InlineExecutor, (None, *self._initializer)
+        return NodeExecutor, (None, *self._initializer)
 
     def _job(self) -> tuple[dict[str, Any], Any]:
         job, given = prepare(self._client, self._options, start_command("serve", sha256(self._key).hexdigest()), {})

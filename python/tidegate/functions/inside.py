@@ -1,5 +1,7 @@
 """What a function can use while it executes on a node: checkpoints, and calls of its own."""
 
+import concurrent.futures
+import functools
 import os
 import pickle
 import signal
@@ -26,6 +28,8 @@ class Here:
     """The state of this process."""
 
     is_node = False
+    #: On a node, the directory with the user's modules.
+    modules = ""
     #: The file of the call's checkpoint. Only a call that is a run has one.
     checkpoint: str | None = None
     is_stopping = False
@@ -43,7 +47,7 @@ def stopping() -> bool:
 
 def _checkpoint() -> str | None:
     if Here.is_node and not Here.checkpoint:
-        raise RuntimeError("a call of an executor, or one within another call, has no checkpoint; use `@tidegate.function`")
+        raise RuntimeError("a call of an executor has no checkpoint; use `@tidegate.function`")
     stopping()
     return Here.checkpoint
 
@@ -78,7 +82,7 @@ def awaited(result: Any) -> Any:
 
 
 class Finished(Future[T]):
-    """A call within a call. It executes at once, on the resources of its caller, so it never waits for a slot."""
+    """A call that executes at once, on the resources of its caller."""
 
     def __init__(self, function: Callable[..., T], args: Iterable[Any], kwargs: Mapping[str, Any]) -> None:
         super().__init__()
@@ -96,26 +100,77 @@ def _value(argument: object) -> object:
     return argument.result() if isinstance(argument, Future) else argument
 
 
-NEEDS = ("pool", "cpus", "memory", "gpus", "environment")
-_told: set[str] = set()
+#: On a node, the zip file from which this package was imported.
+RUNTIME = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
+#: Its directory with the packages that a client needs.
+BUNDLED = "bundled"
 
 
-class InlineExecutor(Executor):
-    """What `tidegate.Executor` is on a node."""
+def use_bundled_packages() -> None:
+    """Lets a node without httpx submit calls. Packages that are installed there come first."""
+    if Here.is_node and (directory := os.path.join(RUNTIME, BUNDLED)) not in sys.path:
+        sys.path.append(directory)
 
-    def __init__(self, max_workers: int | None = None, initializer: Any = None, initargs: Any = (), **options: object) -> None:
-        if initializer:
-            Finished(initializer, initargs, {}).result()
-        names = [name for name in options if name in NEEDS]
-        # The values of `env` may be secrets.
-        given = [f"{name}={options[name]!r}" for name in names] + (["env="] if options.get("env") else [])
-        if (ignored := ", ".join(given)) and ignored not in _told:
-            _told.add(ignored)
-            print(f"tidegate: a call within a call uses the resources of its caller, not {ignored}", file=sys.stderr)
+
+def sendable(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options for a node. Clients and runs have a token, which it must not get, so runs become their names."""
+    kept = {name: value for name, value in options.items() if name != "client" and value is not None}
+    for name in {"after", "from_checkpoint"} & set(kept):
+        is_one = isinstance(kept[name], str) or hasattr(kept[name], "name")
+        names = [getattr(run, "name", run) for run in ([kept[name]] if is_one else kept[name])]
+        kept[name] = names[0] if is_one else names
+    return kept
+
+
+#: The options that the caller's own process cannot give a call.
+NEEDS = ("pool", "cpus", "memory", "gpus", "spot", "require", "environment", "env")
+#: The options of an executor that are about its workers.
+OF_WORKERS = ("max_tasks_per_child", "idle_timeout", "echo", "name")
+
+
+def _initialized(initializer: Callable[[], object], function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+    awaited(initializer())
+    return function(*args, **kwargs)
+
+
+class NodeExecutor(Executor):
+    """What `tidegate.Executor` is on a node. If it has needs of its own, its calls are child runs; otherwise they execute here."""
+
+    def __init__(self, max_workers: int | None = None, initializer: Any = None, initargs: Any = (), **options: Any) -> None:
+        self.max_workers = max_workers
+        self._options: Any = {name: value for name, value in options.items() if name not in OF_WORKERS}
+        self._is_inline = not any(options.get(name) for name in NEEDS)
+        self._initializer = initializer and functools.partial(initializer, *initargs)
+        self._calls: list[Future[Any]] = []
+        if initializer and self._is_inline:
+            Finished(self._initializer, (), {}).result()
+
+    def _remote(self, fn: Callable[..., Any]) -> Any:
+        from .decorator import Function
+
+        if self._initializer:
+            fn = functools.update_wrapper(functools.partial(_initialized, self._initializer, fn), fn, ["__name__"], ())
+        return Function(fn, self._options)
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        return Finished(fn, args, kwargs)
+        if self._is_inline:
+            return Finished(fn, args, kwargs)
+        if self.max_workers and len(self._calls) >= self.max_workers:
+            self._calls = list(concurrent.futures.wait(self._calls, return_when=concurrent.futures.FIRST_COMPLETED).not_done)
+        call: Future[T] = self._remote(fn).spawn(*args, **kwargs)
+        self._calls.append(call)
+        return call
 
     def map(self, fn: Callable[..., T], *iterables: Iterable[Any], return_exceptions: bool = False, **how: Any) -> Iterator[Any]:
+        if not self._is_inline:
+            limited = self._remote(fn).options(max_concurrent=self.max_workers)
+            return iter(limited.map(*iterables, kwargs=how.get("kwargs"), return_exceptions=return_exceptions))
         calls = [Finished(fn, args, how.get("kwargs") or {}) for args in zip(*iterables, strict=False)]
         return ((return_exceptions and call.exception()) or call.result() for call in calls)
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        for call in self._calls:
+            if cancel_futures and not call.running():
+                call.cancel()
+        if wait:
+            concurrent.futures.wait(self._calls)

@@ -1,6 +1,7 @@
 """Makes the jobs of calls and interpreters, and stores what they need."""
 
 import functools
+import importlib.util
 import os
 import re
 import secrets
@@ -16,6 +17,7 @@ import cloudpickle
 from .._modes import finish
 from .._submit import SubmitOptions
 from ..client import AsyncClient, Client
+from .inside import BUNDLED, RUNTIME, Here
 from .modules import zipped
 from .pickling import Part
 
@@ -45,10 +47,23 @@ def new_name(start: str) -> str:
     return f"{re.sub('[^A-Za-z0-9_-]', '', start).strip('_-')[:100] or 'call'}-{secrets.token_hex(5)}"
 
 
+def _client_packages() -> dict[str, bytes]:
+    """What a blocking client imports, so that a call can make calls. Only some versions of httpx need sniffio."""
+    files = {}
+    for name in ("certifi", "h11", "httpcore", "httpx", "idna", "sniffio", "typing_extensions"):
+        if (spec := importlib.util.find_spec(name)) and spec.origin:
+            top = Path(spec.origin).parent if spec.submodule_search_locations else Path(spec.origin)
+            sources = (path for path in [top, *top.rglob("*")] if path.suffix in (".py", ".pem"))
+            files |= {f"{BUNDLED}/{path.relative_to(top.parent)}": path.read_bytes() for path in sources}
+    return files
+
+
 @functools.cache
 def _runtime() -> Part:
-    """This package and cloudpickle, as a zip file that Python can execute."""
-    files: dict[str, bytes] = {}
+    """This package and those that it needs, as a zip file that Python can execute."""
+    if Here.is_node:
+        return Part.of(Path(RUNTIME).read_bytes())
+    files = _client_packages()
     for package in (Path(__file__).parent.parent, Path(cloudpickle.__file__).parent):
         files |= {str(path.relative_to(package.parent)): path.read_bytes() for path in package.rglob("*.py")}
     files["__main__.py"] = files.pop("tidegate/functions/start.py")

@@ -1,8 +1,10 @@
 """Packs the user's own modules, which no node has."""
 
 import functools
+import hashlib
 import io
 import os
+import re
 import site
 import sys
 import sysconfig
@@ -15,6 +17,7 @@ from typing import Any
 from .._credentials import credentials_among
 from .._program import log
 from ..errors import UsageError
+from .inside import Here
 from .pickling import Part
 
 #: The most bytes of modules, as of a job's `code`.
@@ -79,9 +82,42 @@ def _files(path: Path) -> Iterator[Path]:
         yield from (Path(folder, name) for name in names if is_kept and name[0] != "." and Path(folder, name).is_file())
 
 
+#: The environment files that functions name. They travel with the modules, since a call may call any of those functions.
+_environments: set[str] = set()
+
+
+def is_environment_path(environment: str | os.PathLike[str]) -> bool:
+    return not isinstance(environment, str) or bool(re.search(r"^[./]|(\.(txt|ya?ml|toml|lock)|Dockerfile)$", environment))
+
+
+def add_environment(environment: object) -> None:
+    if isinstance(environment, str | os.PathLike) and Path(environment).suffix in (".txt", ".yml", ".yaml"):
+        _environments.add(os.fspath(environment))
+
+
+def _name_of_environment(path: str | os.PathLike[str]) -> str:
+    return f".environments/{hashlib.sha256(os.fsencode(path)).hexdigest()[:16]}/{os.path.basename(path)}"
+
+
+def copy_of_environment(path: str | os.PathLike[str]) -> Path | None:
+    """On a node, the file that had this path for the program that made the first call."""
+    copy = Path(Here.modules, _name_of_environment(path))
+    return copy if Here.is_node and copy.is_file() else None
+
+
+def _can_travel(environment: Path) -> bool:
+    """Not if it refers to other files, or has a password in a URL, which every reader of the call could see."""
+    obstacle = r"(?m)^\s*(- )?(-[rcef]|--(requirement|constraint|editable|find-links)|[./]|conda_file:|build:)|://[^/\s]*@"
+    return environment.is_file() and not re.search(obstacle, environment.read_text(errors="replace"))
+
+
 def _sources() -> dict[str, Path]:
     """The files by their names on the node."""
-    own, files = _own_folder(), dict[str, Path]()
+    if Here.is_node:
+        received = (path for path in Path(Here.modules).rglob("*") if path.is_file() and path.parent.name != "__pycache__")
+        return {str(path.relative_to(Here.modules)): path for path in sorted(received)}
+    own = _own_folder()
+    files = {_name_of_environment(path): Path(path).absolute() for path in sorted(_environments) if _can_travel(Path(path))}
     # A function may import its neighbours only when it is called.
     for path in [*own.glob("[!.]*.py"), *(init.parent for init in own.glob("[!.]*/__init__.py"))]:
         if path.stem not in ("tidegate", "cloudpickle"):

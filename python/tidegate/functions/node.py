@@ -114,7 +114,7 @@ class Caller:
 
     def __init__(self, read_part: PartReader) -> None:
         self._read_part, self._modules, self._folder = read_part, "", tempfile.mkdtemp(prefix="modules-")
-        self._pid, self._script, self._initializer = os.getpid(), Script(), ""
+        self._pid, self._script, self._initializer = os.getpid(), Script(self._folder), ""
         faulthandler.enable()
         sys.path[1:1] = [self._folder, os.getcwd()]
         if cpus := os.environ.get("PYTHON_CPU_COUNT"):

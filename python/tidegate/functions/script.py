@@ -12,15 +12,16 @@ from typing import Any
 
 import cloudpickle
 
-from .inside import Here, InlineExecutor
+from .inside import Here, NodeExecutor
 
 
 class Script:
     """There is one in each process. It makes the process that of a node."""
 
-    def __init__(self) -> None:
+    def __init__(self, modules: str) -> None:
         Here.is_node = True
-        vars(sys.modules["tidegate"])["Executor"] = InlineExecutor
+        Here.modules = modules
+        vars(sys.modules["tidegate"])["Executor"] = NodeExecutor
         self._main, self._named = vars(sys.modules["__main__"]), dict[str, Any]()
         #: The global variables of the initializer, and the attributes that it has given to classes.
         self._kept, self._attributes = dict[str, Any](), list[tuple[type, str, object]]()
@@ -54,8 +55,8 @@ class Script:
             # The pool then raises an error. It would hang if its processes died.
             self._forget()
             pickled = pickle.dumps([])
-        code = f"import pickle, sys; sys.path[:] = path; from {__name__} import Script; Script().name(pickle.loads(items))"
-        return exec, (code, {"path": sys.path, "items": pickled})
+        code = f"import pickle, sys; sys.path[:] = path; from {__name__} import Script; Script(modules).name(pickle.loads(items))"
+        return exec, (code, {"path": sys.path, "modules": Here.modules, "items": pickled})
 
     @contextmanager
     def calling(self, items: list[Any]) -> Iterator[None]:

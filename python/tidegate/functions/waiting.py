@@ -36,7 +36,7 @@ class Submission(Future[Run]):
             raise KeyboardInterrupt(f"the wait has ended; this program submits {self.name} when its arguments are there") from None
         return super().result()
 
-    def later(self, futures: Iterable[Future[Any]], held: Run, submit: Callable[[], Run]) -> None:
+    def later(self, futures: Iterable[Future[Any]], held: Run | None, submit: Callable[[], Run]) -> None:
         """`held` keeps the call's files in the cluster until then."""
         # Those of a parent process never become done here. To ask for their results works, or says why not.
         own = [future for future in futures if getattr(future, "_pid", self._pid) == self._pid]
@@ -58,7 +58,7 @@ class Submission(Future[Run]):
                     self.set_exception(error)
 
         _open.add(self)
-        self.add_done_callback(lambda _: self._remove(held))
+        self.add_done_callback(lambda _: self._remove(held) if held else _open.discard(self))
         threading.Thread(target=work, name="tidegate-submission", daemon=True).start()
         # Registered last, it runs before the server of `up` is stopped.
         atexit.unregister(_finish_all)
