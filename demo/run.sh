@@ -103,9 +103,9 @@ check "the endpoint knows the cultivar of $right of 30 wines that no trial has s
 
 heading "6. The planner replays these runs: what would more quota buy?"
 question="+8 low-priority vcpu of standardDSv3Family"
-typed "tidegate plan --from-cluster 1h '$question'"
+typed "tidegate plan --from-cluster 1h --details '$question'"
 # The answer, its curve, and how long the runs really waited; the assumptions follow them.
-answer=$("$tidegate" plan --from-cluster 1h "$question") || fail "the planner has no answer"
+answer=$("$tidegate" plan --from-cluster 1h --details "$question") || fail "the planner has no answer"
 awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' <<<"$answer"
 check "today's two nodes stand beside the answer, with their cost" grep -qE ' 2 x .*\(today\) +[$][0.]*[1-9]' <<<"$answer"
 

@@ -3,5 +3,6 @@
 mod buying;
 mod evictions;
 mod gangs;
+mod gpu_plans;
 mod planner;
 mod resuming;

@@ -13,6 +13,7 @@ use tidegate_scheduler::resources::VmSize;
 pub use error::{InvalidVmSize, UnknownVmSize};
 
 const AZURE: &str = include_str!("../catalogue/azure.txt");
+const EC2: &str = include_str!("../catalogue/ec2.txt");
 
 /// Maximum number of similar names in an error.
 const MAX_SUGGESTIONS: usize = 3;
@@ -41,9 +42,18 @@ impl Catalogue {
     ///
     /// Never in a build whose tests pass, because the catalogue's text is part of the program.
     pub fn builtin() -> Catalogue {
+        Catalogue::included(AZURE, "Standard_")
+    }
+
+    /// The common sizes of EC2 with their list prices, for plans that are made without an account.
+    pub fn ec2() -> Catalogue {
+        Catalogue::included(EC2, "")
+    }
+
+    fn included(list: &str, prefix: &str) -> Catalogue {
         let mut catalogue = Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new() };
-        for entry in text::parse(AZURE) {
-            catalogue.insert(entry.unwrap_or_else(|error| panic!("catalogue/azure.txt: {error}")));
+        for entry in text::parse(list, prefix) {
+            catalogue.insert(entry.unwrap_or_else(|error| panic!("an included catalogue: {error}")));
         }
         catalogue
     }

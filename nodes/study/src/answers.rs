@@ -1,5 +1,7 @@
 //! Answers questions about a study, such as what to buy.
 
+use crate::caution;
+use tidegate_planner::cluster::sizes_of_jobs;
 use crate::error::PlanError;
 use crate::settings::StudySettings;
 use crate::sizes::Sizes;
@@ -66,7 +68,10 @@ impl Study {
         if let Some(best) = &answer.best {
             answer.notes.extend(before_applying(best, inquiry, &self.sizes));
             if let Some(trace) = self.trace_without_size() {
-                answer.caveats.extend(guessed_sizes(best, trace, &self.sizes, inquiry));
+                answer.caveats.extend(guessed_sizes(best, trace, &self.sizes));
+            }
+            if let StudyWorkload::Trace(trace) = &inquiry.jobs.source {
+                answer.caveats.extend(caution::other_hardware(&best.scenario, trace));
             }
         }
         Ok(answer)
@@ -84,15 +89,14 @@ impl Study {
 
     /// The sizes that answers can buy.
     fn offers(&self) -> Result<Vec<OfferedSize>, PlanError> {
-        let Scenario { sizes: in_use, pools, .. } = &self.cases[0].scenario;
-        if let Some(trace) = self.trace_without_size() {
-            return self.sizes.offers_for(trace, in_use);
-        }
-        match &self.origin {
-            StudyOrigin::Options(_) => self.sizes.offers(std::slice::from_ref(&pools[0].size), None, in_use),
-            StudyOrigin::File(spec) => self.sizes.offers(&self.sizes.choices, Some(spec.as_ref()), in_use),
-            StudyOrigin::Cluster { .. } => self.sizes.offers(&self.sizes.choices, None, in_use),
-        }
+        let in_use = &self.cases[0].scenario.sizes;
+        let spec = if let StudyOrigin::File(spec) = &self.origin { Some(spec.as_ref()) } else { None };
+        let choices = match (self.trace_without_size(), &self.origin) {
+            (Some(trace), _) => self.sizes.for_trace(trace)?,
+            (None, StudyOrigin::Options(_)) => in_use.clone(),
+            (None, StudyOrigin::File(_) | StudyOrigin::Cluster { .. }) => self.sizes.for_pools(spec, in_use)?,
+        };
+        Ok(self.sizes.offers(&choices, spec, in_use))
     }
 
     fn add_beside_today(&mut self, answers: &[Answer], today: &Scenario) {
@@ -125,7 +129,7 @@ impl Study {
 }
 
 /// What the sizes of a choice rest on, where the trace does not tell them.
-fn guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes, inquiry: &Inquiry<'_>) -> Vec<String> {
+fn guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes) -> Vec<String> {
     let mut caveats = Vec::new();
     let unknown = trace.jobs.iter().filter(|job| job.whole_node).count();
     if unknown > 0 {
@@ -135,20 +139,15 @@ fn guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes, inquiry: &Inq
             trace.jobs.len()
         ));
     }
-    let is_chosen = |size: &str| choice.scenario.pools.iter().any(|pool| pool.size == size);
-    let chosen = inquiry.offers.iter().filter(|offer| is_chosen(&offer.size.name));
-    let models: BTreeSet<&str> = chosen.filter_map(|offer| offer.gpu_model.as_deref()).collect();
-    let ran_on = sizes.gpu_models(trace).len();
-    let is_told = if sizes.choices.is_empty() { ran_on == 1 } else { models.len() == 1 };
-    if !models.is_empty() && !is_told {
-        let why = match ran_on {
-            2.. => "The runs had several models of GPU, which the planner does not tell apart",
-            _ if trace.reading.names_gpu_models => "The trace names models of GPU, which the planner ignores",
-            _ => "Any GPU counts as one",
-        };
-        let models = models.into_iter().collect::<Vec<_>>().join(" and ");
+    let placed = sizes_of_jobs(&choice.scenario, &trace.jobs);
+    let unnamed = placed.filter(|(job, _)| job.needs.gpu_milli > 0 && job.gpu_model.is_none());
+    let chosen: Vec<&str> = unnamed.filter_map(|(_, size)| size.gpu_model.as_deref()).collect();
+    let models: BTreeSet<&str> = chosen.iter().copied().collect();
+    if models.len() > 1 || (models.len() == 1 && sizes.choices.is_empty()) {
         caveats.push(format!(
-            "{why}: it chose {models} by price. `--sizes A,B` names the sizes to choose from."
+            "The trace names no model of GPU for {}, so {} was chosen by price. `--sizes MODEL` names one.",
+            caution::runs(chosen.len()),
+            Vec::from_iter(models).join(" or ")
         ));
     }
     caveats

@@ -1,8 +1,9 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
 use std::collections::BTreeSet;
-use tidegate_planner::cluster::CostWindow;
-use tidegate_planner::report::{PlanPart, words::span};
+use tidegate_planner::cluster::{CostWindow, sizes_of_jobs};
+use tidegate_planner::gpu_model::GpuMatch;
+use tidegate_planner::report::{PlanPart, words::{number, span}};
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
 use tidegate_planner::workload::{Workload, WorkloadJob};
@@ -15,6 +16,8 @@ const PART: u64 = 20;
 const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 /// There is no warm-up if more of the jobs would come in it, in percent.
 const MOST_JOBS: usize = 6;
+/// A sentence names no more models of GPU.
+const MOST_MODELS: usize = 4;
 
 /// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.
 pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
@@ -46,6 +49,38 @@ pub(crate) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<Str
             scenario.warm_up.0.div_ceil(1000)
         )
     })
+}
+
+pub(crate) fn runs(count: usize) -> String {
+    if count == 1 { "1 run".to_owned() } else { format!("{} runs", number(count as f64)) }
+}
+
+/// Says so if jobs get other GPUs, fewer CPUs or less memory than they had.
+pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<String> {
+    let mut count = 0;
+    let mut had = BTreeSet::new();
+    let mut get = BTreeSet::new();
+    for (job, size) in sizes_of_jobs(scenario, &workload.jobs) {
+        if let Some(model) = job.gpu_model.as_deref().filter(|model| size.matches(Some(model)) < GpuMatch::Same) {
+            count += 1;
+            had.insert(model);
+            get.insert(size.gpu_model.as_deref().unwrap_or(&size.name));
+        }
+    }
+    let list = |models: BTreeSet<&str>| {
+        let more = (models.len() > MOST_MODELS).then_some("others");
+        models.into_iter().take(MOST_MODELS).chain(more).collect::<Vec<_>>().join(" or ")
+    };
+    let replaced = (count > 0).then(|| {
+        format!(
+            "{} had {}, but get {} here at the same run times, so cost and waits may be far off. `--sizes MODEL` or \
+             `--size own:MODEL:GPUS` names other GPUs.",
+            runs(count),
+            list(had),
+            list(get)
+        )
+    });
+    replaced.into_iter().chain(workload.reading.cuts.clone()).collect()
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.

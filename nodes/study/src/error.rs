@@ -50,6 +50,17 @@ pub enum PlanError {
     /// `place` is the option or the file that names the size.
     #[error("{place}: {error}")]
     UnknownSize { place: String, error: UnknownVmSize },
+    #[error(
+        "{option}: no VM size has the name or the GPUs {name:?}; the models are {known}. `H100:8` also says how many a node has, \
+         and `--size own:MODEL:GPUS` describes a server of your own"
+    )]
+    UnknownGpus { option: &'static str, name: String, known: String },
+    #[error("--size {0}: write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`")]
+    OwnServer(String),
+    #[error("--sizes lists VMs to rent; for servers of your own, write `--size {0}`")]
+    OwnServerAmongSizes(String),
+    #[error("a server of your own is no spot VM; leave out --spot")]
+    OwnServerAsSpot,
     #[error("no VM size can hold each job; choose one with --size, and larger jobs are left out")]
     NoSizeFits,
     #[error("say how many nodes there may be, with --nodes N, or ask \"what should we buy\"")]

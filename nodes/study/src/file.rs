@@ -16,6 +16,7 @@ use tidegate_planner::scenario::{
     Checkpoints, Evictions, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
 };
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
+use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
 use tidegate_planner::workload::{ColumnNames, DateOrder, Generator, TraceFormat, TraceOptions, Workload};
 use tidegate_scheduler::resources::{Resources, Tier};
@@ -88,7 +89,12 @@ impl TraceCache<'_> {
             let (key, reason) = in_words_of_file(&error.field, &error.reason);
             spec.error(&key, reason)
         })?;
-        let jobs = self.jobs(spec)?;
+        let mut jobs = self.jobs(spec)?;
+        if let StudyWorkload::Trace(trace) = &mut jobs.source
+            && let Some(cut) = trace.cut_for(&Vec::from_iter(&scenario.sizes), CutTo::WholeNode)
+        {
+            *trace = Arc::new(cut);
+        }
         if let StudyWorkload::Drawn(generator) = &jobs.source {
             let short = Generator { length: Micros::seconds(1), ..(**generator).clone() };
             short.draw(1).map_err(|error| spec.error("workload.generate", error.to_string()))?;

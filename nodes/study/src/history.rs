@@ -150,7 +150,9 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             continue;
         }
         let listed = sizes.named(&pool.size).ok();
-        // The catalogue lacks the sizes of other clouds.
+        let gpu_model = listed.as_ref().and_then(|size| size.gpu_model.clone());
+        // An account of EC2 knows the prices of its region, and the catalogues lack the sizes of other clouds.
+        let listed = listed.filter(|size| !Sizes::is_of_ec2(&size.name));
         let rented = |tier: Tier| {
             if tier != tier_named(&pool.tier) {
                 return None;
@@ -159,6 +161,7 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             Some((dollars * 1e6).round() as u64)
         };
         priced.push(PricedSize {
+            gpu_model,
             name: size_name(pool),
             family: pool.family.clone(),
             capacity: Resources {

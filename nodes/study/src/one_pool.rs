@@ -1,10 +1,13 @@
 //! A cluster with one pool, for a study of a trace without a scenario file.
 
 use crate::error::PlanError;
-use crate::sizes::Sizes;
+use crate::sizes::{Sizes, own};
+use std::cmp::Reverse;
+use tidegate_planner::workload::cutting::CutTo;
+use tidegate_planner::gpu_model::GpuMatch;
 use tidegate_planner::question::{Ask, Question};
-use tidegate_planner::scenario::{PlannedPool, PricedSize, Scenario, Spread};
-use tidegate_planner::workload::Workload;
+use tidegate_planner::scenario::{Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Spread};
+use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 
@@ -15,7 +18,7 @@ const SHAKE: Millis = Millis::seconds(60);
 pub struct OnePool {
     /// When absent, the questions must find the number.
     pub nodes: Option<u32>,
-    /// When absent, it is the cheapest size that fits, or a question chooses it.
+    /// A size, a model of GPU or a server of one's own. When absent, it is the cheapest size that fits, or a question chooses it.
     pub size: Option<String>,
     pub tier: Tier,
     /// The machines exist already, and cost nothing more.
@@ -28,10 +31,10 @@ impl OnePool {
         self.size.is_none() && !self.is_paid
     }
 
-    /// The cluster, and what was assumed about it.
+    /// The cluster, and what was assumed about it. The jobs are cut to its sizes.
     pub(crate) fn scenario(
         &self,
-        workload: &Workload,
+        workload: &mut Workload,
         sizes: &Sizes,
         questions: &[Question],
     ) -> Result<(Scenario, Vec<String>), PlanError> {
@@ -46,7 +49,7 @@ impl OnePool {
         let mut pool = PlannedPool { tier: self.tier, ..PlannedPool::new("main", size.name.clone(), nodes) };
         let mut assumptions = Vec::new();
         match (&self.size, self.nodes) {
-            (Some(_), _) => assumptions.push(format!("Each node is a {}.", size.name)),
+            (Some(_), _) => assumptions.push(format!("Each node is a {}, with {}.", size.name, size.capacity)),
             (None, Some(_)) => assumptions.push(format!(
                 "Each of the {nodes} nodes is a {}, the cheapest size that can hold each job. `--size` names another, and \
                  \"what should we buy\" finds a size for each kind of job.",
@@ -59,12 +62,18 @@ impl OnePool {
                 .push("The provider takes no VM away. A scenario file can say how often it does.".to_owned());
         }
         let boot = Spread(vec![Millis::seconds(60), Millis::seconds(120), Millis::seconds(240)]);
-        if self.is_paid {
+        let is_own = self.size.as_deref().is_some_and(own::is_named);
+        if is_own && self.nodes.is_none() {
+            pool.min_nodes = nodes;
+            pool.is_paid = true;
+            pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly: sizes.price_of_owning(&size) });
+            assumptions.push("All servers are still to be bought, and cost the same whether they are used or not.".to_owned());
+        } else if is_own || self.is_paid {
             pool.min_nodes = nodes;
             pool.is_paid = true;
             assumptions
                 .push("The nodes exist already, so they are always ready and cost nothing more.".to_owned());
-            if questions.iter().any(|question| question.ask == Ask::Buy) {
+            if !is_own && questions.iter().any(|question| question.ask == Ask::Buy) {
                 pool.boot = boot;
                 assumptions.push("Rented nodes beside them boot for 1 to 4 minutes, and are released after 2 idle minutes.".to_owned());
             }
@@ -78,19 +87,50 @@ impl OnePool {
 
     fn size(
         &self,
-        workload: &Workload,
+        workload: &mut Workload,
         sizes: &Sizes,
         answers_choose: bool,
     ) -> Result<PricedSize, PlanError> {
-        if let Some(name) = &self.size {
-            return sizes.named(name).map_err(|error| PlanError::unknown_size("--size", error));
+        let choices = match self.size.as_deref() {
+            Some(text) if own::is_named(text) && self.tier == Tier::LowPriority => return Err(PlanError::OwnServerAsSpot),
+            Some(text) if own::is_named(text) => vec![sizes.own_server(text)?],
+            Some(text) => sizes.selected("--size", text)?,
+            None => sizes.for_trace(workload)?,
+        };
+        let mut choices: Vec<&PricedSize> = choices.iter().collect();
+        if !(answers_choose && self.is_size_open()) {
+            // All jobs share one size, so the job with the most GPUs decides for all.
+            let needed = workload.jobs.iter().map(|job| job.needs.gpu_milli).max();
+            let least = needed.min(choices.iter().map(|size| size.capacity.gpu_milli).max());
+            choices.retain(|size| Some(size.capacity.gpu_milli) >= least);
         }
-        let offers = sizes.offers_for(workload, &[])?;
-        let mut cheapest = Sizes::cheapest_for(&offers, &workload.jobs, self.tier);
+        let limit = if self.is_paid { CutTo::WholeNode } else { CutTo::ShareOfGpus };
+        if let Some(cut) = workload.cut_for(&choices, limit) {
+            *workload = cut;
+        }
+        let best = choices.iter().min_by_key(|size| self.rank(size, &workload.jobs));
         // An answer can give each kind of job a size of its own, and names the jobs that none holds.
-        if cheapest.is_none() && answers_choose {
-            cheapest = Sizes::cheapest_for(&offers, &[], self.tier);
+        let may_leave_out = answers_choose || self.size.is_some();
+        let best = best.filter(|size| may_leave_out || workload.jobs.iter().all(|job| size.capacity.fits(&job.needs)));
+        best.map(|size| (*size).clone()).ok_or(PlanError::NoSizeFits)
+    }
+
+    /// The best size holds the most jobs, then has the model of the most GPU time, and then costs least.
+    fn rank(&self, size: &PricedSize, jobs: &[WorkloadJob]) -> impl Ord + use<> {
+        let mut left_out = 0_usize;
+        let mut on_chip = 0;
+        let mut on_model = 0;
+        for job in jobs {
+            let gpu_time = || u128::from(job.needs.gpu_milli) * u128::from(job.instances) * u128::from(job.runs.0);
+            match size.suits(job) {
+                None => left_out += 1,
+                Some(GpuMatch::Other) => {}
+                Some(GpuMatch::LessMemory) => on_chip += gpu_time(),
+                Some(GpuMatch::Same) => on_model += gpu_time(),
+            }
         }
-        cheapest.ok_or(PlanError::NoSizeFits)
+        let price = if self.tier == Tier::LowPriority { size.low_priority } else { size.dedicated };
+        let price = (size.capacity.gpu_milli > 0, price.unwrap_or(u64::MAX));
+        (left_out, Reverse((on_chip + on_model, on_model)), price, size.capacity, size.name.clone())
     }
 }

@@ -53,6 +53,11 @@ impl Study {
         }
 
         let mut assumptions = self.assumptions.clone();
+        let advised = answers.iter().find_map(|answer| answer.best.as_ref()).map(|best| &best.scenario);
+        // An answer says this itself.
+        if advised.is_none() {
+            assumptions.extend(caution::other_hardware(&first.scenario, &workload));
+        }
         assumptions.extend(caution::not_judged(&first.scenario, &workload));
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
         if let Some(base) = base
@@ -71,7 +76,7 @@ impl Study {
             is_complete: !settings.progress.is_interrupted(),
             seeds: base.map(|base| base.seeds.clone()).unwrap_or_default(),
             jobs: JobsPart::of(self.source.clone(), &workload)
-                .simulated_in(cases.first().map(|case| &case.scenario), &workload),
+                .simulated_in(advised.or(Some(&first.scenario)), &workload),
             back_test: self.back_test(&workload)?,
             answers,
             plans,

@@ -67,8 +67,8 @@ impl Study {
         questions: &[Question],
         sizes: Sizes,
     ) -> Result<Study, PlanError> {
-        let workload = trace::read_file(path, options)?;
-        let (scenario, mut assumptions) = pool.scenario(&workload, &sizes, questions)?;
+        let mut workload = trace::read_file(path, options)?;
+        let (scenario, mut assumptions) = pool.scenario(&mut workload, &sizes, questions)?;
         assumptions.extend(workload.notes.iter().cloned());
         let name = format!("{} nodes", scenario.pools[0].max_nodes);
         let cases = vec![replay(name, scenario, workload)];

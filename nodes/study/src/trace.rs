@@ -11,9 +11,14 @@ use tidegate_scheduler::time::WallMicros;
 
 pub(crate) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload, PlanError> {
     let file = File::open(path).map_err(|error| PlanError::Read { path: path.to_owned(), error })?;
-    let vm_sizes =
-        Catalogue::builtin().sizes().map(|size| (size.name.to_lowercase(), size.capacity)).collect();
-    let options = TraceOptions { saved: saved_at(&file), vm_sizes, ..options.clone() };
+    let mut options = TraceOptions { saved: saved_at(&file), ..options.clone() };
+    for catalogue in [Catalogue::builtin(), Catalogue::ec2()] {
+        for size in catalogue.sizes() {
+            let name = size.name.to_lowercase();
+            options.gpu_models.extend(catalogue.gpu_model(&name).map(|model| (name.clone(), model.to_owned())));
+            options.vm_sizes.insert(name, size.capacity);
+        }
+    }
     let workload = read(BufReader::new(file), &options)
         .map_err(|error| PlanError::Trace { path: path.to_owned(), error: Box::new(error) })?;
     if workload.jobs.is_empty() {

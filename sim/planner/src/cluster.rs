@@ -36,14 +36,15 @@ mod work;
 pub use costs::{ByReason, ResourceUse};
 pub use gauge::QUANTITIES;
 pub use identities::BrokenIdentity;
-pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamOutcome};
+pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamOutcome, UnpaidWork};
 pub use seeds::simulate_seeds;
 pub use series::LoadSeries;
 pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
+pub use submission::sizes_of_jobs;
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
 pub(super) use ledger::{part_of_vm, work_of};
 pub(super) use shakes::shakes;
 pub(super) use simulation::simulate_unless;
-pub(super) use submission::{misfits, open_pools, startable};
+pub(super) use submission::{misfits, open_pools};

@@ -16,6 +16,7 @@
 
 pub mod back_test;
 pub mod cluster;
+pub mod gpu_model;
 pub mod outcome;
 mod percentile;
 pub mod policies;

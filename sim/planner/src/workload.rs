@@ -7,6 +7,7 @@ use tidegate_scheduler::time::WallMicros;
 
 use tidegate_sim_base::Micros;
 
+pub mod cutting;
 pub mod generate;
 pub mod reactions;
 pub mod reading;
@@ -54,6 +55,8 @@ pub struct WorkloadJob {
     pub instances: u32,
     /// What each instance needs.
     pub needs: Resources,
+    /// The model of its GPUs, in the [spelling of the catalogue](crate::gpu_model::canonical).
+    pub gpu_model: Option<Arc<str>>,
     /// Each instance gets a node of its own, of any size. `needs` is then empty.
     pub whole_node: bool,
     /// How long the job may run, as its user has said. No scheduler sees more than this. Only in Tidegate's own history

@@ -64,7 +64,7 @@ fn this_machine_is_paid_for_and_fixed(cluster: &TestCluster) -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("here")?, "Completed");
     let prices = cluster.home().write("prices.yml", "this-machine: {dedicated: 0}")?;
     let prices = prices.to_str().context("the path is text")?;
-    let plan = ["plan", "--from-cluster", "30d", "--seeds", "1"];
+    let plan = ["plan", "--from-cluster", "30d", "--details", "--seeds", "1"];
     for (words, expected) in [
         (&["p90 wait < 1h"][..], "from the last 30d of"),
         (&["p90 wait < 1h for pool this-machine"], "nothing has to change"),

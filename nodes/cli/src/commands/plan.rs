@@ -57,6 +57,9 @@ pub(crate) struct PlanArgs {
     /// Also simulate the jobs by a reference policy, such as easy or conservative; can be repeated
     #[arg(long, value_name = "POLICY")]
     compare_with: Vec<Policy>,
+    /// Also show the commands that apply an answer, its alternatives, and what was read and assumed
+    #[arg(long)]
+    details: bool,
     #[command(flatten)]
     simulation: StudyArgs,
     #[command(flatten)]
@@ -85,7 +88,9 @@ impl PlanArgs {
             answer_files::write(folder, answer, global)?;
         }
         let headlines: String = report.answers.iter().map(|answer| answer.headline() + "\n").collect();
-        format.print(&report, |report| format!("{headlines}{}", printed::summary(report)))?;
+        let is_brief = !self.details && !questions.is_empty() && self.compare_with.is_empty();
+        let rest = if is_brief { printed::brief } else { printed::summary };
+        format.print(&report, |report| format!("{headlines}{}", rest(report)))?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
 

@@ -13,7 +13,7 @@ fn custom_size(name: &str, family: &str) -> VmSize {
 
 #[test]
 fn every_line_of_the_catalogue_is_valid_and_unique() {
-    let entries: Vec<CatalogueEntry> = text::parse(AZURE).collect::<Result<_, _>>().unwrap();
+    let entries: Vec<CatalogueEntry> = text::parse(AZURE, "Standard_").collect::<Result<_, _>>().unwrap();
     let catalogue = Catalogue::builtin();
     assert_eq!(entries.len(), catalogue.sizes().count());
     assert!(entries.len() > 1000, "only {} sizes", entries.len());
@@ -101,7 +101,7 @@ fn invalid_custom_sizes_are_refused() {
 
 #[test]
 fn errors_in_the_catalogue_name_the_line() {
-    let broken = |text| text::parse(text).find_map(Result::err).unwrap().to_string();
+    let broken = |text| text::parse(text, "").find_map(Result::err).unwrap().to_string();
     assert!(broken("X 1 1 1").starts_with("line 1: a size before"));
     assert!(broken("[f]\nX 1 1").starts_with("line 2: needs a size"));
     assert!(broken("[f]\nX 1 1 0.1234567").contains("more than six decimals"));

@@ -4,8 +4,6 @@ use tidegate_scheduler::resources::{Resources, VmSize};
 
 use super::CatalogueEntry;
 
-const PREFIX: &str = "Standard_";
-
 #[derive(Debug, thiserror::Error)]
 #[error("line {number}: {fault}: {line}")]
 pub(super) struct BadLine {
@@ -28,8 +26,8 @@ enum LineFault {
     Decimals,
 }
 
-/// Parses each size, or returns an error with the line.
-pub(super) fn parse(text: &str) -> impl Iterator<Item = Result<CatalogueEntry, BadLine>> {
+/// Parses each size, or returns an error with the line. The text leaves out the `prefix` of names.
+pub(super) fn parse(text: &str, prefix: &str) -> impl Iterator<Item = Result<CatalogueEntry, BadLine>> {
     let mut family = None;
     text.lines().enumerate().filter_map(move |(number, line)| {
         let line = line.trim();
@@ -41,12 +39,12 @@ pub(super) fn parse(text: &str) -> impl Iterator<Item = Result<CatalogueEntry, B
             return None;
         }
         let parsed = family.as_deref().ok_or(LineFault::NoFamily);
-        let parsed = parsed.and_then(|family| size(family, line));
+        let parsed = parsed.and_then(|family| size(family, prefix, line));
         Some(parsed.map_err(|fault| BadLine { number: number + 1, fault, line: line.to_owned() }))
     })
 }
 
-fn size(family: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
+fn size(family: &str, prefix: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (&[name, vcpu, memory, price], gpus) = fields.split_first_chunk().ok_or(LineFault::Short)?;
     let (gpus, gpu_model) = match gpus {
@@ -59,7 +57,7 @@ fn size(family: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
         None => (price, None),
     };
     let size = VmSize {
-        name: format!("{PREFIX}{name}"),
+        name: format!("{prefix}{name}"),
         family: family.to_owned(),
         capacity: Resources {
             vcpu: number(vcpu, "vCPUs")?,

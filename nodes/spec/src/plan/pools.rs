@@ -21,6 +21,7 @@ pub struct PlanSize {
     pub cpus: u32,
     pub memory: MemorySize,
     pub gpus: u32,
+    pub gpu_model: Option<String>,
 }
 
 /// What a VM costs an hour, in millionths of a dollar.
@@ -71,7 +72,7 @@ pub struct PlanQuota {
     pub lend: Option<u64>,
 }
 
-const SIZE: MapSchema = MapSchema { known: &["name", "family", "cpus", "memory", "gpus"], read_only: &[] };
+const SIZE: MapSchema = MapSchema { known: &["name", "family", "cpus", "memory", "gpus", "gpu_model"], read_only: &[] };
 const PRICE: MapSchema =
     MapSchema { known: &["dedicated", "low_priority", "reserved", "owned"], read_only: &[] };
 const POOL: MapSchema = MapSchema {
@@ -117,6 +118,7 @@ impl PlanSize {
             cpus: vcpu(&fields.required("cpus")?)?,
             memory: memory(&fields.required("memory")?)?,
             gpus: fields.read("gpus", |field| field.count(0))?.unwrap_or_default(),
+            gpu_model: fields.text("gpu_model")?,
         })
     }
 }

@@ -12,6 +12,8 @@ use super::series::LoadSeries;
 use super::waits::WaitsByLimit;
 use super::window::CostWindow;
 use crate::outcome::JobOutcome;
+use crate::workload::Workload;
+use crate::workload::reading::{MUCH_WORK, part_of_work};
 use tidegate_sim_base::Micros;
 
 /// The result of one simulation.
@@ -127,7 +129,34 @@ pub struct TeamOutcome {
     pub cost: Option<u64>,
 }
 
+/// The parts of the work that the cost of a simulation does not pay for, from 0 to 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
+pub struct UnpaidWork {
+    /// Of jobs that can never start.
+    pub never_starts: f64,
+    /// Of jobs that have not started when the simulation ends.
+    pub still_waits: f64,
+}
+
+impl UnpaidWork {
+    /// Whether the cost is only a lower bound.
+    pub(crate) fn is_much(&self) -> bool {
+        self.never_starts + self.still_waits > MUCH_WORK
+    }
+}
+
 impl ClusterOutcome {
+    pub(crate) fn unpaid_work(&self, workload: &Workload) -> UnpaidWork {
+        let part = |is_unpaid: &dyn Fn(&SimulatedJob) -> bool| {
+            let came = workload.jobs.iter().zip(&self.jobs).filter(|(_, simulated)| simulated.fate != Fate::Later);
+            part_of_work(came.map(|(job, simulated)| (job, is_unpaid(simulated))))
+        };
+        UnpaidWork {
+            never_starts: part(&|job| matches!(job.fate, Fate::NeverFits(_))),
+            still_waits: part(&|job| job.fate == Fate::Waiting && job.outcome.started.is_none()),
+        }
+    }
+
     /// The cost of all pools by reason, or the names of those whose price is unknown.
     ///
     /// # Errors

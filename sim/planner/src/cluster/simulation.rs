@@ -21,6 +21,7 @@ use super::submission::PoolChoice;
 use super::teams::Teams;
 use super::vms::Vms;
 use crate::scenario::{Scenario, ScenarioError};
+use crate::workload::reading::MUCH_WORK;
 use crate::workload::{Workload, WorkloadJob};
 
 /// After so many jobs the caller is told how far the simulation is, and ended runs are dropped.
@@ -249,9 +250,13 @@ impl<'a> ClusterSimulation<'a> {
         let (pools, teams) = (results::pools(ledger), results::teams(ledger));
         let jobs = std::mem::take(&mut ledger.jobs);
         let (window, ended) = (ledger.window, micros(end));
-        let outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
+        let mut outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
         let asked = self.pools.iter().flatten().count() as u64;
         identities::check(ledger, &self.counts, asked, &moments, &outcome)?;
+        // Such a cost pays for the time until the scenario's end, and not for the jobs that came in the window.
+        if is_complete && ledger.scenario.length.is_some() && outcome.unpaid_work(ledger.workload).still_waits > MUCH_WORK {
+            outcome.window.until = outcome.window.until.max(end);
+        }
         Ok(outcome)
     }
 }

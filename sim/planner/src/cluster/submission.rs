@@ -10,13 +10,13 @@ use tidegate_scheduler::time::Millis;
 use super::ledger::pool_name;
 use super::outcome::Misfit;
 use super::teams::Teams;
-use crate::scenario::{PlannedPool, Scenario};
+use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use crate::workload::WorkloadJob;
 
 /// The pools that jobs can go to, with what they can hold.
 #[derive(Debug)]
 pub(super) struct PoolChoice<'a> {
-    plans: &'a [PlannedPool],
+    scenario: &'a Scenario,
     pools: Vec<PoolLimit<'a>>,
     /// How long a job may take to stop.
     grace: Millis,
@@ -39,7 +39,7 @@ impl<'a> PoolChoice<'a> {
         };
         let grace = scenario.checkpoints.as_ref().filter(|checkpoints| checkpoints.on_notice);
         PoolChoice {
-            plans: &scenario.pools,
+            scenario,
             pools: scenario.pools.iter().filter_map(limit).collect(),
             grace: grace.map_or(Millis::seconds(1), |checkpoints| checkpoints.cost),
         }
@@ -51,7 +51,7 @@ impl<'a> PoolChoice<'a> {
             return Err(Misfit::TooManyInstances);
         }
         let mut misfit = Misfit::TooLarge;
-        for number in open_pools(self.plans, job) {
+        for number in open_pools(self.scenario, job) {
             match self.pools[number].holds(job) {
                 Ok(()) => return Ok(number),
                 Err(why) => misfit = misfit.max(why),
@@ -108,8 +108,9 @@ pub(crate) fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<M
 }
 
 /// The numbers of the pools that are open to a job: the one that it names, or else those of its team, or else those without a
-/// team.
-pub(crate) fn open_pools(pools: &[PlannedPool], job: &WorkloadJob) -> impl Iterator<Item = usize> {
+/// team. If some of these can hold it on its model of GPU, the others are closed.
+pub(crate) fn open_pools(scenario: &Scenario, job: &WorkloadJob) -> impl Iterator<Item = usize> {
+    let pools = &scenario.pools;
     let is_named = |pool: &PlannedPool| {
         job.pool.as_deref().is_some_and(|name| name == pool.name || Some(name) == pool.instead_of.as_deref())
     };
@@ -119,14 +120,16 @@ pub(crate) fn open_pools(pools: &[PlannedPool], job: &WorkloadJob) -> impl Itera
     let is_open = move |number: &usize| {
         if names_one { is_named(&pools[*number]) } else { pools[*number].team.as_deref() == team }
     };
-    (0..pools.len()).filter(is_open)
+    let suits = move |number: usize| job.gpu_model.as_ref().and_then(|_| scenario.size(&pools[number].size)?.suits(job));
+    let best = (0..pools.len()).filter(&is_open).filter_map(suits).max();
+    (0..pools.len()).filter(is_open).filter(move |number| suits(*number) == best)
 }
 
-/// The jobs that some pool of a scenario can hold.
-pub(crate) fn startable<'a>(
+/// Each job that can start, with the size of its first pool.
+pub fn sizes_of_jobs<'a>(
     scenario: &'a Scenario,
     jobs: &'a [WorkloadJob],
-) -> impl Iterator<Item = &'a WorkloadJob> {
+) -> impl Iterator<Item = (&'a WorkloadJob, &'a PricedSize)> {
     let choice = PoolChoice::of(scenario);
-    jobs.iter().filter(move |job| choice.pool(job).is_ok())
+    jobs.iter().filter_map(move |job| Some((job, scenario.size(&scenario.pools[choice.pool(job).ok()?].size)?)))
 }

@@ -1,12 +1,14 @@
 //! Figures of simulations with several seeds, as bands.
 
 use serde::Serialize;
+use tidegate_scheduler::sorting::CompactSort;
 
 use super::findings::band;
+use super::largest::LargestRuns;
 use super::measure::{SimulationFigures, pick};
 use super::simulations::{Simulations, TargetSet, limit};
 use super::target::{JobsOf, Statistic, Target};
-use crate::cluster::Limit;
+use crate::cluster::{Limit, UnpaidWork};
 use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
 use crate::summary::{SeedBand, rate};
@@ -24,6 +26,10 @@ pub struct ChoiceFigures {
     pub p90_delay: SeedBand,
     /// The times that the targets limit.
     pub asked: Vec<AskedFigure>,
+    /// In the middle seed.
+    pub largest_runs: Option<LargestRuns>,
+    /// What the cost leaves out.
+    pub unpaid_work: UnpaidWork,
     /// `None` if a price is unknown.
     pub cost: Option<SeedBand>,
     /// The nodes that such jobs need if they keep coming. Absent if their work fits into the time in which they came.
@@ -73,14 +79,22 @@ pub(super) fn choice_figures(
         SeedBand::of(all.map(|times| of(&times))).unwrap_or_default()
     };
     let costs: Option<Vec<f64>> = figures.iter().map(|simulation| simulation.cost).collect();
+    let mut largest: Vec<LargestRuns> = figures.iter().filter_map(|simulation| simulation.largest).collect();
+    largest.compact_sort_by(|one, other| one.p90_wait_seconds.total_cmp(&other.p90_wait_seconds));
+    let unpaid_work = UnpaidWork {
+        never_starts: band(figures.iter().map(|simulation| simulation.unpaid.never_starts)).p50,
+        still_waits: band(figures.iter().map(|simulation| simulation.unpaid.still_waits)).p50,
+    };
     Some(ChoiceFigures {
+        largest_runs: largest.get(largest.len() / 2).copied(),
+        unpaid_work,
         seeds: figures.len() as u32,
         met: figures.iter().filter(is_met).count() as u32,
         p90_wait: times(|(waits, _)| pick(waits, Statistic::P90)),
         mean_wait: times(|(waits, _)| waits.mean),
         p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
         asked: asked(simulations, (scenario, pools), &[targets, of_question].concat()),
-        cost: costs.map(|costs| band(costs.into_iter())),
+        cost: costs.map(|costs| SeedBand { at_least: unpaid_work.is_much(), ..band(costs.into_iter()) }),
         nodes_needed: rate::nodes_needed(scenario, subject.window, |pool| {
             band(figures.iter().filter_map(|simulation| simulation.vm_hours.get(pool).copied())).p50
         }),

@@ -1,15 +1,19 @@
-//! Finds out how many nodes can be low-priority.
+//! Finds out how many nodes can be low-priority, and from which discount that pays.
 
 use super::effort::Halt;
 use super::find_nodes::NodeSearch;
-use super::findings::{Findings, Promise, promise};
+use super::findings::{Findings, Promise, band, promise};
 use super::low_priority;
 use super::obstacle;
 use super::search::fewest;
-use super::simulations::TargetSet;
+use super::simulations::{Simulations, TargetSet};
 use super::sizing::{NodeMix, Sizing, can_be_low_priority};
 use super::survey::Survey;
 use super::target::Target;
+use crate::scenario::{Checkpoints, PlannedPool, Scenario};
+use crate::summary::{Unit, words::value};
+use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
 /// Without a target, jobs may end this much later than with dedicated nodes alone.
@@ -77,4 +81,51 @@ impl NodeSearch<'_, '_> {
         findings.take(found);
         Ok(findings)
     }
+}
+
+/// What runs on spot VMs are taken to do, if the scenario does not say it.
+const HOURLY: Checkpoints =
+    Checkpoints { interval: Some(Millis::seconds(3600)), cost: Millis::seconds(60), on_notice: false, restore: Millis::seconds(60) };
+
+/// Says from which discount low-priority VMs would cost less, for the pools of a plan whose size has no such price.
+pub(super) fn break_even(simulations: &mut Simulations<'_>, plan: &Scenario) -> Result<Option<String>, Halt> {
+    let list_price = |(number, pool): (usize, &PlannedPool)| {
+        let size = plan.size(&pool.size).filter(|size| size.low_priority.is_none())?;
+        size.dedicated.filter(|_| !pool.is_paid && pool.commitment.is_none()).map(|price| (number, price as f64))
+    };
+    let pools: Vec<(usize, f64)> = plan.pools.iter().enumerate().filter_map(list_price).collect();
+    if pools.is_empty() {
+        return Ok(None);
+    }
+    let mut evicted = plan.clone();
+    evicted.pools.retain(|pool| !pool.evictions.is_empty());
+    let mut dedicated = Scenario { quotas: Vec::new(), ..plan.clone() };
+    let mut spot = dedicated.clone();
+    spot.checkpoints.get_or_insert(HOURLY);
+    for (number, _) in &pools {
+        dedicated.pools[*number].tier = Tier::Dedicated;
+        dedicated.pools[*number].evictions.clear();
+        low_priority::turn(&evicted, &mut spot.pools[*number]);
+    }
+    let seeds = simulations.effort.seeds_of_others;
+    let mut at_list_prices = |scenario: &Scenario| -> Result<f64, Halt> {
+        let cost = |hours: &[f64]| pools.iter().map(|(number, price)| hours[*number] * price).sum::<f64>();
+        let figures = simulations.simulate(scenario, seeds)?.iter();
+        Ok(band(figures.map(|seed| if seed.unended > 0 { f64::INFINITY } else { cost(&seed.vm_hours) })).p50)
+    };
+    let discount = (1.0 - at_list_prices(&dedicated)? / at_list_prices(&spot)?).max(0.0);
+    let mut text = if discount < 1.0 {
+        format!("Spot VMs without a known price pay from a discount of {}", value(Unit::Part, discount))
+    } else {
+        "Spot VMs pay at no discount, since some runs would never end".to_owned()
+    };
+    let assumed = [
+        (!low_priority::is_known(&evicted)).then_some("a VM is evicted after 10 hours on average"),
+        plan.checkpoints.is_none().then_some("runs save a checkpoint every hour"),
+    ];
+    let assumed: Vec<&str> = assumed.into_iter().flatten().collect();
+    if !assumed.is_empty() {
+        text.push_str(&format!(", if {}", assumed.join(" and ")));
+    }
+    Ok(Some(text + "."))
 }

@@ -6,13 +6,14 @@ use tidegate_scheduler::resources::Tier;
 use tidegate_sim_base::Micros;
 
 use super::answer::{Answer, Choice};
-use super::duration;
+use super::{duration, obstacle};
 use super::simulations::{ONE_IN, limit};
 use super::target::{JobsOf, Statistic, TargetLimit};
 use super::words::{MOST_POOLS, columns};
 use crate::scenario::PlannedPool;
 use crate::summary::words::{number, span, value};
 use crate::summary::{SeedBand, Unit, rate};
+use crate::workload::reading::MUCH_WORK;
 
 /// The length of the bar of the longest wait.
 const BAR: f64 = 24.0;
@@ -78,6 +79,10 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     }
     text.push_str(&format!(", {}", answer.cost_in_words(best)));
     text.push_str(&format!("; {}{}", promise(best), limits_of_promise(best)));
+    let left = best.figures.unpaid_work.still_waits;
+    if left > MUCH_WORK {
+        text.push_str(&format!("; overloaded: {} of the work still waits at the end", value(Unit::Part, left)));
+    }
     if is_overloaded {
         text.push_str(", and the queue grows for as long as runs come");
     }
@@ -173,19 +178,21 @@ impl Answer {
         rate::has_rate(self.window, self.best.as_ref().and_then(|best| best.figures.nodes_needed.as_deref()))
     }
 
-    /// The cost in the sentence. It names the week too, which the tables show.
+    /// The cost in the sentence: that of a month, unless the question limits that of a week.
     fn cost_in_words(&self, best: &Choice) -> String {
+        if let Some(no_price) = rate::no_price(best.figures.unpaid_work.never_starts) {
+            return no_price;
+        }
+        let is_weekly = self.question.targets.iter().any(
+            |target| matches!(target.limit, TargetLimit::Cost { per, .. } if super::weeks_in(per) == 1.0),
+        );
         let cost = match best.figures.cost.map(|cost| cost.p50) {
             None => "at an unknown cost".to_owned(),
-            Some(week) if self.has_rate() => {
-                format!(
-                    "{} a week or {} a month",
-                    value(Unit::Dollars, week),
-                    self.dollars(super::monthly(week))
-                )
-            }
-            Some(week) => rate::of_these_runs(week * self.window.weeks(), self.window),
+            Some(week) if !self.has_rate() => rate::of_these_runs(week * self.window.weeks(), self.window),
+            Some(week) if is_weekly => format!("{} a week", value(Unit::Dollars, week)),
+            Some(week) => format!("{} a month", self.dollars(super::monthly(week))),
         };
+        let cost = format!("{}{cost}", best.figures.cost.as_ref().map_or("", rate::at_least));
         let goes_on =
             self.window.is_batch() && best.scenario.pools.iter().any(|pool| pool.commitment.is_some());
         let after = if goes_on { " (owned and reserved nodes go on costing after them)" } else { "" };
@@ -203,9 +210,21 @@ impl Answer {
         value(Unit::Dollars, per_month * months)
     }
 
+    /// The wait of the largest runs, as a sentence.
+    pub fn largest_runs(&self) -> Option<String> {
+        self.best.as_ref()?.figures.largest_runs.map(|largest| largest.to_string())
+    }
+
+    /// Why runs or a price are missing, for a reader who gets no details.
+    pub fn gaps(&self) -> Vec<String> {
+        let unpriced = self.best.iter().filter(|best| best.figures.cost.is_none());
+        let prices = unpriced.filter_map(|best| obstacle::unknown_price(&best.scenario, best.scenario.pools.iter()));
+        self.never_start.iter().map(ToString::to_string).chain(prices.map(|why| format!("Here {why}."))).collect()
+    }
+
     /// The sentence and the curve, as a terminal shows them.
     pub fn headline(&self) -> String {
-        let sentences = [std::slice::from_ref(&self.sentence), &self.caveats].concat().join("\n");
+        let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats].concat().join("\n");
         if self.curve.len() < 2 {
             return format!("{sentences}\n");
         }

@@ -1,10 +1,10 @@
 //! Chooses VM sizes, and a pool for each kind of job, by an estimate of the cost. Simulations decide among the best.
 //!
 //! Jobs with GPUs and jobs without are kinds of their own. A kind is divided further if a few large jobs would otherwise
-//! make all nodes large. Each job goes to the cheapest of the sizes that holds it.
+//! make all nodes large. Each job goes to the cheapest of the sizes that holds it, on its model of GPU if any size has that.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::sorting::CompactSort;
@@ -15,11 +15,12 @@ use super::offers::OfferedSize;
 use super::reply::Inquiry;
 use super::sizing::free_name;
 use super::subject::Subject;
+use crate::gpu_model::GpuMatch;
 use crate::scenario::{PlannedPool, Scenario};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The jobs with GPUs, and those without, get at most so many pools each.
+/// The jobs of each model of GPU, and those without GPUs, get at most so many pools each.
 const MOST_SIZES: usize = 3;
 /// Each further pool must save this much.
 const FURTHER_POOL: f64 = 1.05;
@@ -33,10 +34,28 @@ type SizeSet<'a> = Vec<(&'a OfferedSize, u32)>;
 /// What an hour of a size costs in a pool.
 type PriceOf<'a> = &'a dyn Fn(&OfferedSize, &PlannedPool) -> Option<u64>;
 
+/// A job, and how well the best of the offered sizes matches its GPUs.
+#[derive(Clone, Copy)]
+struct JobToPlace<'a> {
+    job: &'a WorkloadJob,
+    best: GpuMatch,
+}
+
+impl<'a> JobToPlace<'a> {
+    fn among(job: &'a WorkloadJob, offers: &[&OfferedSize]) -> JobToPlace<'a> {
+        let best = job.gpu_model.as_ref().and_then(|_| offers.iter().filter_map(|offer| offer.size.suits(job)).max());
+        JobToPlace { job, best: best.unwrap_or(GpuMatch::Other) }
+    }
+
+    fn can_use(&self, offer: &OfferedSize) -> bool {
+        offer.size.suits(self.job) == Some(self.best)
+    }
+}
+
 /// The jobs of one pool with GPUs, or without.
 struct JobKind<'a> {
     pool: usize,
-    jobs: Vec<&'a WorkloadJob>,
+    jobs: Vec<JobToPlace<'a>>,
     spans: Spans,
     offered: Vec<&'a OfferedSize>,
 }
@@ -114,17 +133,20 @@ fn kinds_of<'a>(
         return Err("some of its jobs take whole nodes, and do not say what they need");
     }
     let has_gpus = scenario.size(&pool.size).is_some_and(|size| size.capacity.gpu_milli > 0);
-    let model = inquiry.offer(&pool.size).and_then(|offer| offer.gpu_model.as_ref());
+    // A pool keeps its model of GPU, since run times on others are unknown.
+    let model = scenario.size(&pool.size).and_then(|size| size.gpu_model.as_ref());
     let suits = |offer: &&OfferedSize| {
-        let is_alike = inquiry.is_size_open || !has_gpus || offer.gpu_model.as_ref() == model;
-        let is_priced = pool.hourly_price(&offer.size).is_some();
-        offer.can_be_chosen && is_priced && (offer.size.capacity.gpu_milli == 0 || is_alike)
+        let is_alike = inquiry.is_size_open || !has_gpus || offer.size.gpu_model.as_ref() == model;
+        offer.can_be_chosen && (offer.size.capacity.gpu_milli == 0 || is_alike)
     };
-    let (plain, with_gpus): (Vec<_>, Vec<_>) =
+    let (mut plain, mut with_gpus): (Vec<_>, Vec<_>) =
         inquiry.offers.iter().filter(suits).partition(|offer| offer.size.capacity.gpu_milli == 0);
-    let holds = |offered: &[&OfferedSize], job: usize| {
-        offered.iter().any(|offer| offer.size.capacity.fits(&jobs[job].needs))
-    };
+    // A missing price is no reason to change the model.
+    let to_place: Vec<JobToPlace<'a>> = jobs.iter().map(|job| JobToPlace::among(job, &with_gpus)).collect();
+    for offers in [&mut plain, &mut with_gpus] {
+        offers.retain(|offer| pool.hourly_price(&offer.size).is_some());
+    }
+    let holds = |offered: &[&OfferedSize], job: usize| offered.iter().any(|offer| to_place[job].can_use(offer));
     let (small, others): (Vec<usize>, Vec<usize>) = numbers.into_iter().partition(|job| holds(&plain, *job));
     let (large, unfit): (Vec<usize>, Vec<usize>) =
         others.into_iter().partition(|job| holds(&with_gpus, *job));
@@ -137,7 +159,7 @@ fn kinds_of<'a>(
         let spans = numbers.iter().enumerate().map(|(at, job)| {
             (at, jobs[*job].submitted, jobs[*job].submitted.after(subject.runs(*job)).after(around))
         });
-        let (spans, jobs) = (Spans::of(spans), numbers.iter().map(|job| &jobs[*job]).collect());
+        let (spans, jobs) = (Spans::of(spans), numbers.iter().map(|job| to_place[*job]).collect());
         (!numbers.is_empty()).then_some(JobKind { pool: number, jobs, spans, offered })
     };
     Ok([(small, plain), (large, with_gpus)].into_iter().filter_map(kind).collect())
@@ -146,10 +168,12 @@ fn kinds_of<'a>(
 impl<'a> JobKind<'a> {
     /// Sets of sizes that hold all jobs, with their estimates, the cheapest first. There is at least one.
     fn ranked(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(f64, SizeSet<'a>)> {
-        let sizes = self.worth_their_price(pool, price);
+        let matched = self.jobs.iter().filter(|job| job.best > GpuMatch::Other);
+        let models = matched.map(|matched| &matched.job.gpu_model).collect::<BTreeSet<_>>().len();
+        let sizes = self.worth_their_price(pool, price, models > 0);
         let mut cover: Vec<usize> = Vec::new();
         for job in &self.jobs {
-            let holds = |at: &usize| sizes[*at].1.size.capacity.fits(&job.needs);
+            let holds = |at: &usize| job.can_use(sizes[*at].1);
             if !cover.iter().any(holds) {
                 cover.extend((0..sizes.len()).find(holds));
             }
@@ -168,7 +192,7 @@ impl<'a> JobKind<'a> {
             let best =
                 held.min_by(|one, other| one.1.0.total_cmp(&other.1.0).then(one.0.len().cmp(&other.0.len())));
             let Some((best, _)) = best.filter(|_| tried.len() > before) else { break };
-            let places = 0..best.len() + usize::from(best.len() < MOST_SIZES);
+            let places = 0..best.len() + usize::from(best.len() < MOST_SIZES * models.max(1));
             let with = |place: usize, size: usize| {
                 best.iter()
                     .enumerate()
@@ -186,7 +210,7 @@ impl<'a> JobKind<'a> {
     }
 
     /// The sizes that no other beats in price and in each resource, with their prices, the cheapest first.
-    fn worth_their_price(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(u64, &'a OfferedSize)> {
+    fn worth_their_price(&self, pool: &PlannedPool, price: PriceOf<'_>, keeps_models: bool) -> Vec<(u64, &'a OfferedSize)> {
         let mut all: Vec<(u64, &OfferedSize)> =
             self.offered.iter().filter_map(|offer| Some((price(offer, pool)?, *offer))).collect();
         // Among equals: the size of today, then one that can be low-priority, then the latest series.
@@ -196,7 +220,10 @@ impl<'a> JobKind<'a> {
         });
         let mut worth: Vec<(u64, &OfferedSize)> = Vec::new();
         for (price, offer) in all {
-            if !worth.iter().any(|(_, cheaper)| cheaper.size.capacity.fits(&offer.size.capacity)) {
+            let replaces = |cheaper: &OfferedSize| {
+                cheaper.size.capacity.fits(&offer.size.capacity) && (!keeps_models || cheaper.size.gpu_model == offer.size.gpu_model)
+            };
+            if !worth.iter().any(|(_, cheaper)| replaces(cheaper)) {
                 worth.push((price, offer));
             }
         }
@@ -206,9 +233,9 @@ impl<'a> JobKind<'a> {
     /// What the jobs cost on these sizes if none waits, and the sizes that get jobs; `None` if a job fits into none.
     fn estimate(&self, sizes: impl Iterator<Item = (u64, &'a OfferedSize)>) -> Option<(f64, SizeSet<'a>)> {
         let sizes: Vec<(u64, &OfferedSize)> = sizes.collect();
-        let place = |job: &&WorkloadJob| {
-            let at = sizes.iter().position(|(_, offer)| offer.size.capacity.fits(&job.needs))?;
-            Some((at, part(job, &sizes[at].1.size.capacity)))
+        let place = |job: &JobToPlace<'_>| {
+            let at = sizes.iter().position(|(_, offer)| job.can_use(offer))?;
+            Some((at, part(job.job, &sizes[at].1.size.capacity)))
         };
         let places: Vec<(usize, u64)> = self.jobs.iter().map(place).collect::<Option<_>>()?;
         let (mut cost, mut used) = (0.0, Vec::new());

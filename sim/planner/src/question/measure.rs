@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::demand::Spans;
+use super::largest::{JobWait, LargestRuns};
 use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
-use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob};
+use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob, UnpaidWork};
 use crate::outcome::{Figures, JobOutcome, Measured, Sample, Span, Waits};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
@@ -22,6 +23,8 @@ pub(super) struct SimulationFigures {
     delays: BTreeMap<Group, Times>,
     /// Pools with jobs that can never start in this scenario, but could with more nodes; and how many such jobs.
     pub(super) unfit: BTreeMap<usize, u64>,
+    pub(super) largest: Option<LargestRuns>,
+    pub(super) unpaid: UnpaidWork,
     /// Jobs that were stopped again and again, until the simulation gave up.
     pub(super) unended: u64,
     /// How long the jobs of each pool waited, by limit.
@@ -94,7 +97,10 @@ impl SimulationFigures {
         let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
         let is_open =
             |job: &&SimulatedJob| job.stops > 0 && matches!(job.fate, Fate::Waiting | Fate::Running);
+        let wait = |one: &Observed| JobWait { job: &subject.workload.jobs[one.number], wait: one.wait, has_started: one.has_started };
         SimulationFigures {
+            largest: LargestRuns::of(&observed.iter().map(wait).collect::<Vec<_>>()),
+            unpaid: outcome.unpaid_work(subject.workload),
             unended: subject.free.length.map_or(outcome.jobs.iter().filter(is_open).count() as u64, |_| 0),
             waits: times(subject, &observed, |job| job.wait),
             delays: times(subject, &observed, |job| job.delay),

@@ -6,20 +6,18 @@ use crate::scenario::{Commitment, CommitmentKind, PricedSize};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferedSize {
     pub size: PricedSize,
-    /// A pool with GPUs is only given sizes with the model that it has: run times on others are unknown.
-    pub gpu_model: Option<String>,
     /// What a reserved VM costs in each hour of its term; unknown when absent.
     pub reserved: Option<u64>,
     /// What such a machine of one's own costs in each hour of its life; unknown when absent.
     pub owned: Option<u64>,
-    /// False for a size that is only there to tell its prices and its GPU model.
+    /// False for a size that is only there to tell its prices.
     pub can_be_chosen: bool,
 }
 
 impl OfferedSize {
     /// A size with no more than its list prices.
     pub fn new(size: PricedSize) -> OfferedSize {
-        OfferedSize { size, gpu_model: None, reserved: None, owned: None, can_be_chosen: true }
+        OfferedSize { size, reserved: None, owned: None, can_be_chosen: true }
     }
 
     /// The cheaper of reserving and owning, as far as their prices are known.

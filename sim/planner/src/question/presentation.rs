@@ -1,24 +1,23 @@
 //! Makes an answer of what a search has found: each scenario gets its figures, commands and files.
 
-use std::cmp::Reverse;
-
 use tidegate_scheduler::resources::Resources;
-use tidegate_scheduler::sorting::CompactSort;
 
-use super::answer::{Answer, Choice, CurvePoint};
+use super::answer::{Answer, Choice};
 use super::commands::ScenarioChange;
 use super::effort::Halt;
 use super::figures::choice_figures;
-use super::find_mix::SAVES;
+use super::curve::{beats, curve};
+use super::find_low_priority::break_even;
+use super::sizing::Sizing;
 use super::findings::Findings;
-use super::forms::Question;
+use super::forms::{Ask, Question};
 use super::owning::owning;
 use super::reply::{AnswerError, Contender, Inquiry};
 use super::simulations::Simulations;
 use super::survey::{Survey, never_start, pools_in_question};
 use super::target::Target;
 use super::{headline, obstacle, words};
-use crate::scenario::{PlannedPool, Scenario};
+use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use crate::summary::rate::OUTGROWN;
 
 /// So many other sets of sizes are shown beside the cheapest.
@@ -42,7 +41,9 @@ impl Presentation<'_> {
         mut today: Simulations<'s>,
         mut notes: Vec<String>,
     ) -> Result<Answer, AnswerError> {
-        let Contender { layout, mut simulations, survey, findings, .. } = contenders.remove(0);
+        let Contender { layout, mut simulations, survey, mut findings, .. } = contenders.remove(0);
+        let mut around = self.unbeaten(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &survey))?;
+        notes.append(&mut findings.notes);
         let (effort, targets, pools) = (simulations.effort, &findings.targets, &survey.pools);
         let few = effort.seeds_of_others;
         let best = self.choice(&mut simulations, (findings.best.as_ref(), pools), targets, effort.seeds)?;
@@ -63,24 +64,23 @@ impl Presentation<'_> {
             let found = (findings.best.as_ref(), &*survey.pools);
             others.extend(self.choice(simulations, found, &findings.targets, 0)?);
         }
-        let mut around = self.neighbours(&mut simulations, &findings, &survey)?;
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
         }
         let shown = [&best, &today].into_iter().flatten().chain(&others);
         notes.extend(unknown_price(shown, findings.why_none.as_ref()));
         notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, pools, &simulations)));
+        let spot = self.spot_discount(&mut simulations, best.as_ref(), &mut notes)?;
         notes.extend(effort.notes(self.is_complete));
         notes.extend(best.as_ref().and_then(outgrown));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
         let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
-        let curve = best.as_ref().map(|best| curve(&simulations, best, &around)).unwrap_or_default();
-        notes.extend(advised.and_then(|_| cheaper_point(&curve)));
+        let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
         let mut answer = Answer {
             question: self.question.clone(),
             sentence: String::new(),
-            caveats: advised.and_then(|best| self.idle_gpus(best, &simulations)).into_iter().collect(),
-            curve,
+            caveats: advised.and_then(|best| self.idle_gpus(best, &simulations)).into_iter().chain(spot).collect(),
+            curve: curve.unwrap_or_default(),
             curve_shows: best.as_ref().map(words::name_of_wait).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
             window: simulations.subject.window,
@@ -99,6 +99,70 @@ impl Presentation<'_> {
         };
         answer.sentence = headline::sentence(&answer, findings.is_overloaded);
         Ok(answer)
+    }
+
+    /// Moves an advice along its curve until no neighbour that keeps the targets beats it. Returns the neighbours.
+    fn unbeaten(
+        &mut self,
+        simulations: &mut Simulations<'_>,
+        findings: &mut Findings,
+        sizing: &Sizing<'_>,
+    ) -> Result<Vec<Choice>, AnswerError> {
+        let pools = &sizing.survey.pools;
+        let mut tested: Vec<Scenario> = Vec::new();
+        loop {
+            let best = self.choice(simulations, (findings.best.as_ref(), pools), &findings.targets, 0)?;
+            let around = self.neighbours(simulations, findings, sizing.survey)?;
+            let Some(best) = best.filter(|_| self.is_complete && !self.question.is_about_a_change()) else {
+                return Ok(around);
+            };
+            let is_rival = |near: &&Choice| !tested.contains(&near.scenario) && beats(simulations, near, &best);
+            let Some(rival) = around.iter().find(is_rival).map(|near| near.scenario.clone()) else { return Ok(around) };
+            // The few seeds of a neighbour may have been lucky.
+            self.unless_stopped(simulations.with_fresh_seeds(&rival))?;
+            let wins = self.choice(simulations, (Some(&rival), pools), &findings.targets, 0)?.is_some_and(|rival| {
+                rival.figures.met >= best.figures.met && beats(simulations, &rival, &best)
+            });
+            tested.push(rival.clone());
+            if !wins {
+                continue;
+            }
+            match findings.found.as_ref().and_then(|found| sizing.neighbour(found, &rival)) {
+                Some(found) => findings.take(found),
+                None => {
+                    findings.best = Some(rival);
+                    findings.less = None;
+                }
+            }
+            findings.notes.push(format!("{} would keep the target too, but cost more.", best.nodes));
+            findings.around.push(best.scenario);
+        }
+    }
+
+    /// From which discount spot VMs pay, if their price is missing. It is only a note, unless the answer is about them.
+    fn spot_discount(
+        &mut self,
+        simulations: &mut Simulations<'_>,
+        best: Option<&Choice>,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<String>, AnswerError> {
+        let Some(best) = best.filter(|_| self.is_complete) else { return Ok(None) };
+        if self.question.ask == Ask::LowPriority || best.figures.cost.is_none() {
+            return self.unless_stopped(break_even(simulations, &best.scenario));
+        }
+        let effort = simulations.effort;
+        if self.buys && effort.allows(effort.seeds_of_others) {
+            notes.extend(self.unless_stopped(break_even(simulations, &best.scenario))?);
+        }
+        Ok(None)
+    }
+
+    fn unless_stopped<T: Default>(&mut self, simulated: Result<T, Halt>) -> Result<T, AnswerError> {
+        if let Err(Halt::Stopped) = simulated {
+            self.is_complete = false;
+            return Ok(T::default());
+        }
+        Ok(simulated?)
     }
 
     /// The other points of the curve, as far as the budget pays for them.
@@ -127,10 +191,7 @@ impl Presentation<'_> {
     ) -> Result<Option<Choice>, AnswerError> {
         let Some(scenario) = scenario else { return Ok(None) };
         if self.is_complete {
-            match simulations.simulate(scenario, seeds) {
-                Err(Halt::Stopped) => self.is_complete = false,
-                simulated => drop(simulated?),
-            }
+            self.unless_stopped(simulations.simulate(scenario, seeds).map(drop))?;
         }
         let figures = choice_figures(simulations, (scenario, pools), (targets, &self.question.targets));
         let change =
@@ -171,8 +232,10 @@ impl Presentation<'_> {
     /// What a reader must know of the pools of the answer.
     fn notes(&self, best: &Scenario, judged: &[usize], simulations: &Simulations<'_>) -> Vec<String> {
         let mut notes = Vec::new();
-        let capacity =
-            |pool: &PlannedPool| best.size(&pool.size).map_or(Resources::default(), |size| size.capacity);
+        let capacity = |pool: &PlannedPool| match best.size(&pool.size) {
+            Some(PricedSize { capacity, gpu_model: Some(model), .. }) => format!("{capacity} {model}"),
+            size => size.map_or(Resources::default(), |size| size.capacity).to_string(),
+        };
         let is_fallback =
             |pool: &PlannedPool| best.pools.iter().any(|other| other.policy.fallbacks.contains(&pool.name));
         for today in &self.inquiry.scenario.pools {
@@ -191,7 +254,7 @@ impl Presentation<'_> {
                     heirs.join(", ")
                 ));
             }
-            let Some(pool) = best.pools.iter().find(|pool| pool.name == today.name && today.is_paid) else {
+            let Some(pool) = best.pools.iter().find(|pool| pool.name == today.name && today.is_paid && today.commitment.is_none()) else {
                 continue;
             };
             if let Some(hourly) = pool.commitment.and_then(|commitment| commitment.hourly) {
@@ -251,46 +314,4 @@ fn with_overload(mut near: Choice, survey: &Survey) -> Choice {
         near.nodes.push_str(", overloaded");
     }
     near
-}
-
-/// Names the point of the curve that costs less than the answer, and has no longer wait.
-fn cheaper_point(curve: &[CurvePoint]) -> Option<String> {
-    let answer = curve.iter().find(|point| point.is_answer)?;
-    let least = answer.cost_per_month? * SAVES;
-    let is_better = |point: &&CurvePoint| {
-        point.wait_seconds.round() <= answer.wait_seconds.round()
-            && point.cost_per_month.is_some_and(|cost| cost < least)
-    };
-    let better = &curve.iter().find(is_better)?.what;
-    Some(format!(
-        "{better} cost less and wait no longer, with the few seeds of the curve. The answer has the fewest nodes that keep the target."
-    ))
-}
-
-/// The answer among its neighbours, the longest wait first. Within a second, the fewest nodes come first.
-fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
-    // Neighbours have fewer seeds. Their cost differs from that of the answer as it does with these seeds.
-    let to_all_seeds = |choice: &Choice| {
-        let factor = simulations.weekly_cost(&best.scenario)
-            / simulations.cost_of_first(&best.scenario, choice.figures.seeds);
-        if factor.is_finite() { factor } else { 1.0 }
-    };
-    let point = |choice: &Choice, is_answer| CurvePoint {
-        what: choice.nodes.clone(),
-        cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50 * to_all_seeds(choice))),
-        wait_seconds: headline::wait(choice).1.p50,
-        is_answer,
-    };
-    let mut choices = vec![best];
-    for near in around.iter().filter(|near| near.figures.never_start == 0) {
-        if choices.iter().all(|known| known.nodes != near.nodes) {
-            choices.push(near);
-        }
-    }
-    choices.compact_sort_by_key(|choice| {
-        let nodes: u32 =
-            choice.scenario.pools.iter().map(|pool| choice.scenario.limited_by_quota(pool).max_nodes).sum();
-        (Reverse(headline::wait(choice).1.p50.round() as u64), nodes)
-    });
-    choices.into_iter().map(|choice| point(choice, choice.nodes == best.nodes)).collect()
 }

@@ -123,7 +123,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
     if workload.jobs.iter().all(|job| job.submitted < Micros::millis(scenario.warm_up.0)) {
         return Err(AnswerError::NoJobs);
     }
-    let (search, layouts, mut notes) = QuestionSearch::of(question, inquiry, change, &today);
+    let (search, layouts, notes) = QuestionSearch::of(question, inquiry, change, &today);
     let effort = SearchEffort::new(&workload.jobs, scenario.seeds.count, inquiry.threads, inquiry.watch);
     let mut contenders: Vec<Contender<'_>> = Vec::new();
     let mut is_complete = true;
@@ -158,7 +158,6 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
             hinted => hinted?,
         }
     }
-    notes.append(&mut findings.notes);
     let today = Simulations::new(today, inquiry.jobs, &effort);
     Presentation { question, inquiry, buys: search.buys, is_complete }.answer(contenders, today, notes)
 }

@@ -11,6 +11,9 @@ use crate::scenario::{Commitment, CommitmentKind, PlannedPool, PlannedQuota, Sce
 /// No quota counts machines of one's own, so they are in a region that has none.
 const OWN_REGION: &str = "own machines";
 
+/// The points of the curve, in steps from the answer.
+const NEIGHBOURS: [i32; 4] = [-1, 1, -2, 3];
+
 /// What the nodes are that a search counts. Lists have a number for each pool of the sizing.
 #[derive(Clone, Debug)]
 pub(super) enum NodeMix {
@@ -80,7 +83,7 @@ impl<'a> Sizing<'a> {
             let moved = self.moved(&nodes, by);
             (moved != nodes).then(|| self.scenario(&moved))
         };
-        let steps = [-1, 1, -2, 3].into_iter();
+        let steps = NEIGHBOURS.into_iter();
         let mut around = Vec::new();
         for near in steps.filter_map(|steps| moved(&|nodes| steps * Sizing::step(nodes))) {
             if !around.contains(&near) {
@@ -89,6 +92,13 @@ impl<'a> Sizing<'a> {
         }
         let (pools, mix) = (self.pools.clone(), self.mix.clone());
         Found { pools, mix, scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
+    }
+
+    /// This neighbour of a result as a result of its own.
+    pub(super) fn neighbour(&self, of: &Found, near: &Scenario) -> Option<Found> {
+        let sizing = Sizing { pools: of.pools.clone(), mix: of.mix.clone(), ..self.clone() };
+        let moved = |steps: i32| sizing.found(sizing.moved(&of.nodes, |nodes| steps * Sizing::step(nodes)));
+        NEIGHBOURS.into_iter().map(moved).find(|found| found.scenario == *near)
     }
 
     /// The scenario with this many nodes in each of the pools.
@@ -157,7 +167,7 @@ impl<'a> Sizing<'a> {
     /// Only the machines of today are paid for already. The price of further ones is spread over all of the pool.
     fn price_added_machines(&self, scenario: &mut Scenario, number: usize) {
         let (today, pool) = (&self.base.pools[number], &mut scenario.pools[number]);
-        if today.is_paid && pool.max_nodes > today.max_nodes {
+        if today.is_paid && today.commitment.is_none() && pool.max_nodes > today.max_nodes {
             let given = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
             let price = given.or_else(|| self.base.size(&pool.size)?.dedicated);
             let (added, all) = (u64::from(pool.max_nodes - today.max_nodes), u64::from(pool.max_nodes));

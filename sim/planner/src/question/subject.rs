@@ -104,7 +104,7 @@ impl<'a> Subject<'a> {
 /// The pool that a job goes to if the pool has nodes enough: the first one that is open to it and has VMs that are large
 /// enough.
 fn home(scenario: &Scenario, job: &WorkloadJob) -> usize {
-    let mut open = open_pools(&scenario.pools, job).peekable();
+    let mut open = open_pools(scenario, job).peekable();
     let first = open.peek().copied();
     let fits = |number: &usize| {
         let size = scenario.size(&scenario.pools[*number].size);

@@ -6,6 +6,7 @@ use tidegate_scheduler::resources::Tier;
 
 use super::answer::{Answer, Choice};
 use super::commands::ScenarioChange;
+use super::survey::NeverStart;
 use crate::scenario::{PlannedPool, PlannedQuota};
 use crate::summary::{Unit, words::band};
 
@@ -163,12 +164,16 @@ impl Answer {
     }
 }
 
+impl fmt::Display for NeverStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let jobs = if self.jobs == 1 { "1 job" } else { &format!("{} jobs", self.jobs) };
+        write!(f, "{jobs} can never start, such as {}: {}.", self.job, self.why)
+    }
+}
+
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for never in &self.never_start {
-            let jobs = if never.jobs == 1 { "1 job" } else { &format!("{} jobs", never.jobs) };
-            writeln!(f, "{jobs} can never start, such as {}: {}.", never.job, never.why)?;
-        }
+        self.never_start.iter().try_for_each(|never| writeln!(f, "{never}"))?;
         if let Some(best) = &self.best {
             writeln!(f, "{}: {}", self.question, best.what)?;
             best.commands.iter().try_for_each(|command| writeln!(f, "  {command}"))?;

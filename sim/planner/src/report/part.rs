@@ -35,6 +35,8 @@ pub struct JobsPart {
     pub rows_left_out: Vec<ReasonPart>,
     /// So many rows were left out that the others may not stand for all.
     pub is_doubtful: bool,
+    /// The rows that were left out although they stand for jobs, unlike steps and records of other events.
+    pub rows_lost: u64,
     /// Absent for jobs that were drawn.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<super::ReadingPart>,
@@ -73,6 +75,7 @@ impl JobsPart {
             rows_repaired: reasons(repaired),
             rows_left_out: reasons(left_out),
             is_doubtful: workload.rows.are_doubtful(),
+            rows_lost: workload.rows.lost(),
             read: None,
         }
     }

@@ -5,7 +5,7 @@ use tidegate_sim_base::Micros;
 
 use super::words::{number, span};
 use super::{JobsPart, ReasonPart};
-use crate::cluster::startable;
+use crate::cluster::sizes_of_jobs;
 use crate::scenario::Scenario;
 use crate::workload::reading::{TraceReading, UsedColumn, WorkHours};
 use crate::workload::{Workload, WorkloadJob};
@@ -18,7 +18,7 @@ const MOST_IGNORED: usize = 20;
 pub struct ReadingPart {
     #[serde(flatten)]
     pub trace: TraceReading,
-    /// After repairs, and without jobs that can never start in the first plan or come after its end.
+    /// After repairs, and without jobs that can never start in the answer, or else the first plan, or come after its end.
     pub hours_simulated: WorkHours,
 }
 
@@ -37,7 +37,7 @@ impl ReadingPart {
             hours_simulated += WorkHours::of(job).during(runs.min(left));
         };
         match scenario {
-            Some(scenario) => startable(scenario, &workload.jobs).for_each(add),
+            Some(scenario) => sizes_of_jobs(scenario, &workload.jobs).map(|(job, _)| job).for_each(add),
             None => workload.jobs.iter().for_each(add),
         }
         Some(ReadingPart { trace: workload.reading.clone(), hours_simulated })
@@ -66,7 +66,7 @@ impl JobsPart {
 
     /// The format, the columns with their units, and the hours of work.
     pub fn what_was_read(&self) -> Vec<String> {
-        let Some(ReadingPart { trace, hours_simulated: simulated }) = &self.read else { return Vec::new() };
+        let Some(ReadingPart { trace, .. }) = &self.read else { return Vec::new() };
         let dates = self.from.as_ref().zip(self.until.as_ref());
         let dates =
             dates.map_or_else(String::new, |(from, until)| format!(", submitted from {from} to {until}"));
@@ -84,6 +84,14 @@ impl JobsPart {
                 named.join(", ")
             ));
         }
+        lines.extend(self.hours());
+        lines
+    }
+
+    /// A line for each resource with its hours in the trace and in the simulation, GPUs first.
+    pub fn hours(&self) -> Vec<String> {
+        let Some(ReadingPart { trace, hours_simulated: simulated }) = &self.read else { return Vec::new() };
+        let mut lines = Vec::new();
         let file = trace.hours_in_file;
         let hours = [
             ("GPU", file.gpu, simulated.gpu),

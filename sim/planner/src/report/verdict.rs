@@ -65,13 +65,14 @@ impl<'a> JudgedPlan<'a> {
     fn sentence(&self, is_overloaded: bool, window: CostWindow, needed: Option<&str>) -> String {
         let all = |figure: Figure| self.bands.get(&Group::All)?.get(&figure);
         let cost = match all(Figure::CostPerWeek).zip(all(Figure::Cost)) {
-            _ if self.scenario.pools.iter().all(|pool| pool.is_paid) => "paid for already".to_owned(),
+            _ if self.scenario.pools.iter().all(|pool| pool.is_paid && pool.commitment.is_none()) => "paid for already".to_owned(),
             Some((cost, _)) if rate::has_rate(window, needed) => {
-                format!("{} a week", value(Unit::Dollars, cost.p50))
+                format!("{}{} a week", rate::at_least(cost), value(Unit::Dollars, cost.p50))
             }
-            Some((_, cost)) => rate::of_these_runs(cost.p50, window),
+            Some((_, cost)) => format!("{}{}", rate::at_least(cost), rate::of_these_runs(cost.p50, window)),
             None => format!("cost unknown (`--prices` can give that of {})", self.unpriced()),
         };
+        let cost = all(Figure::WorkThatNeverFits).and_then(|part| rate::no_price(part.p50)).unwrap_or(cost);
         let wait = match all(Figure::WaitP90) {
             None => "no wait was measured".to_owned(),
             Some(_) if is_overloaded => "overloaded: runs come faster than they can start".to_owned(),

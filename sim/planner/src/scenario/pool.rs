@@ -9,6 +9,8 @@ use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 
 use super::market::{Evictions, Spread, StockOuts};
+use crate::gpu_model::{self, GpuMatch};
+use crate::workload::WorkloadJob;
 
 /// A VM size with its prices per hour, in millionths of a dollar. A price includes disks that are always rented with a VM.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +28,22 @@ pub struct PricedSize {
     /// The price of a low-priority VM; unknown when absent.
     #[serde(default)]
     pub low_priority: Option<u64>,
+    /// Such as `H100-80GB`; unknown when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
+}
+
+impl PricedSize {
+    /// How well its GPUs match a model.
+    pub fn matches(&self, model: Option<&str>) -> GpuMatch {
+        let both = model.zip(self.gpu_model.as_deref());
+        both.map_or(GpuMatch::Other, |(wanted, offered)| gpu_model::compare(wanted, offered))
+    }
+
+    /// `None` if it is too small for an instance of the job. A job only goes to the sizes that suit it best.
+    pub fn suits(&self, job: &WorkloadJob) -> Option<GpuMatch> {
+        self.capacity.fits(&job.needs).then(|| self.matches(job.gpu_model.as_deref()))
+    }
 }
 
 /// VMs of one size and tier that grow and shrink together.

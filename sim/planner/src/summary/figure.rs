@@ -8,6 +8,8 @@ use serde::Serialize;
 pub enum Figure {
     /// Jobs that can never start.
     NeverFit,
+    /// Their part of the work.
+    WorkThatNeverFits,
     StillWaiting,
     StillRunning,
     /// The part of the work that an overloaded pool leaves waiting at the end of the window; 0 if it keeps up. For all jobs, that
@@ -127,7 +129,7 @@ impl Figure {
             | Figure::WaitWorst
             | Figure::WaitMean => Unit::Seconds,
             Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
-            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload => Unit::Part,
+            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload | Figure::WorkThatNeverFits => Unit::Part,
             Figure::VmHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
@@ -139,6 +141,7 @@ impl Figure {
     pub fn label(self) -> &'static str {
         match self {
             Figure::NeverFit => "jobs that can never start",
+            Figure::WorkThatNeverFits => "work that can never start",
             Figure::StillWaiting => "jobs still waiting at the end",
             Figure::StillRunning => "jobs still running at the end",
             Figure::Overload => "work left waiting by overload",

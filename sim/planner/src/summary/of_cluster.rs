@@ -8,7 +8,7 @@ use tidegate_scheduler::time::Millis;
 use super::overload::PoolLoad;
 use super::{Figure, Group, SimulationFigures};
 use crate::cluster::{
-    ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, WaitsByLimit, shakes,
+    ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, UnpaidWork, WaitsByLimit, shakes,
 };
 use crate::outcome::{Figures, Measured, Sample, Span};
 use crate::scenario::Scenario;
@@ -51,6 +51,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
     }
     write_costs(outcome, has_teams, &mut all);
+    write_unpaid_work(outcome.unpaid_work(workload), &mut all);
     let mut worst = 0.0_f64;
     for (name, load) in names.into_iter().zip(PoolLoad::of_pools(workload, scenario, outcome)) {
         // The jobs that a stopped simulation leaves waiting say nothing.
@@ -113,6 +114,13 @@ impl JobSums {
         for (figure, waits) in Figure::WAITS_BY_LIMIT.into_iter().zip(self.waits) {
             put(figure, waits.0 as f64 / HOUR_MILLIS);
         }
+    }
+}
+
+fn write_unpaid_work(unpaid: UnpaidWork, all: &mut SimulationFigures) {
+    all.entry(Group::All).or_default().insert(Figure::WorkThatNeverFits, exactly(unpaid.never_starts));
+    for (figure, measured) in all.values_mut().flatten() {
+        measured.at_least |= unpaid.is_much() && matches!(figure, Figure::Cost | Figure::CostPerWeek);
     }
 }
 

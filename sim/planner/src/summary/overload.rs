@@ -24,6 +24,8 @@ pub(super) struct PoolLoad {
     /// The last time during which some job waited without a break.
     queue: (u64, u64),
     window: u64,
+    /// Some had not started when the scenario ended.
+    is_cut_off: bool,
 }
 
 impl PoolLoad {
@@ -52,6 +54,7 @@ impl PoolLoad {
             let load = &mut loads[pool];
             load.came = (load.came.0 + 1.0, load.came.1 + work);
             load.runs += runs;
+            load.is_cut_off |= simulated.outcome.started.is_none();
             if starts >= until {
                 load.left = (load.left.0 + 1.0, load.left.1 + work);
             }
@@ -67,11 +70,11 @@ impl PoolLoad {
     }
 
     /// The part of the work that still waits at the end of the window. It is 0 if that queue lasts for less than half a
-    /// window, or if the jobs are a batch: a peak is no overload.
+    /// window, or if the jobs are a batch that gets done: a peak is no overload.
     pub(super) fn overload(&self) -> f64 {
         let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
         let is_large = self.left.0 > LEAST * self.came.0 && self.left.1 > LEAST * self.came.1;
         let is_batch = is_batch(self.window as f64, self.runs / self.came.0);
-        if lasts && is_large && !is_batch { self.left.1 / self.came.1 } else { 0.0 }
+        if lasts && is_large && (self.is_cut_off || !is_batch) { self.left.1 / self.came.1 } else { 0.0 }
     }
 }

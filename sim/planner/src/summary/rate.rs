@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Unit;
+use super::{SeedBand, Unit};
+use crate::workload::reading::MUCH_WORK;
 use super::words::{number, span, value};
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
@@ -52,6 +53,16 @@ pub(crate) fn of_these_runs(dollars: f64, window: CostWindow) -> String {
         span(window.length().0 as f64 / 1000.0)
     };
     format!("{cost} for these runs, which came in {time}")
+}
+
+/// What a sentence says in place of a cost that would leave out this part of the work, if that is much.
+pub(crate) fn no_price(never_starts: f64) -> Option<String> {
+    (never_starts > MUCH_WORK).then(|| format!("no price, since it would leave out {} of the work", value(Unit::Part, never_starts)))
+}
+
+/// What stands before a cost.
+pub(crate) fn at_least(cost: &SeedBand) -> &'static str {
+    if cost.at_least { "at least " } else { "" }
 }
 
 /// What follows the cost in a sentence.

@@ -21,9 +21,9 @@ pub struct TraceReading {
     /// The known VM sizes that jobs ran on, in small letters.
     #[serde(skip)]
     pub vm_sizes: BTreeSet<String>,
-    /// Whether jobs name models of GPU, which no simulation looks at.
-    #[serde(skip)]
-    pub names_gpu_models: bool,
+    /// Says so if CPUs or memory were [cut](super::cutting).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cuts: Option<String>,
 }
 
 /// A column, and what its values were taken for.
@@ -68,6 +68,24 @@ impl WorkHours {
         let hours = time.0 as f64 / 3600e6;
         WorkHours { gpu: self.gpu * hours, vcpu: self.vcpu * hours, node: self.node * hours }
     }
+}
+
+/// A cost that leaves out more than this part of the work is not the cost of the jobs.
+pub const MUCH_WORK: f64 = 0.05;
+
+/// The part of the work that the marked jobs have: that of the GPU, vCPU or node hours, whichever is largest.
+pub(crate) fn part_of_work<'a>(jobs: impl Iterator<Item = (&'a WorkloadJob, bool)>) -> f64 {
+    let mut all = WorkHours::default();
+    let mut marked = WorkHours::default();
+    for (job, is_marked) in jobs {
+        let hours = WorkHours::of(job).during(job.runs);
+        all += hours;
+        if is_marked {
+            marked += hours;
+        }
+    }
+    // `max` ignores the NaN of a resource that no job has.
+    [marked.gpu / all.gpu, marked.vcpu / all.vcpu, marked.node / all.node].into_iter().fold(0.0, f64::max)
 }
 
 impl AddAssign for WorkHours {

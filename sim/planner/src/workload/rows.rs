@@ -59,13 +59,16 @@ impl RowCounts {
         self.left_out.entry(reason).or_default().add(line);
     }
 
+    /// The rows that were left out although they stand for jobs.
+    pub fn lost(&self) -> u64 {
+        let harmless = [RowRule::STEP, RowRule::TWICE, RowRule::NO_JOB];
+        self.left_out.iter().filter(|(rule, _)| !harmless.contains(rule)).map(|(_, rows)| rows.count).sum()
+    }
+
     /// Whether so many jobs were left out that the others may not represent the trace.
     pub fn are_doubtful(&self) -> bool {
-        let harmless = [RowRule::STEP, RowRule::TWICE, RowRule::NO_JOB];
-        let harmless: u64 =
-            harmless.iter().filter_map(|rule| self.left_out.get(rule)).map(|rows| rows.count).sum();
-        let lost = self.left_out.values().map(|rows| rows.count).sum::<u64>() - harmless;
-        lost * 100 > (self.total() - harmless) * DOUBTFUL_PERCENT
+        let kept = self.used + self.repaired.values().map(|rows| rows.count).sum::<u64>();
+        self.lost() * 100 > (kept + self.lost()) * DOUBTFUL_PERCENT
     }
 
     /// The number of rows of the trace.

@@ -66,6 +66,8 @@ pub struct TraceOptions {
     pub columns: ColumnNames,
     /// What a node of each VM size has, by the size's name in lower case.
     pub vm_sizes: BTreeMap<String, Resources>,
+    /// The model of GPU of those sizes that have one.
+    pub gpu_models: BTreeMap<String, String>,
     /// When the file was saved. Dates without a year are before it.
     pub saved: Option<WallMicros>,
     /// From when and until when the jobs were watched, if that is known. Jobs that had not ended count in this time.
@@ -80,7 +82,7 @@ impl Default for TraceOptions {
             swf: SwfRules::default(),
             node_gpus: 8,
             columns: ColumnNames::default(),
-            vm_sizes: BTreeMap::new(),
+            vm_sizes: BTreeMap::new(), gpu_models: BTreeMap::new(),
             saved: None,
             watched: None,
         }

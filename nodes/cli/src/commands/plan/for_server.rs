@@ -43,7 +43,7 @@ fn answer(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     };
     Ok(PlanAnswer {
         sentence: answer.sentence.clone(),
-        caveats: answer.caveats.clone(),
+        caveats: answer.largest_runs().into_iter().chain(answer.caveats.clone()).collect(),
         commands: answer.best.iter().flat_map(|best| best.commands.clone()).collect(),
         curve_shows: answer.curve_shows.clone(),
         curve: answer.curve.iter().map(point).collect(),

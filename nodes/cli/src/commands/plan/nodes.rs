@@ -9,10 +9,12 @@ pub(super) struct NodeArgs {
     /// Maximum number of nodes in the pool; not needed when you ask what to buy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: Option<u32>,
-    /// VM size of the nodes [default: the cheapest that fits every job, unless a question chooses one]
+    /// Size of the nodes: a VM size, GPUs such as `H100:8`, or your own server such as `own:H100:8`
+    /// [default: the cheapest that fits every job, unless a question chooses one]
     #[arg(long, value_name = "NAME")]
     size: Option<String>,
-    /// VM sizes that an answer may choose from [default: all that suit any program]
+    /// VM sizes, GPU models or clouds to choose from, such as `H100`, `ec2:H100`, `p5.48xlarge` or `ec2`
+    /// [default: Azure's, with the GPU models of the trace]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "size")]
     pub(super) sizes: Vec<String>,
     /// Simulate spot VMs

@@ -2,6 +2,8 @@
 
 use crate::table::{table, table_without_empty};
 use tidegate_planner::back_test::ComparedNodes;
+use tidegate_planner::question::Answer;
+use tidegate_planner::workload::reading::MUCH_WORK;
 use tidegate_planner::report::{GroupPart, JobsPart, PlanPart, PlanReport, words};
 use tidegate_planner::study::PoolSupply;
 use tidegate_planner::summary::{Figure, SeedBand, Unit};
@@ -13,11 +15,26 @@ const COLUMNS: usize = 60;
 /// More teams are not listed.
 const MOST_TEAMS: usize = 12;
 
+const PRELIMINARY: &str = "The simulations were stopped early, so these figures are preliminary.";
+
+/// What follows the headlines of answers: how much of the work they cover, and any reason to doubt them.
+pub(super) fn brief(report: &PlanReport) -> String {
+    let mut lines: Vec<String> = report.answers.iter().flat_map(Answer::gaps).collect();
+    lines.extend(report.jobs.backlog());
+    lines.extend(report.jobs.is_doubtful.then(|| jobs(report)));
+    lines.extend((!report.is_complete).then(|| PRELIMINARY.to_owned()));
+    let compared = report.back_test.as_ref().and_then(|test| test.nodes.as_ref());
+    lines.extend(compared.filter(|nodes| !nodes.holds).map(ComparedNodes::in_words));
+    lines.extend(report.jobs.hours().into_iter().take(1));
+    lines.push("`--details` shows commands, alternatives, and what was read and assumed.".to_owned());
+    lines.join("\n")
+}
+
 /// What had not ended comes first, then waits and cost as bands.
 pub(super) fn summary(report: &PlanReport) -> String {
     let mut parts: Vec<String> = report.jobs.backlog().into_iter().chain([jobs(report)]).collect();
     if !report.is_complete {
-        parts.push("The simulations were stopped early, so these figures are preliminary.".to_owned());
+        parts.push(PRELIMINARY.to_owned());
     }
     parts.extend(report.plans.iter().filter_map(unended));
     if let Some(test) = &report.back_test {
@@ -73,7 +90,7 @@ fn binds(report: &PlanReport) -> Option<String> {
 /// The parts of each plan's cost a week, and its window. Where nothing is paid or a price is unknown, they are node hours.
 fn costs(report: &PlanReport) -> String {
     let row = |plan: &PlanPart| {
-        let paid = plan.weekly_costs().filter(|costs| costs.iter().any(|cost| *cost > 0.0));
+        let paid = plan.weekly_costs().filter(|costs| has_price(plan) && costs.iter().any(|cost| *cost > 0.0));
         let (unit, parts) =
             paid.map(|costs| (Unit::Dollars, costs)).or_else(|| Some((Unit::Hours, plan.weekly_hours()?)))?;
         let part = |at: usize| if parts[at] < 0.005 { "-".to_owned() } else { words::value(unit, parts[at]) };
@@ -136,7 +153,7 @@ fn what_was_read(jobs: &JobsPart) -> Option<String> {
 
 fn jobs(report: &PlanReport) -> String {
     let jobs = &report.jobs;
-    let left_out: u64 = jobs.rows_left_out.iter().map(|part| part.rows).sum();
+    let left_out = jobs.rows_lost;
     let out = if left_out > 0 { format!("; {left_out} rows were left out") } else { String::new() };
     let doubt = if jobs.is_doubtful { ", so many that this plan is doubtful" } else { "" };
     let seeds = match report.seeds.len() {
@@ -165,6 +182,11 @@ fn unended(plan: &PlanPart) -> Option<String> {
     (!text.is_empty()).then(|| format!("{}: of the jobs, {}.", plan.name, text.join(", ")))
 }
 
+/// A plan on which much of the work can never start would look cheap.
+fn has_price(plan: &PlanPart) -> bool {
+    plan.figure(Figure::WorkThatNeverFits).is_none_or(|part| part.p50 <= MUCH_WORK)
+}
+
 fn row(plan: &PlanPart) -> [String; 6] {
     let text = |figure: Figure| cell(figure, plan.figure(figure));
     [
@@ -172,7 +194,7 @@ fn row(plan: &PlanPart) -> [String; 6] {
         text(Figure::WaitP50),
         text(Figure::WaitP90),
         text(Figure::WaitMean),
-        text(Figure::CostPerWeek),
+        if has_price(plan) { text(Figure::CostPerWeek) } else { "no price".to_owned() },
         plan.played_by.clone(),
     ]
 }

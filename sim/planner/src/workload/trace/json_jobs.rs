@@ -6,7 +6,7 @@ use super::super::{Workload, spot};
 use super::history::HistoryJobs;
 use super::json::records;
 use super::reader::JobReader;
-use super::systems::{JobSystem, SLURM, SYSTEMS, TABLE, untyped};
+use super::systems::{JobSystem, SLURM, SYSTEMS, TABLE};
 use super::table::plain;
 use super::text::TraceText;
 use super::{TraceError, TraceFormat, TraceOptions};
@@ -136,7 +136,7 @@ fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Resu
         }
         Value::Array(items) => items.iter().try_for_each(|item| {
             let path = match (item["type"].as_str(), item["name"].as_str().filter(|name| !name.is_empty())) {
-                (Some(kind), Some(name)) => format!("{path}.{}", untyped(&format!("{kind}/{name}"))),
+                (Some(kind), Some(name)) => format!("{path}.{kind}/{name}"),
                 (Some(kind), None) => format!("{path}.{kind}"),
                 (None, _) => path.to_owned(),
             };

@@ -94,7 +94,8 @@ fn pbs_record(line: &str) -> LogLine {
         _ if !is_date || kind.len() != 1 || (!has_values && values.contains(';')) => {
             LogLine::LeftOut(INCOMPLETE)
         }
-        "E" | "R" if has_values => {
+        // Each element of an array has its own record.
+        "E" | "R" if has_values && !id.contains("[]") => {
             let values = words(values).into_iter().filter_map(|word| word.split_once('='));
             let values = values.map(|(name, value)| named(name, value.trim_matches('"')));
             LogLine::Job(values.chain([named("id", id)]).collect())

@@ -46,7 +46,6 @@ pub(crate) struct JobReader<'a> {
     drafts: Drafts,
     /// The VM size of each pool, if the trace describes pools.
     pub(crate) pool_sizes: BTreeMap<String, String>,
-    with_gpu_model: u64,
     with_whole_nodes: u64,
     /// The known VM sizes that jobs ran on.
     vm_sizes: BTreeSet<String>,
@@ -75,7 +74,6 @@ impl<'a> JobReader<'a> {
             values,
             drafts: Drafts::new(system.name, options),
             pool_sizes: BTreeMap::new(),
-            with_gpu_model: 0,
             with_whole_nodes: 0,
             vm_sizes: BTreeSet::new(),
             has_other_moments: false,
@@ -136,6 +134,13 @@ impl<'a> JobReader<'a> {
 
     /// Adds a value to the row of this line.
     pub(crate) fn put(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
+        // Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
+        let Some((list, model)) = name.split_once("gres/gpu:") else { return self.put_named(line, name, text) };
+        self.put_named(line, &format!("{list}gres/gpu:TYPE"), text)?;
+        self.put_named(line, &format!("{list}gres/gpu:MODEL"), model)
+    }
+
+    fn put_named(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
         self.column(name).map_or(Ok(()), |column| self.put_at(line, column, text))
     }
 
@@ -200,9 +205,6 @@ impl<'a> JobReader<'a> {
             workload.notes.push(advice.to_owned());
         }
         (workload.reading.columns_used, workload.reading.columns_ignored) = (used, ignored);
-        let is_typed =
-            |column: &SeenColumn| column.name.ends_with("TYPE") && column.name.contains("gres/gpu");
-        workload.reading.names_gpu_models = self.with_gpu_model > 0 || self.columns.iter().any(is_typed);
         workload.reading.vm_sizes = self.vm_sizes;
         Ok(workload)
     }
@@ -271,10 +273,6 @@ impl<'a> JobReader<'a> {
         ];
         let general = general.into_iter().filter_map(|(holds, note)| holds.then_some(note));
         notes.extend(general.chain(self.system.note).map(str::to_owned));
-        if self.with_gpu_model > 0 {
-            let jobs = self.with_gpu_model;
-            notes.push(format!("{jobs} jobs ask for certain models of GPU; here all GPUs are alike."));
-        }
         if self.with_whole_nodes > 0 {
             let computes = if self.system.format == TraceFormat::AzureMl {
                 " The output of `az ml compute list` at the top of the file says it too."

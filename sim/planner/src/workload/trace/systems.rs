@@ -10,7 +10,6 @@ use super::table::plain;
 use super::units::Scale;
 use super::values::NO_DURATION;
 
-const REQUEUED: RowRule = RowRule("it was queued again; the row of its last start counts");
 const ARRAY: RowRule = RowRule("it is a whole array; only its elements count, which `qstat -t` lists");
 const PARENT: RowRule = RowRule("it only starts other jobs; `az ml job list --parent-job-name` lists them");
 const OTHER_KIND: RowRule = RowRule("it is no Job of Kubernetes");
@@ -84,10 +83,11 @@ pub(crate) const TABLE: JobSystem = JobSystem {
         ),
         (
             Gpus,
-            "gpus num_gpu num_gpus gpu_num gpu ngpus ngpu gpu_count AllocTRES.gres/gpu ReqTRES.gres/gpu gres",
+            "gpus num_gpu num_gpus gpu_num gpu ngpus ngpu gpu_count AllocTRES.gres/gpu AllocTRES.gres/gpu/TYPE \
+             ReqTRES.gres/gpu ReqTRES.gres/gpu/TYPE gres",
         ),
         (GpuShare, "gpu_milli"),
-        (GpuModel, "gpu_spec gpu_type gpu_model"),
+        (GpuModel, "gpu_spec gpu_type gpu_model AllocTRES.gres/gpu/MODEL ReqTRES.gres/gpu/MODEL"),
         (Memory, "memory mem ram AllocTRES.mem:MiB ReqTRES.mem:MiB ReqMem"),
         (VmSize, "vm_size instance_type"),
         (User, "user user_id username owner"),
@@ -103,7 +103,7 @@ pub(crate) const TABLE: JobSystem = JobSystem {
 pub(crate) const SLURM: JobSystem = JobSystem {
     format: TraceFormat::Sacct,
     name: "the output of sacct",
-    command: "sacct --allusers --parsable2 --allocations \
+    command: "sacct --allusers --parsable2 --allocations --duplicates \
               --format=JobID,User,Account,Partition,Submit,Eligible,Start,Elapsed,Timelimit,State,NNodes,ReqTRES,AllocTRES",
     marks: "elapsed elapsedraw alloccpus reqcpus ncpus nnodes reqtres alloctres exitcode timelimit timelimitraw tres",
     columns: &[
@@ -131,6 +131,11 @@ pub(crate) const SLURM: JobSystem = JobSystem {
             "AllocTRES.gres/gpu AllocTRES.gres/gpu/TYPE tres.allocated.gres/gpu \
              tres.allocated.gres/gpu/TYPE ReqTRES.gres/gpu ReqTRES.gres/gpu/TYPE tres.requested.gres/gpu \
              tres.requested.gres/gpu/TYPE AllocGRES ReqGRES",
+        ),
+        (
+            GpuModel,
+            "AllocTRES.gres/gpu/MODEL tres.allocated.gres/gpu/MODEL ReqTRES.gres/gpu/MODEL \
+             tres.requested.gres/gpu/MODEL",
         ),
         (
             Memory,
@@ -162,6 +167,7 @@ pub(crate) const PBS: JobSystem = JobSystem {
         (Nodes, "unique_node_count Resource_List.nodect"),
         (Cpus, "total_execution_slots Resource_List.ncpus Resource_List.nodes.ppn:/node Resource_List.procs"),
         (Gpus, "Resource_List.ngpus Resource_List.select.ngpus Resource_List.nodes.gpus:/node"),
+        (GpuModel, "Resource_List.gpu_type Resource_List.gpu_model"),
         (Memory, "Resource_List.mem:bytes Resource_List.pmem:bytes/cpu"),
         (User, "user euser Job_Owner"),
         (Team, "account Account_Name group egroup"),
@@ -220,6 +226,7 @@ pub(crate) const SGE: JobSystem = JobSystem {
         (Limit, "category.h_rt:s"),
         (Cpus, "slots"),
         (Gpus, "category.gpu category.gpus category.ngpus category.gpu_card"),
+        (GpuModel, "category.gpu_type"),
         (Memory, "category.m_mem_free:bytes/cpu category.mem_free:bytes/cpu category.h_vmem:bytes/cpu"),
         (User, "owner"),
         (Team, "project group"),
@@ -291,9 +298,6 @@ fn slurm(row: &mut JobRow) -> Result<(), RowRule> {
     let id = row.text(Id);
     if id.contains('.') {
         return Err(RowRule::STEP);
-    }
-    if row.text(State).to_ascii_uppercase().starts_with("REQUEUED") {
-        return Err(REQUEUED);
     }
     // A spreadsheet has made a part of a day of it.
     if row.text(Duration).contains(['.', ',']) && !row.text(Duration).contains(':') {
@@ -375,12 +379,7 @@ fn pairs(text: &str, separators: &[char]) -> Vec<(String, String)> {
     let pairs = text.split(separators).filter_map(|part| part.split_once('='));
     let pairs =
         pairs.filter(|(name, value)| name.ends_with(char::is_alphanumeric) && !value.starts_with('='));
-    pairs.map(|(name, value)| (untyped(name).to_owned(), value.to_owned())).collect()
-}
-
-/// Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
-pub(crate) fn untyped(name: &str) -> &str {
-    if name.starts_with("gres/gpu:") { "gres/gpu:TYPE" } else { name }
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The GPUs of `2:ncpus=8:ngpus=2+1:ngpus=1`. PBS adds them up only if its administrator has asked for that.

@@ -118,7 +118,7 @@ Total,9,9,9,9,,9,9,9
     assert_eq!((workload.rows.used, left_out, workload.rows.total()), (1, 5, 7), "p1 is repaired");
     assert_eq!(workload.rows.left_out[&drafts::NEVER_RAN].first_lines, [4, 5]);
     assert_eq!(workload.rows.left_out[&RowRule("a value is not a number")].first_lines, [7]);
-    assert_eq!(workload.notes, ["1 jobs ask for certain models of GPU; here all GPUs are alike."]);
+    assert_eq!(workload.jobs.iter().filter(|job| job.gpu_model.is_some()).count(), 1);
 }
 
 const LOG: &str = "\

@@ -41,7 +41,7 @@ fn offers() -> Vec<OfferedSize> {
             name,
             family,
             capacity,
-            dedicated: Some(cents * 10_000),
+            gpu_model: None, dedicated: Some(cents * 10_000),
             low_priority: None,
         })
     };

@@ -15,6 +15,7 @@ use super::super::table::TableCell;
 use super::super::units::{DATES, Per, ReadAmount};
 use super::super::{RowRefusal, TraceFormat};
 use super::{JobPhase, JobReader};
+use crate::gpu_model;
 
 const BEFORE: RowRule = RowRule("it was submitted before the log begins");
 const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");
@@ -52,8 +53,8 @@ impl JobReader<'_> {
         let limit = self.amount(Limit)?.map(|limit| micros(limit.value));
         draft.job.requested = limit.filter(|limit| limit.0 > 0);
         self.size(&mut draft)?;
-        let [id, task, name, user, team, pool, model] =
-            [Id, Task, Name, User, Team, Pool, GpuModel].map(|field| {
+        let [id, task, name, user, team, pool] =
+            [Id, Task, Name, User, Team, Pool].map(|field| {
                 self.mark(field, "");
                 self.row.text(field).to_owned()
             });
@@ -69,7 +70,11 @@ impl JobReader<'_> {
         [draft.job.user, draft.job.team, draft.job.pool] =
             [user, team, pool].map(|name| self.drafts.name(&name));
         draft.elements = self.row.elements.max(1);
-        self.with_gpu_model += u64::from(!model.is_empty());
+        if draft.job.needs.gpu_milli > 0 {
+            self.mark(GpuModel, "");
+            let model = gpu_model::canonical(self.gpu_model().unwrap_or_default());
+            draft.job.gpu_model = self.drafts.name(&model);
+        }
         self.with_whole_nodes += u64::from(draft.job.whole_node);
         draft.cut_to_limit();
         Ok(draft)
@@ -212,11 +217,27 @@ impl JobReader<'_> {
     /// What a node of the job has, if the row or its pool names a known size.
     fn vm_size(&mut self) -> Option<Resources> {
         self.mark(VmSize, "");
+        let name = self.known_size()?;
+        let capacity = self.options.vm_sizes.get(&name).copied();
+        self.vm_sizes.insert(name);
+        capacity
+    }
+
+    fn known_size(&self) -> Option<String> {
         let of_pool = self.pool_sizes.get(self.row.text(Pool)).map_or("", String::as_str);
-        let find = |name: &str| self.options.vm_sizes.get_key_value(&name.to_lowercase());
-        let (name, capacity) = find(of_pool).or_else(|| find(self.row.text(VmSize)))?;
-        self.vm_sizes.insert(name.clone());
-        Some(*capacity)
+        let mut names = [of_pool, self.row.text(VmSize)].into_iter().map(str::to_lowercase);
+        names.find(|name| self.options.vm_sizes.contains_key(name))
+    }
+
+    /// The model that has a column of its own, stands in a request such as `gpu:a100:2`, or is that of the VM size.
+    fn gpu_model(&self) -> Option<&str> {
+        let named = self.row.text(GpuModel);
+        if !named.is_empty() || self.options.columns.chooses(GpuModel) {
+            return Some(named);
+        }
+        let requested = self.row.text(Gpus).split_once("gpu:").and_then(|(_, rest)| rest.split([':', ',', '=', '(']).next());
+        let of_size = || self.options.gpu_models.get(&self.known_size()?).map(String::as_str);
+        requested.filter(|model| model.contains(char::is_alphabetic)).or_else(of_size)
     }
 
     /// Notes that the value of a field was used, and in which unit.

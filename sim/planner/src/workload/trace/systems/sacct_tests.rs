@@ -96,3 +96,33 @@ JobID                     Submit    Elapsed    ReqTRES
     let error = read_trace(cut.as_bytes(), &TraceOptions::default()).unwrap_err().to_string();
     assert!(error.starts_with("line 3, column `ReqTRES`: sacct has cut off `billing=8+`"), "{error}");
 }
+
+#[test]
+fn each_part_of_a_requeued_job_counts() {
+    let text = "\
+JobID|Submit|Start|Elapsed|State|AllocTRES
+7|2026-03-01T00:00:00|2026-03-01T00:00:05|23:00:00|REQUEUED|cpu=96,gres/gpu=8
+7|2026-03-01T00:00:00|2026-03-02T00:00:05|23:00:00|REQUEUED|cpu=96,gres/gpu=8
+7|2026-03-03T00:00:00|2026-03-03T00:00:05|04:00:00|COMPLETED|cpu=96,gres/gpu=8
+";
+    let workload = read_trace(text.as_bytes(), &TraceOptions::default()).unwrap();
+    assert_eq!((workload.jobs.len(), workload.reading.hours_in_file.gpu), (3, 400.0));
+}
+
+#[test]
+fn the_model_of_gpu_is_read_wherever_slurm_writes_it() {
+    let model = |text: &str| {
+        let workload = read_trace(text.as_bytes(), &TraceOptions::default()).unwrap();
+        workload.jobs[0].gpu_model.as_deref().unwrap_or_default().to_owned()
+    };
+    for (columns, values, expected) in [
+        ("ReqTRES|AllocTRES", "cpu=1,gres/gpu=1|cpu=1,gres/gpu:nvidia_h100_80gb_hbm3=1,gres/gpu=1", "H100-80GB"),
+        ("NCPUS|AllocGRES", "1|gpu:v100:2", "V100"),
+        ("NCPUS|AllocGRES", "1|gpu:2", ""),
+    ] {
+        assert_eq!(model(&format!("JobID|Submit|Elapsed|{columns}\n1|2026-03-01T00:00:00|01:00:00|{values}\n")), expected);
+    }
+    let json = r#"{"jobs": [{"job_id": 1, "time": {"submission": 1772323200, "elapsed": 60},
+        "tres": {"allocated": [{"type": "gres", "name": "gpu:a100", "count": 2}]}}]}"#;
+    assert_eq!(model(json), "A100");
+}

@@ -169,7 +169,7 @@ fn any_table_is_read_by_its_columns_and_the_report_says_how() {
     let workload = read_with(text, columns).unwrap();
     let capacity = Resources { vcpu: 8, memory_mib: 65_536, gpu_milli: 8000 };
     let size =
-        PricedSize { name: "s".into(), family: "f".into(), capacity, dedicated: None, low_priority: None };
+        PricedSize { name: "s".into(), family: "f".into(), capacity, gpu_model: None, dedicated: None, low_priority: None };
     let one_node = Scenario {
         sizes: vec![size],
         pools: vec![PlannedPool::new("main", "s".to_owned(), 1)],

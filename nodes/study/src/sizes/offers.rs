@@ -1,0 +1,136 @@
+//! The sizes that an answer may choose from: those that are named, or else those that suit the jobs.
+
+use super::{Sizes, own, with_price};
+use crate::error::PlanError;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_planner::gpu_model::{GpuMatch, canonical};
+use tidegate_planner::question::OfferedSize;
+use tidegate_planner::scenario::PricedSize;
+use tidegate_planner::workload::Workload;
+use tidegate_provider::Catalogue;
+use tidegate_spec::PlanSpec;
+
+fn has_gpus(size: &PricedSize) -> bool {
+    size.capacity.gpu_milli > 0
+}
+
+impl Sizes {
+    /// The sizes of a cloud that suit any program.
+    fn usual(&self, cloud: &Catalogue) -> Vec<PricedSize> {
+        // The list of EC2 has no others.
+        let of_ec2 = cloud.sizes().filter(|size| Sizes::is_of_ec2(&size.name));
+        let of_azure = cloud.general_purpose_sizes().filter(|size| !Sizes::is_of_ec2(&size.name));
+        // Sizes with an FPGA have a model and no GPU.
+        let all = of_ec2.chain(of_azure).map(|size| self.priced(size));
+        all.filter(|size| has_gpus(size) || size.gpu_model.is_none()).collect()
+    }
+
+    /// Both clouds. EC2 comes first if any of these sizes is its own.
+    fn clouds<'a>(&self, mut in_use: impl Iterator<Item = &'a String>) -> [&Catalogue; 2] {
+        if in_use.any(|name| Sizes::is_of_ec2(name)) { [&self.ec2, &self.azure] } else { [&self.azure, &self.ec2] }
+    }
+
+    /// What a value of an option selects: one size, a cloud, or `[CLOUD:]MODEL[:GPUS]` in the first cloud that has it.
+    pub(crate) fn selected(&self, option: &'static str, text: &str) -> Result<Vec<PricedSize>, PlanError> {
+        let unknown = match self.named(text) {
+            Ok(size) => return Ok(vec![size]),
+            Err(unknown) => unknown,
+        };
+        let (first, rest) = text.split_once(':').unwrap_or((text, ""));
+        let (clouds, gpus) = match first.to_lowercase().as_str() {
+            "azure" => (vec![&self.azure], rest),
+            "ec2" | "aws" => (vec![&self.ec2], rest),
+            _ => (vec![&self.azure, &self.ec2], text),
+        };
+        let (model, count) = gpus.split_once(':').map_or((gpus, None), |(model, count)| (model, Some(count)));
+        let is_selected = |size: &&PricedSize| {
+            let name = size.gpu_model.as_deref().unwrap_or_default();
+            let chip = name.split('-').next().unwrap_or_default();
+            [name, chip].contains(&canonical(model).as_str())
+                && has_gpus(size)
+                && count.is_none_or(|count| count.parse() == Ok(size.capacity.gpu_milli / 1000))
+        };
+        let mut known = BTreeSet::new();
+        for sizes in clouds.into_iter().map(|cloud| self.usual(cloud)) {
+            let selected: Vec<PricedSize> = sizes.iter().filter(|size| gpus.is_empty() || is_selected(size)).cloned().collect();
+            if !selected.is_empty() {
+                return Ok(selected);
+            }
+            known.extend(sizes.into_iter().filter_map(|size| size.gpu_model));
+        }
+        if text.contains(['_', '.']) {
+            return Err(PlanError::unknown_size(option, unknown));
+        }
+        Err(PlanError::UnknownGpus { option, name: unknown.name, known: Vec::from_iter(known).join(", ") })
+    }
+
+    /// What `--sizes` selects. A model of GPU brings along its cloud's sizes without GPUs, for the jobs that need none.
+    fn chosen(&self, spec: Option<&PlanSpec>) -> Result<Vec<PricedSize>, PlanError> {
+        let mut sizes = Vec::new();
+        let mut by_model = Vec::new();
+        for text in &self.choices {
+            match spec.map_or_else(|| self.named(text), |spec| self.find(text, spec)) {
+                Ok(size) => sizes.push(size),
+                Err(_) if own::is_named(text) => return Err(PlanError::OwnServerAmongSizes(text.clone())),
+                Err(_) => by_model.extend(self.selected("--sizes", text)?),
+            }
+        }
+        if !by_model.is_empty() && sizes.iter().all(has_gpus) {
+            let [cloud, _] = self.clouds(by_model.iter().map(|size| &size.name));
+            sizes.extend(self.usual(cloud).into_iter().filter(|size| !has_gpus(size)));
+        }
+        Ok([sizes, by_model].concat())
+    }
+
+    /// What can be bought for a trace. A model of GPU that one cloud lacks comes from the other.
+    pub(crate) fn for_trace(&self, workload: &Workload) -> Result<Vec<PricedSize>, PlanError> {
+        if !self.choices.is_empty() {
+            return self.chosen(None);
+        }
+        let ran_on = &workload.reading.vm_sizes;
+        let [mut sizes, elsewhere] = self.clouds(ran_on.iter()).map(|cloud| self.usual(cloud));
+        sizes.extend(ran_on.iter().filter_map(|name| self.named(name).ok()).filter(has_gpus));
+        let models: BTreeSet<&str> = workload.jobs.iter().filter_map(|job| job.gpu_model.as_deref()).collect();
+        let has = |size: &PricedSize, model: &str| size.matches(Some(model)) > GpuMatch::Other;
+        for model in &models {
+            if !sizes.iter().any(|size| has(size, model)) {
+                sizes.extend(elsewhere.iter().filter(|size| has(size, model)).cloned());
+            }
+        }
+        // Jobs that name no model have run on the same cluster as the others.
+        let is_named = |size: &PricedSize| models.iter().any(|model| has(size, model));
+        let most = sizes.iter().filter(|size| is_named(size)).map(|size| size.capacity.gpu_milli).max();
+        if most >= workload.jobs.iter().map(|job| job.needs.gpu_milli).max() {
+            sizes.retain(|size| !has_gpus(size) || is_named(size));
+        }
+        Ok(sizes)
+    }
+
+    /// What can be bought for the pools of a scenario file or of a cluster.
+    pub(crate) fn for_pools(&self, spec: Option<&PlanSpec>, in_use: &[PricedSize]) -> Result<Vec<PricedSize>, PlanError> {
+        if !self.choices.is_empty() {
+            return self.chosen(spec);
+        }
+        let own = spec.into_iter().flat_map(|spec| spec.sizes.iter().filter_map(|size| self.find(&size.name, spec).ok()));
+        let [cloud, _] = self.clouds(in_use.iter().map(|size| &size.name));
+        Ok(in_use.iter().cloned().chain(own).chain(self.usual(cloud)).collect())
+    }
+
+    /// The `choices` with all their prices. Other sizes in use are there only to tell theirs.
+    pub(crate) fn offers(&self, choices: &[PricedSize], spec: Option<&PlanSpec>, in_use: &[PricedSize]) -> Vec<OfferedSize> {
+        let of_file = spec.map(|spec| spec.prices.as_slice()).unwrap_or_default();
+        let names: BTreeSet<&String> = choices.iter().map(|size| &size.name).collect();
+        let mut offers = BTreeMap::new();
+        for size in in_use.iter().chain(choices) {
+            let prices = of_file.iter().chain(&self.prices);
+            let given = prices.filter(|(name, _)| name.eq_ignore_ascii_case(&size.name)).map(|(_, price)| price);
+            offers.entry(&size.name).or_insert_with(|| OfferedSize {
+                reserved: given.clone().find_map(|price| price.reserved),
+                owned: given.clone().find_map(|price| price.owned),
+                can_be_chosen: names.contains(&size.name),
+                size: with_price(size.clone(), of_file),
+            });
+        }
+        offers.into_values().collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! A server of one's own as a size: `own:MODEL:GPUS[:CPUS:MEMORY]`.
+
+use super::Sizes;
+use crate::error::PlanError;
+use tidegate_planner::gpu_model::canonical;
+use tidegate_planner::scenario::PricedSize;
+use tidegate_scheduler::gpus::Gpus;
+use tidegate_scheduler::resources::Resources;
+use tidegate_spec::MemorySize;
+
+const PREFIX: &str = "own:";
+/// What a server has for each GPU, unless its name says it.
+const VCPU_OF_GPU: u32 = 16;
+const MIB_OF_GPU: u64 = 256 << 10;
+
+pub(crate) fn is_named(text: &str) -> bool {
+    text.starts_with(PREFIX)
+}
+
+fn parse(text: &str) -> Option<PricedSize> {
+    let parts: Vec<&str> = text.strip_prefix(PREFIX)?.split(':').collect();
+    let ([model, gpus], amounts) = parts.split_first_chunk()?;
+    let model = Some(canonical(model)).filter(|model| !model.is_empty())?;
+    let gpus = gpus.parse::<u32>().ok().filter(|gpus| (1..=Gpus::COUNT as u32).contains(gpus))?;
+    let (vcpu, memory_mib) = match amounts {
+        [] => (gpus * VCPU_OF_GPU, u64::from(gpus) * MIB_OF_GPU),
+        [vcpu, memory] => (vcpu.parse().ok().filter(|vcpu| *vcpu > 0)?, memory.parse::<MemorySize>().ok()?.mib()),
+        _ => return None,
+    };
+    Some(PricedSize {
+        name: format!("{model}:{gpus}"),
+        family: "own".to_owned(),
+        capacity: Resources { vcpu, memory_mib, gpu_milli: gpus * 1000 },
+        dedicated: None,
+        low_priority: None,
+        gpu_model: Some(model),
+    })
+}
+
+impl Sizes {
+    pub(crate) fn own_server(&self, text: &str) -> Result<PricedSize, PlanError> {
+        parse(text).map(|size| self.with_given_price(size)).ok_or_else(|| PlanError::OwnServer(text.to_owned()))
+    }
+
+    /// What such a server costs in each hour of its life, if the price file says it.
+    pub(crate) fn price_of_owning(&self, size: &PricedSize) -> Option<u64> {
+        let (_, price) = self.prices.iter().find(|(name, _)| name.eq_ignore_ascii_case(&size.name))?;
+        price.owned.or(price.dedicated)
+    }
+}

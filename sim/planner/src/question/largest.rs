@@ -1,0 +1,77 @@
+//! The wait of the largest runs. They are few, so a percentile of all runs hides it.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::summary::words::{number, span};
+use crate::workload::WorkloadJob;
+use tidegate_sim_base::Micros;
+
+/// At most one of so many runs is among the largest, unless more have the very largest size.
+const ONE_IN: usize = 10;
+
+/// How long the largest runs of one simulation wait.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct LargestRuns {
+    pub runs: u64,
+    /// The size of the smallest of them, over all its nodes.
+    pub from: u64,
+    /// What sizes are counted in: `GPU` if any run has one, otherwise `node` or `vCPU`.
+    pub unit: &'static str,
+    pub p90_wait_seconds: f64,
+    pub worst_wait_seconds: f64,
+    /// How many of them had not started at the end. They count with their wait until then.
+    pub not_started: u64,
+}
+
+/// A job of a simulation.
+pub(super) struct JobWait<'a> {
+    pub(super) job: &'a WorkloadJob,
+    pub(super) wait: Micros,
+    pub(super) has_started: bool,
+}
+
+impl LargestRuns {
+    pub(super) fn of(waits: &[JobWait<'_>]) -> Option<LargestRuns> {
+        let (unit, each): (_, fn(&WorkloadJob) -> u32) = if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
+            ("GPU", |job| job.needs.gpu_milli.div_ceil(1000))
+        } else if waits.iter().any(|one| one.job.whole_node) {
+            ("node", |job| job.whole_node.into())
+        } else {
+            ("vCPU", |job| job.needs.vcpu)
+        };
+        let size = |one: &JobWait<'_>| u64::from(each(one.job)) * u64::from(one.job.instances.max(1));
+        let mut sizes: Vec<u64> = waits.iter().map(size).filter(|size| *size > 0).collect();
+        sizes.sort_unstable();
+        let most = *sizes.last()?;
+        let usual = sizes[sizes.len() - 1 - sizes.len() / ONE_IN];
+        let from = sizes.into_iter().find(|size| *size > usual).unwrap_or(most);
+        let largest = || waits.iter().filter(|one| size(one) >= from);
+        let mut times: Vec<u64> = largest().map(|one| one.wait.0).collect();
+        times.sort_unstable();
+        Some(LargestRuns {
+            runs: times.len() as u64,
+            from,
+            unit,
+            p90_wait_seconds: times[times.len() - 1 - times.len() / 10] as f64 / 1e6,
+            worst_wait_seconds: *times.last()? as f64 / 1e6,
+            not_started: largest().filter(|one| !one.has_started).count() as u64,
+        })
+    }
+}
+
+impl fmt::Display for LargestRuns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = format!("{} {}{}", number(self.from as f64), self.unit, if self.from == 1 { "" } else { "s" });
+        let runs = format!("{} largest runs, with {size} or more,", number(self.runs as f64));
+        let [most, all] = [self.p90_wait_seconds, self.worst_wait_seconds].map(span);
+        match (self.runs, self.not_started) {
+            (1, 0) => write!(f, "The largest run, with {size}, waits {all}."),
+            (1, _) => write!(f, "The largest run, with {size}, has not started at the end."),
+            (_, 0) if most == all => write!(f, "The {runs} wait up to {all}."),
+            (_, 0) => write!(f, "The {runs} wait up to {all}; nine of ten start within {most}."),
+            (_, left) => write!(f, "Of the {runs} {left} had not started at the end."),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The planner on the jobs of a GPU lab.
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use tidegate_tests::{CommandResult, TestHome, tidegate_binary};
+
+const BUY: &str = "what should we buy";
+const SERVER: &str = "cpu=128,gres/gpu:h100=8,gres/gpu=8,mem=800G,node=1";
+
+/// An export with a job of 20 hours for each of these allocations, on each of ten days.
+fn sacct(allocations: &[&str]) -> String {
+    let mut text = "JobID|Submit|Elapsed|State|AllocTRES\n".to_owned();
+    for day in 10..20 {
+        for (number, allocation) in allocations.iter().enumerate() {
+            text += &format!("{day}{number}|2026-03-{day}T09:00:00|20:00:00|COMPLETED|{allocation}\n");
+        }
+    }
+    text
+}
+
+/// Plans in a directory that has these files.
+fn plan_with(files: &[(&str, &str)], words: &[&str]) -> Result<CommandResult> {
+    let home = TestHome::new()?;
+    let mut command = home.command(&tidegate_binary()?);
+    for (name, text) in files {
+        command.current_dir(home.write(name, text)?.parent().context("a directory")?);
+    }
+    CommandResult::run(command.args(["plan", "--seeds", "1"]).args(words))
+}
+
+fn plan(trace: &str, words: &[&str]) -> Result<String> {
+    let files = [("jobs.txt", trace), ("prices.yml", "H100:8: {owned: 10}")];
+    Ok(plan_with(&files, &[&["--trace", "jobs.txt"], words].concat())?.succeeded()?.stdout)
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "`{part}` is missing:\n{text}");
+    }
+}
+
+#[test]
+fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Result<()> {
+    let trace = sacct(&[SERVER]);
+    let said = plan(&trace, &[BUY])?;
+    assert_has(&said, &["1 x ND96isr_H100_v5", "from 128 vCPU and 800 GiB to 96 vCPU", "largest runs, with 8 GPUs"]);
+    assert_has(&said, &["GPU hours: 1,600 recorded, 1,600 simulated"]);
+    assert!(!said.contains("a week") && !said.contains("tidegate pool apply"), "{said}");
+    let report: Value = serde_json::from_str(&plan(&trace, &[BUY, "-o", "json"])?)?;
+    let week = report["answers"][0]["best"]["figures"]["cost"]["p50"].as_f64().context("a cost")?;
+    // Each day a VM boots for 1 to 4 minutes, works for 20 hours, and is idle for a little over 2 minutes.
+    let minutes_a_day = week / 7.0 / 98.32 * 60.0;
+    assert!((1203.0..1206.2).contains(&minutes_a_day), "{minutes_a_day}");
+    assert_has(&plan(&trace, &[BUY, "--details"])?, &["tidegate pool apply", "pay from a discount of"]);
+    Ok(())
+}
+
+#[test]
+fn each_job_keeps_its_model_or_the_answer_says_that_it_does_not() -> Result<()> {
+    let trace = sacct(&["cpu=64,gres/gpu:h100=1", "cpu=4,gres/gpu:t4=1", "cpu=4,gres/gpu:l40s=1"]);
+    let said = plan(&trace, &[BUY])?;
+    assert!(said.starts_with("1 x NC4as_T4_v3 + 1 x g6e.xlarge + 1 x NC40ads_H100_v5,"), "{said}");
+    assert!(!said.contains("far off"), "{said}");
+    assert_has(&plan(&trace, &[BUY, "--sizes", "H100"])?, &["20 runs had L40S or T4, but get H100-80GB"]);
+    Ok(())
+}
+
+#[test]
+fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> {
+    let trace = sacct(&[SERVER, SERVER]);
+    for [option, size] in [["--sizes", "ec2"], ["--sizes", "ec2:h100"], ["--size", "p5.48xlarge"]] {
+        assert_has(&plan(&trace, &[BUY, option, size])?, &["2 x p5.48xlarge, ask for 384 vCPU"]);
+    }
+    let own = plan(&trace, &[BUY, "--size", "own:H100:8", "--prices", "prices.yml"])?;
+    assert_has(&own, &["2 x H100:8 owned, $14,"]);
+    assert_has(&plan(&trace, &[BUY, "--size", "H100:8", "--spot"])?, &["pay from a discount of"]);
+    let unknown = plan_with(&[("jobs.txt", &trace)], &["--trace", "jobs.txt", BUY, "--sizes", "H900"])?;
+    assert_has(&unknown.ended_with(2)?.stderr, &["H100-80GB"]);
+    Ok(())
+}
+
+#[test]
+fn no_price_leaves_out_much_of_the_work() -> Result<()> {
+    let trace = sacct(&[SERVER, "cpu=4,gres/gpu=1"]);
+    for words in [[BUY, "--sizes", "T4"], ["--nodes=1", "--size", "T4"]] {
+        let said = plan(&trace, &words)?;
+        assert_has(&said, &["no price, since it would leave out", "1,800 recorded, 200 simulated"]);
+        assert!(!said.contains('$'), "{said}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_scenario_that_ends_before_its_work_is_overloaded_and_has_only_a_least_cost() -> Result<()> {
+    let jobs = format!("submit_time,duration,cpus\n{}", "0,3600,4\n".repeat(10));
+    let scenario = "{workload: {trace: jobs.csv}, length: 3h, pools: [{name: a, size: Standard_D4s_v5, max_instances: 1}]}";
+    let said = plan_with(&[("jobs.csv", &jobs), ("plan.yml", scenario)], &["plan.yml"])?.succeeded()?.stdout;
+    assert_has(&said, &["at least $0.5", "overloaded", "at least $32."]);
+    Ok(())
+}
+
+#[test]
+fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
+    let row = |job: u64| {
+        let gpus = if job.is_multiple_of(13) { 32 } else { 8 };
+        format!("{},{},{gpus}\n", job * 3600 + job * 7919 % 3000, 1800 + job * 104_729 % 20_000)
+    };
+    let trace = format!("submit_time,duration,gpus\n{}", (0..100).map(row).collect::<String>());
+    let report: Value = serde_json::from_str(&plan(&trace, &["p90 wait < 6h", "--size", "H100:8", "-o", "json"])?)?;
+    let answer = &report["answers"][0];
+    let curve = answer["curve"].as_array().context("a curve")?;
+    let advised = curve.iter().find(|point| point["is_answer"] == true).context("the answer")?;
+    let is_better = |point: &Value| ["cost_per_month", "wait_seconds"].iter().all(|key| point[key].as_f64() < advised[key].as_f64());
+    assert!(curve.len() > 3 && !curve.iter().any(is_better), "{curve:?}");
+    assert_has(&answer["notes"].to_string(), &["would keep the target too, but cost more"]);
+    assert_eq!(answer["best"]["figures"]["largest_runs"]["from"], 32);
+    Ok(())
+}
+
+#[test]
+fn the_other_records_of_pbs_are_no_reason_for_doubt() -> Result<()> {
+    let values = "ctime=1776334000 start=1776334100 end=1776334700 Resource_List.ncpus=4";
+    let records = [("Q", "7[]"), ("S", "7[1]"), ("E", "7[1]"), ("E", "7[]")];
+    let trace = records.map(|(kind, id)| format!("04/16/2026 10:19:48;{kind};{id}.server;{values}\n")).concat();
+    let said = plan(&trace, &["--nodes", "1"])?;
+    assert!(!said.contains("doubtful") && !said.contains("rows were left out"), "{said}");
+    Ok(())
+}
