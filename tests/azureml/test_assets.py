@@ -68,6 +68,11 @@ def test_environments_and_datastores(ml: MLClient) -> None:
     ml.environments.create_or_update(Environment(name="train", image="python:3.12", conda_file=conda))
     write("context/Dockerfile", "FROM scratch")
     assert ml.environments.create_or_update(Environment(name="train", build=BuildContext(path="context"))).version == "2"
+    built = ml.environments.get("train", "2")
+    built.tags["seen"] = "yes"
+    assert ml.environments.create_or_update(built).tags == {"seen": "yes"}
+    built.name = "copy"
+    assert ml.environments.create_or_update(built).build.path == built.build.path
     ml.environments.archive("train", "2")
     assert ml.environments.get("train", label="latest").conda_file == {"dependencies": ["python=3.12"]}
 

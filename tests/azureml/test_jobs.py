@@ -11,7 +11,7 @@ from azure.ai.ml.entities import AmlCompute, CronTrigger, Environment, JobSchedu
 from azure.ai.ml.exceptions import JobException
 from azure.ai.ml.sweep import Choice
 from azure.core.exceptions import ResourceNotFoundError
-from conftest import ENVIRONMENT, cli, output, write
+from conftest import ENVIRONMENT, cli, connect, output, write
 
 ON = {"environment": ENVIRONMENT, "compute": "cpu"}
 
@@ -106,6 +106,33 @@ def test_a_pipeline_with_a_registered_and_an_anonymous_component(ml: MLClient) -
     ml.jobs.download(steps["first"], output_name="to")
     assert Path("named-outputs/to/x").read_text() == "abab"
     assert [it.name for it in ml.components.list()] == ["twice"]
+
+    again = ml.jobs.get(name)
+    assert set(again.jobs) == {"first", "second"}
+    write("other/x", "cd")
+    again.name, again.inputs.data = "both-again", Input(path="other")
+    cli("run", "wait", ml.jobs.create_or_update(again).name)
+    ml.jobs.download("both-again", output_name="result", download_path="again")
+    assert Path("again/named-outputs/result/x").read_text() == "CDCD"
+
+
+def test_a_copy_of_a_job_keeps_what_the_sdk_cannot_show(ml: MLClient) -> None:
+    keys = f"command: echo old, compute: cpu, environment: 'azureml:{ENVIRONMENT}', resources: {{cpus: 3}}"
+    cli("submit", write("job.yml", f"{{name: original, {keys}}}"))
+    job = ml.jobs.get("original")
+    job.name, job.command = "copy", "echo new $OMP_NUM_THREADS"
+    assert output(ml.create_or_update(job).name) == "new 3\n"
+
+
+def test_a_new_workspace_runs_jobs_that_name_no_compute(ml: MLClient) -> None:
+    step = command(command="true", environment=ml.environments.get("AzureML-sklearn-1.5", label="latest"))
+
+    @dsl.pipeline
+    def steps():
+        step()
+
+    for workspace, job in ("of-pipeline", steps()), ("of-command", step):
+        cli("--workspace", workspace, "run", "wait", connect(workspace).jobs.create_or_update(job).name)
 
 
 def test_a_sweep_gives_the_outputs_of_its_best_trial(ml: MLClient) -> None:

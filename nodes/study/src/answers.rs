@@ -1,12 +1,12 @@
 //! Answers questions about a study, such as what to buy.
 
 use crate::caution;
-use tidegate_planner::cluster::sizes_of_jobs;
 use crate::error::PlanError;
 use crate::settings::StudySettings;
 use crate::sizes::Sizes;
 use crate::study::{Study, StudyOrigin};
 use std::collections::BTreeSet;
+use tidegate_planner::cluster::sizes_of_jobs;
 use tidegate_planner::question::{
     Answer, Ask, Choice, Inquiry, OfferedSize, Question, SearchProgress, answer,
 };
@@ -94,7 +94,9 @@ impl Study {
         let choices = match (self.trace_without_size(), &self.origin) {
             (Some(trace), _) => self.sizes.for_trace(trace)?,
             (None, StudyOrigin::Options(_)) => in_use.clone(),
-            (None, StudyOrigin::File(_) | StudyOrigin::Cluster { .. }) => self.sizes.for_pools(spec, in_use)?,
+            (None, StudyOrigin::File(_) | StudyOrigin::Cluster { .. }) => {
+                self.sizes.for_pools(spec, in_use)?
+            }
         };
         Ok(self.sizes.offers(&choices, spec, in_use))
     }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use tidegate_planner::cluster::{CostWindow, sizes_of_jobs};
 use tidegate_planner::gpu_model::GpuMatch;
-use tidegate_planner::report::{PlanPart, words::{number, span}};
+use tidegate_planner::report::{
+    PlanPart,
+    words::{number, span},
+};
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
 use tidegate_planner::workload::{Workload, WorkloadJob};
@@ -61,7 +64,9 @@ pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<St
     let mut had = BTreeSet::new();
     let mut get = BTreeSet::new();
     for (job, size) in sizes_of_jobs(scenario, &workload.jobs) {
-        if let Some(model) = job.gpu_model.as_deref().filter(|model| size.matches(Some(model)) < GpuMatch::Same) {
+        if let Some(model) =
+            job.gpu_model.as_deref().filter(|model| size.matches(Some(model)) < GpuMatch::Same)
+        {
             count += 1;
             had.insert(model);
             get.insert(size.gpu_model.as_deref().unwrap_or(&size.name));

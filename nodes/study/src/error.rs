@@ -55,7 +55,9 @@ pub enum PlanError {
          and `--size own:MODEL:GPUS` describes a server of your own"
     )]
     UnknownGpus { option: &'static str, name: String, known: String },
-    #[error("--size {0}: write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`")]
+    #[error(
+        "--size {0}: write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`"
+    )]
     OwnServer(String),
     #[error("--sizes lists VMs to rent; for servers of your own, write `--size {0}`")]
     OwnServerAmongSizes(String),

@@ -3,10 +3,10 @@
 use crate::error::PlanError;
 use crate::sizes::{Sizes, own};
 use std::cmp::Reverse;
-use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::gpu_model::GpuMatch;
 use tidegate_planner::question::{Ask, Question};
 use tidegate_planner::scenario::{Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Spread};
+use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
@@ -66,8 +66,12 @@ impl OnePool {
         if is_own && self.nodes.is_none() {
             pool.min_nodes = nodes;
             pool.is_paid = true;
-            pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly: sizes.price_of_owning(&size) });
-            assumptions.push("All servers are still to be bought, and cost the same whether they are used or not.".to_owned());
+            pool.commitment =
+                Some(Commitment { kind: CommitmentKind::Owned, hourly: sizes.price_of_owning(&size) });
+            assumptions.push(
+                "All servers are still to be bought, and cost the same whether they are used or not."
+                    .to_owned(),
+            );
         } else if is_own || self.is_paid {
             pool.min_nodes = nodes;
             pool.is_paid = true;
@@ -92,7 +96,9 @@ impl OnePool {
         answers_choose: bool,
     ) -> Result<PricedSize, PlanError> {
         let choices = match self.size.as_deref() {
-            Some(text) if own::is_named(text) && self.tier == Tier::LowPriority => return Err(PlanError::OwnServerAsSpot),
+            Some(text) if own::is_named(text) && self.tier == Tier::LowPriority => {
+                return Err(PlanError::OwnServerAsSpot);
+            }
             Some(text) if own::is_named(text) => vec![sizes.own_server(text)?],
             Some(text) => sizes.selected("--size", text)?,
             None => sizes.for_trace(workload)?,
@@ -111,7 +117,8 @@ impl OnePool {
         let best = choices.iter().min_by_key(|size| self.rank(size, &workload.jobs));
         // An answer can give each kind of job a size of its own, and names the jobs that none holds.
         let may_leave_out = answers_choose || self.size.is_some();
-        let best = best.filter(|size| may_leave_out || workload.jobs.iter().all(|job| size.capacity.fits(&job.needs)));
+        let best = best
+            .filter(|size| may_leave_out || workload.jobs.iter().all(|job| size.capacity.fits(&job.needs)));
         best.map(|size| (*size).clone()).ok_or(PlanError::NoSizeFits)
     }
 
@@ -121,7 +128,8 @@ impl OnePool {
         let mut on_chip = 0;
         let mut on_model = 0;
         for job in jobs {
-            let gpu_time = || u128::from(job.needs.gpu_milli) * u128::from(job.instances) * u128::from(job.runs.0);
+            let gpu_time =
+                || u128::from(job.needs.gpu_milli) * u128::from(job.instances) * u128::from(job.runs.0);
             match size.suits(job) {
                 None => left_out += 1,
                 Some(GpuMatch::Other) => {}

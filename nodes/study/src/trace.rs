@@ -15,7 +15,9 @@ pub(crate) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload,
     for catalogue in [Catalogue::builtin(), Catalogue::ec2()] {
         for size in catalogue.sizes() {
             let name = size.name.to_lowercase();
-            options.gpu_models.extend(catalogue.gpu_model(&name).map(|model| (name.clone(), model.to_owned())));
+            options
+                .gpu_models
+                .extend(catalogue.gpu_model(&name).map(|model| (name.clone(), model.to_owned())));
             options.vm_sizes.insert(name, size.capacity);
         }
     }

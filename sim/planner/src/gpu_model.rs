@@ -22,15 +22,21 @@ pub fn canonical(names: &str) -> String {
 }
 
 fn one_name(name: &str) -> String {
-    let name = FORMS.iter().fold(name.to_ascii_uppercase(), |name, form| name.replace(form, &format!("-{form}")));
+    let name =
+        FORMS.iter().fold(name.to_ascii_uppercase(), |name, form| name.replace(form, &format!("-{form}")));
     // Alibaba's traces write `V100M32`.
     let name = name.replace("00M", "00-");
-    let says_model = |word: &&str| !word.is_empty() && !BRANDS.contains(word) && !FORMS.iter().any(|form| word.starts_with(form));
-    let words: Vec<&str> = name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(says_model).collect();
+    let says_model = |word: &&str| {
+        !word.is_empty() && !BRANDS.contains(word) && !FORMS.iter().any(|form| word.starts_with(form))
+    };
+    let words: Vec<&str> =
+        name.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(says_model).collect();
     let is_chip = |word: &&str| {
         word.len() <= LONGEST && word.starts_with(char::is_alphabetic) && word.contains(char::is_numeric)
     };
-    let Some(at) = words.iter().position(is_chip) else { return words.concat().chars().take(LONGEST).collect() };
+    let Some(at) = words.iter().position(is_chip) else {
+        return words.concat().chars().take(LONGEST).collect();
+    };
     match words.get(at + 1).and_then(|word| gigabytes(word)) {
         Some(memory) => format!("{}-{memory}GB", words[at]),
         None => words[at].to_owned(),

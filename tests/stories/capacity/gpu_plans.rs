@@ -44,7 +44,10 @@ fn assert_has(text: &str, parts: &[&str]) {
 fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Result<()> {
     let trace = sacct(&[SERVER]);
     let said = plan(&trace, &[BUY])?;
-    assert_has(&said, &["1 x ND96isr_H100_v5", "from 128 vCPU and 800 GiB to 96 vCPU", "largest runs, with 8 GPUs"]);
+    assert_has(
+        &said,
+        &["1 x ND96isr_H100_v5", "from 128 vCPU and 800 GiB to 96 vCPU", "largest runs, with 8 GPUs"],
+    );
     assert_has(&said, &["GPU hours: 1,600 recorded, 1,600 simulated"]);
     assert!(!said.contains("a week") && !said.contains("tidegate pool apply"), "{said}");
     let report: Value = serde_json::from_str(&plan(&trace, &[BUY, "-o", "json"])?)?;
@@ -107,11 +110,14 @@ fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
         format!("{},{},{gpus}\n", job * 3600 + job * 7919 % 3000, 1800 + job * 104_729 % 20_000)
     };
     let trace = format!("submit_time,duration,gpus\n{}", (0..100).map(row).collect::<String>());
-    let report: Value = serde_json::from_str(&plan(&trace, &["p90 wait < 6h", "--size", "H100:8", "-o", "json"])?)?;
+    let report: Value =
+        serde_json::from_str(&plan(&trace, &["p90 wait < 6h", "--size", "H100:8", "-o", "json"])?)?;
     let answer = &report["answers"][0];
     let curve = answer["curve"].as_array().context("a curve")?;
     let advised = curve.iter().find(|point| point["is_answer"] == true).context("the answer")?;
-    let is_better = |point: &Value| ["cost_per_month", "wait_seconds"].iter().all(|key| point[key].as_f64() < advised[key].as_f64());
+    let is_better = |point: &Value| {
+        ["cost_per_month", "wait_seconds"].iter().all(|key| point[key].as_f64() < advised[key].as_f64())
+    };
     assert!(curve.len() > 3 && !curve.iter().any(is_better), "{curve:?}");
     assert_has(&answer["notes"].to_string(), &["would keep the target too, but cost more"]);
     assert_eq!(answer["best"]["figures"]["largest_runs"]["from"], 32);
@@ -122,7 +128,8 @@ fn no_point_of_the_curve_beats_the_answer() -> Result<()> {
 fn the_other_records_of_pbs_are_no_reason_for_doubt() -> Result<()> {
     let values = "ctime=1776334000 start=1776334100 end=1776334700 Resource_List.ncpus=4";
     let records = [("Q", "7[]"), ("S", "7[1]"), ("E", "7[1]"), ("E", "7[]")];
-    let trace = records.map(|(kind, id)| format!("04/16/2026 10:19:48;{kind};{id}.server;{values}\n")).concat();
+    let trace =
+        records.map(|(kind, id)| format!("04/16/2026 10:19:48;{kind};{id}.server;{values}\n")).concat();
     let said = plan(&trace, &["--nodes", "1"])?;
     assert!(!said.contains("doubtful") && !said.contains("rows were left out"), "{said}");
     Ok(())

@@ -4,6 +4,7 @@ mod assets;
 mod batch;
 pub(crate) mod blob;
 mod computes;
+mod copies;
 mod datastores;
 mod history;
 mod jobs;

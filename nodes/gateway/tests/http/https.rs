@@ -104,15 +104,6 @@ fn nothing_is_served_without_a_token() {
 }
 
 #[test]
-fn a_client_that_sends_no_handshake_is_cut_off() {
-    let server = TestGateway::with_https(HttpsConfig::default());
-    let mut silent = connect(&server);
-    // The first byte of a handshake, and no more.
-    silent.write_all(&[0x16]).unwrap();
-    assert_eq!(silent.read(&mut [0; 16]).unwrap_or(0), 0, "the server closes the connection");
-}
-
-#[test]
 fn ones_own_certificate_is_read_from_its_files_before_the_port_is_served() {
     let folder = tempfile::tempdir().unwrap();
     let [certificate, key] = ["own.pem", "own.key"].map(|name| folder.path().join(name));

@@ -72,7 +72,8 @@ pub struct PlanQuota {
     pub lend: Option<u64>,
 }
 
-const SIZE: MapSchema = MapSchema { known: &["name", "family", "cpus", "memory", "gpus", "gpu_model"], read_only: &[] };
+const SIZE: MapSchema =
+    MapSchema { known: &["name", "family", "cpus", "memory", "gpus", "gpu_model"], read_only: &[] };
 const PRICE: MapSchema =
     MapSchema { known: &["dedicated", "low_priority", "reserved", "owned"], read_only: &[] };
 const POOL: MapSchema = MapSchema {

@@ -27,7 +27,11 @@ impl Sizes {
 
     /// Both clouds. EC2 comes first if any of these sizes is its own.
     fn clouds<'a>(&self, mut in_use: impl Iterator<Item = &'a String>) -> [&Catalogue; 2] {
-        if in_use.any(|name| Sizes::is_of_ec2(name)) { [&self.ec2, &self.azure] } else { [&self.azure, &self.ec2] }
+        if in_use.any(|name| Sizes::is_of_ec2(name)) {
+            [&self.ec2, &self.azure]
+        } else {
+            [&self.azure, &self.ec2]
+        }
     }
 
     /// What a value of an option selects: one size, a cloud, or `[CLOUD:]MODEL[:GPUS]` in the first cloud that has it.
@@ -52,7 +56,8 @@ impl Sizes {
         };
         let mut known = BTreeSet::new();
         for sizes in clouds.into_iter().map(|cloud| self.usual(cloud)) {
-            let selected: Vec<PricedSize> = sizes.iter().filter(|size| gpus.is_empty() || is_selected(size)).cloned().collect();
+            let selected: Vec<PricedSize> =
+                sizes.iter().filter(|size| gpus.is_empty() || is_selected(size)).cloned().collect();
             if !selected.is_empty() {
                 return Ok(selected);
             }
@@ -90,7 +95,8 @@ impl Sizes {
         let ran_on = &workload.reading.vm_sizes;
         let [mut sizes, elsewhere] = self.clouds(ran_on.iter()).map(|cloud| self.usual(cloud));
         sizes.extend(ran_on.iter().filter_map(|name| self.named(name).ok()).filter(has_gpus));
-        let models: BTreeSet<&str> = workload.jobs.iter().filter_map(|job| job.gpu_model.as_deref()).collect();
+        let models: BTreeSet<&str> =
+            workload.jobs.iter().filter_map(|job| job.gpu_model.as_deref()).collect();
         let has = |size: &PricedSize, model: &str| size.matches(Some(model)) > GpuMatch::Other;
         for model in &models {
             if !sizes.iter().any(|size| has(size, model)) {
@@ -107,23 +113,35 @@ impl Sizes {
     }
 
     /// What can be bought for the pools of a scenario file or of a cluster.
-    pub(crate) fn for_pools(&self, spec: Option<&PlanSpec>, in_use: &[PricedSize]) -> Result<Vec<PricedSize>, PlanError> {
+    pub(crate) fn for_pools(
+        &self,
+        spec: Option<&PlanSpec>,
+        in_use: &[PricedSize],
+    ) -> Result<Vec<PricedSize>, PlanError> {
         if !self.choices.is_empty() {
             return self.chosen(spec);
         }
-        let own = spec.into_iter().flat_map(|spec| spec.sizes.iter().filter_map(|size| self.find(&size.name, spec).ok()));
+        let own = spec
+            .into_iter()
+            .flat_map(|spec| spec.sizes.iter().filter_map(|size| self.find(&size.name, spec).ok()));
         let [cloud, _] = self.clouds(in_use.iter().map(|size| &size.name));
         Ok(in_use.iter().cloned().chain(own).chain(self.usual(cloud)).collect())
     }
 
     /// The `choices` with all their prices. Other sizes in use are there only to tell theirs.
-    pub(crate) fn offers(&self, choices: &[PricedSize], spec: Option<&PlanSpec>, in_use: &[PricedSize]) -> Vec<OfferedSize> {
+    pub(crate) fn offers(
+        &self,
+        choices: &[PricedSize],
+        spec: Option<&PlanSpec>,
+        in_use: &[PricedSize],
+    ) -> Vec<OfferedSize> {
         let of_file = spec.map(|spec| spec.prices.as_slice()).unwrap_or_default();
         let names: BTreeSet<&String> = choices.iter().map(|size| &size.name).collect();
         let mut offers = BTreeMap::new();
         for size in in_use.iter().chain(choices) {
             let prices = of_file.iter().chain(&self.prices);
-            let given = prices.filter(|(name, _)| name.eq_ignore_ascii_case(&size.name)).map(|(_, price)| price);
+            let given =
+                prices.filter(|(name, _)| name.eq_ignore_ascii_case(&size.name)).map(|(_, price)| price);
             offers.entry(&size.name).or_insert_with(|| OfferedSize {
                 reserved: given.clone().find_map(|price| price.reserved),
                 owned: given.clone().find_map(|price| price.owned),

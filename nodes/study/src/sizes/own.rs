@@ -24,7 +24,9 @@ fn parse(text: &str) -> Option<PricedSize> {
     let gpus = gpus.parse::<u32>().ok().filter(|gpus| (1..=Gpus::COUNT as u32).contains(gpus))?;
     let (vcpu, memory_mib) = match amounts {
         [] => (gpus * VCPU_OF_GPU, u64::from(gpus) * MIB_OF_GPU),
-        [vcpu, memory] => (vcpu.parse().ok().filter(|vcpu| *vcpu > 0)?, memory.parse::<MemorySize>().ok()?.mib()),
+        [vcpu, memory] => {
+            (vcpu.parse().ok().filter(|vcpu| *vcpu > 0)?, memory.parse::<MemorySize>().ok()?.mib())
+        }
         _ => return None,
     };
     Some(PricedSize {
@@ -39,7 +41,9 @@ fn parse(text: &str) -> Option<PricedSize> {
 
 impl Sizes {
     pub(crate) fn own_server(&self, text: &str) -> Result<PricedSize, PlanError> {
-        parse(text).map(|size| self.with_given_price(size)).ok_or_else(|| PlanError::OwnServer(text.to_owned()))
+        parse(text)
+            .map(|size| self.with_given_price(size))
+            .ok_or_else(|| PlanError::OwnServer(text.to_owned()))
     }
 
     /// What such a server costs in each hour of its life, if the price file says it.

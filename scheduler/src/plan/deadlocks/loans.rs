@@ -39,11 +39,13 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
     // A run that is held, or exceeds a limit by itself, waits for a person and not for its parent.
     let could_start = |child: RunId| {
         state.run(child).is_some_and(|run| {
-            run.startable() > 0 && no_room(state, run.pool, run.need, run.members(), &BTreeMap::new()).is_none()
+            run.startable() > 0
+                && no_room(state, run.pool, run.need, run.members(), &BTreeMap::new()).is_none()
         })
     };
-    let cannot_lend =
-        |fence: &Fence| !open_children(state, *fence).any(|child| could_borrow(state, *fence, child, waiting));
+    let cannot_lend = |fence: &Fence| {
+        !open_children(state, *fence).any(|child| could_borrow(state, *fence, child, waiting))
+    };
     let children: Vec<RunId> = open_children(state, attempt).filter(|child| could_start(*child)).collect();
     if children.is_empty() || !cannot_lend(&attempt) {
         return Vec::new();
@@ -54,7 +56,8 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
 }
 
 fn open_children(state: &State, attempt: Fence) -> impl Iterator<Item = RunId> + '_ {
-    let children = state.attempt(attempt).into_iter().flat_map(|attempt| state.trees().children(attempt.slot.run));
+    let children =
+        state.attempt(attempt).into_iter().flat_map(|attempt| state.trees().children(attempt.slot.run));
     children.filter(|child| state.run(*child).is_some_and(|run| run.ended.is_none()))
 }
 

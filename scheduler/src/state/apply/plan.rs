@@ -136,7 +136,18 @@ impl State {
         let Place { node, devices } = place;
         let placed = self.now;
         let saved = self.now;
-        let attempt = Attempt { slot, node, resources, devices, tries, placed, until, saved, stopping: None, loan: None };
+        let attempt = Attempt {
+            slot,
+            node,
+            resources,
+            devices,
+            tries,
+            placed,
+            until,
+            saved,
+            stopping: None,
+            loan: None,
+        };
         self.attempts.insert(fence, attempt);
         context.touch(IndexUpdate::Run(slot.run));
         context.touch(IndexUpdate::Node(node));

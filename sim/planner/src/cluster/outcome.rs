@@ -148,7 +148,8 @@ impl UnpaidWork {
 impl ClusterOutcome {
     pub(crate) fn unpaid_work(&self, workload: &Workload) -> UnpaidWork {
         let part = |is_unpaid: &dyn Fn(&SimulatedJob) -> bool| {
-            let came = workload.jobs.iter().zip(&self.jobs).filter(|(_, simulated)| simulated.fate != Fate::Later);
+            let came =
+                workload.jobs.iter().zip(&self.jobs).filter(|(_, simulated)| simulated.fate != Fate::Later);
             part_of_work(came.map(|(job, simulated)| (job, is_unpaid(simulated))))
         };
         UnpaidWork {

@@ -17,7 +17,8 @@ fn the_entries_of_a_simulation_lead_a_fresh_state_to_the_same_end() {
         name: "D".into(),
         family: "d".into(),
         capacity: four,
-        gpu_model: None, dedicated: None,
+        gpu_model: None,
+        dedicated: None,
         low_priority: None,
     };
     let pool = PlannedPool {

@@ -254,7 +254,10 @@ impl<'a> ClusterSimulation<'a> {
         let asked = self.pools.iter().flatten().count() as u64;
         identities::check(ledger, &self.counts, asked, &moments, &outcome)?;
         // Such a cost pays for the time until the scenario's end, and not for the jobs that came in the window.
-        if is_complete && ledger.scenario.length.is_some() && outcome.unpaid_work(ledger.workload).still_waits > MUCH_WORK {
+        if is_complete
+            && ledger.scenario.length.is_some()
+            && outcome.unpaid_work(ledger.workload).still_waits > MUCH_WORK
+        {
             outcome.window.until = outcome.window.until.max(end);
         }
         Ok(outcome)

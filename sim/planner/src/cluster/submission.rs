@@ -120,7 +120,9 @@ pub(crate) fn open_pools(scenario: &Scenario, job: &WorkloadJob) -> impl Iterato
     let is_open = move |number: &usize| {
         if names_one { is_named(&pools[*number]) } else { pools[*number].team.as_deref() == team }
     };
-    let suits = move |number: usize| job.gpu_model.as_ref().and_then(|_| scenario.size(&pools[number].size)?.suits(job));
+    let suits = move |number: usize| {
+        job.gpu_model.as_ref().and_then(|_| scenario.size(&pools[number].size)?.suits(job))
+    };
     let best = (0..pools.len()).filter(&is_open).filter_map(suits).max();
     (0..pools.len()).filter(is_open).filter(move |number| suits(*number) == best)
 }
@@ -131,5 +133,6 @@ pub fn sizes_of_jobs<'a>(
     jobs: &'a [WorkloadJob],
 ) -> impl Iterator<Item = (&'a WorkloadJob, &'a PricedSize)> {
     let choice = PoolChoice::of(scenario);
-    jobs.iter().filter_map(move |job| Some((job, scenario.size(&scenario.pools[choice.pool(job).ok()?].size)?)))
+    jobs.iter()
+        .filter_map(move |job| Some((job, scenario.size(&scenario.pools[choice.pool(job).ok()?].size)?)))
 }

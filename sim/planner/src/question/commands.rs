@@ -61,8 +61,12 @@ impl ScenarioChange<'_> {
         });
         let changed = self.after.pools.iter().filter_map(|pool| changed_pool(self.old(pool)?, pool));
         let machines = self.after.pools.iter().filter(|pool| pool.is_paid).filter_map(|pool| {
-            let had =
-                self.before.pools.iter().find(|old| old.name == pool.name && old.commitment.is_none()).map_or(0, |old| old.max_nodes);
+            let had = self
+                .before
+                .pools
+                .iter()
+                .find(|old| old.name == pool.name && old.commitment.is_none())
+                .map_or(0, |old| old.max_nodes);
             let name = quoted(&pool.name).escape_default().to_string();
             let join = format!("; `tidegate token create --for worker --pool {name}` lets one join");
             let join = if pool.max_nodes > had { &*join } else { "" };

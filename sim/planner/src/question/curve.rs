@@ -12,7 +12,8 @@ use crate::workload::reading::MUCH_WORK;
 
 /// Neighbours have fewer seeds. Their cost differs from that of the answer as it does with these seeds.
 fn monthly_cost(simulations: &Simulations<'_>, choice: &Choice, best: &Choice) -> Option<f64> {
-    let factor = simulations.weekly_cost(&best.scenario) / simulations.cost_of_first(&best.scenario, choice.figures.seeds);
+    let factor = simulations.weekly_cost(&best.scenario)
+        / simulations.cost_of_first(&best.scenario, choice.figures.seeds);
     let cost = choice.figures.cost.filter(|_| choice.figures.unpaid_work.never_starts <= MUCH_WORK)?;
     Some(super::monthly(cost.p50 * if factor.is_finite() { factor } else { 1.0 }))
 }
@@ -25,13 +26,19 @@ fn wait(choice: &Choice) -> f64 {
 pub(super) fn beats(simulations: &Simulations<'_>, near: &Choice, best: &Choice) -> bool {
     let costs = monthly_cost(simulations, near, best).zip(monthly_cost(simulations, best, best));
     let Some((cost, of_best)) = costs.filter(|_| near.figures.never_start == 0) else { return false };
-    (cost < of_best && wait(near) < wait(best)) || (cost < of_best * SAVES && wait(near).round() <= wait(best).round())
+    (cost < of_best && wait(near) < wait(best))
+        || (cost < of_best * SAVES && wait(near).round() <= wait(best).round())
 }
 
 /// The answer among its neighbours, the longest wait first. Within a second, the fewest nodes come first.
 ///
 /// What still seems to beat an advice misses a target, or rests on assumed evictions. The curve shows neither, so it would mislead.
-pub(super) fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice], is_advice: bool) -> Vec<CurvePoint> {
+pub(super) fn curve(
+    simulations: &Simulations<'_>,
+    best: &Choice,
+    around: &[Choice],
+    is_advice: bool,
+) -> Vec<CurvePoint> {
     let mut choices = vec![best];
     for near in around.iter().filter(|near| near.figures.never_start == 0) {
         let misleads = is_advice && beats(simulations, near, best);

@@ -84,14 +84,20 @@ impl NodeSearch<'_, '_> {
 }
 
 /// What runs on spot VMs are taken to do, if the scenario does not say it.
-const HOURLY: Checkpoints =
-    Checkpoints { interval: Some(Millis::seconds(3600)), cost: Millis::seconds(60), on_notice: false, restore: Millis::seconds(60) };
+const HOURLY: Checkpoints = Checkpoints {
+    interval: Some(Millis::seconds(3600)),
+    cost: Millis::seconds(60),
+    on_notice: false,
+    restore: Millis::seconds(60),
+};
 
 /// Says from which discount low-priority VMs would cost less, for the pools of a plan whose size has no such price.
 pub(super) fn break_even(simulations: &mut Simulations<'_>, plan: &Scenario) -> Result<Option<String>, Halt> {
     let list_price = |(number, pool): (usize, &PlannedPool)| {
         let size = plan.size(&pool.size).filter(|size| size.low_priority.is_none())?;
-        size.dedicated.filter(|_| !pool.is_paid && pool.commitment.is_none()).map(|price| (number, price as f64))
+        size.dedicated
+            .filter(|_| !pool.is_paid && pool.commitment.is_none())
+            .map(|price| (number, price as f64))
     };
     let pools: Vec<(usize, f64)> = plan.pools.iter().enumerate().filter_map(list_price).collect();
     if pools.is_empty() {

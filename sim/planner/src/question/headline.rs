@@ -6,10 +6,10 @@ use tidegate_scheduler::resources::Tier;
 use tidegate_sim_base::Micros;
 
 use super::answer::{Answer, Choice};
-use super::{duration, obstacle};
 use super::simulations::{ONE_IN, limit};
 use super::target::{JobsOf, Statistic, TargetLimit};
 use super::words::{MOST_POOLS, columns};
+use super::{duration, obstacle};
 use crate::scenario::PlannedPool;
 use crate::summary::words::{number, span, value};
 use crate::summary::{SeedBand, Unit, rate};
@@ -81,7 +81,10 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     text.push_str(&format!("; {}{}", promise(best), limits_of_promise(best)));
     let left = best.figures.unpaid_work.still_waits;
     if left > MUCH_WORK {
-        text.push_str(&format!("; overloaded: {} of the work still waits at the end", value(Unit::Part, left)));
+        text.push_str(&format!(
+            "; overloaded: {} of the work still waits at the end",
+            value(Unit::Part, left)
+        ));
     }
     if is_overloaded {
         text.push_str(", and the queue grows for as long as runs come");
@@ -218,13 +221,20 @@ impl Answer {
     /// Why runs or a price are missing, for a reader who gets no details.
     pub fn gaps(&self) -> Vec<String> {
         let unpriced = self.best.iter().filter(|best| best.figures.cost.is_none());
-        let prices = unpriced.filter_map(|best| obstacle::unknown_price(&best.scenario, best.scenario.pools.iter()));
-        self.never_start.iter().map(ToString::to_string).chain(prices.map(|why| format!("Here {why}."))).collect()
+        let prices =
+            unpriced.filter_map(|best| obstacle::unknown_price(&best.scenario, best.scenario.pools.iter()));
+        self.never_start
+            .iter()
+            .map(ToString::to_string)
+            .chain(prices.map(|why| format!("Here {why}.")))
+            .collect()
     }
 
     /// The sentence and the curve, as a terminal shows them.
     pub fn headline(&self) -> String {
-        let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats].concat().join("\n");
+        let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats]
+            .concat()
+            .join("\n");
         if self.curve.len() < 2 {
             return format!("{sentences}\n");
         }

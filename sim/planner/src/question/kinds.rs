@@ -43,7 +43,10 @@ struct JobToPlace<'a> {
 
 impl<'a> JobToPlace<'a> {
     fn among(job: &'a WorkloadJob, offers: &[&OfferedSize]) -> JobToPlace<'a> {
-        let best = job.gpu_model.as_ref().and_then(|_| offers.iter().filter_map(|offer| offer.size.suits(job)).max());
+        let best = job
+            .gpu_model
+            .as_ref()
+            .and_then(|_| offers.iter().filter_map(|offer| offer.size.suits(job)).max());
         JobToPlace { job, best: best.unwrap_or(GpuMatch::Other) }
     }
 
@@ -146,7 +149,8 @@ fn kinds_of<'a>(
     for offers in [&mut plain, &mut with_gpus] {
         offers.retain(|offer| pool.hourly_price(&offer.size).is_some());
     }
-    let holds = |offered: &[&OfferedSize], job: usize| offered.iter().any(|offer| to_place[job].can_use(offer));
+    let holds =
+        |offered: &[&OfferedSize], job: usize| offered.iter().any(|offer| to_place[job].can_use(offer));
     let (small, others): (Vec<usize>, Vec<usize>) = numbers.into_iter().partition(|job| holds(&plain, *job));
     let (large, unfit): (Vec<usize>, Vec<usize>) =
         others.into_iter().partition(|job| holds(&with_gpus, *job));
@@ -210,7 +214,12 @@ impl<'a> JobKind<'a> {
     }
 
     /// The sizes that no other beats in price and in each resource, with their prices, the cheapest first.
-    fn worth_their_price(&self, pool: &PlannedPool, price: PriceOf<'_>, keeps_models: bool) -> Vec<(u64, &'a OfferedSize)> {
+    fn worth_their_price(
+        &self,
+        pool: &PlannedPool,
+        price: PriceOf<'_>,
+        keeps_models: bool,
+    ) -> Vec<(u64, &'a OfferedSize)> {
         let mut all: Vec<(u64, &OfferedSize)> =
             self.offered.iter().filter_map(|offer| Some((price(offer, pool)?, *offer))).collect();
         // Among equals: the size of today, then one that can be low-priority, then the latest series.
@@ -221,7 +230,8 @@ impl<'a> JobKind<'a> {
         let mut worth: Vec<(u64, &OfferedSize)> = Vec::new();
         for (price, offer) in all {
             let replaces = |cheaper: &OfferedSize| {
-                cheaper.size.capacity.fits(&offer.size.capacity) && (!keeps_models || cheaper.size.gpu_model == offer.size.gpu_model)
+                cheaper.size.capacity.fits(&offer.size.capacity)
+                    && (!keeps_models || cheaper.size.gpu_model == offer.size.gpu_model)
             };
             if !worth.iter().any(|(_, cheaper)| replaces(cheaper)) {
                 worth.push((price, offer));

@@ -34,13 +34,14 @@ pub(super) struct JobWait<'a> {
 
 impl LargestRuns {
     pub(super) fn of(waits: &[JobWait<'_>]) -> Option<LargestRuns> {
-        let (unit, each): (_, fn(&WorkloadJob) -> u32) = if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
-            ("GPU", |job| job.needs.gpu_milli.div_ceil(1000))
-        } else if waits.iter().any(|one| one.job.whole_node) {
-            ("node", |job| job.whole_node.into())
-        } else {
-            ("vCPU", |job| job.needs.vcpu)
-        };
+        let (unit, each): (_, fn(&WorkloadJob) -> u32) =
+            if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
+                ("GPU", |job| job.needs.gpu_milli.div_ceil(1000))
+            } else if waits.iter().any(|one| one.job.whole_node) {
+                ("node", |job| job.whole_node.into())
+            } else {
+                ("vCPU", |job| job.needs.vcpu)
+            };
         let size = |one: &JobWait<'_>| u64::from(each(one.job)) * u64::from(one.job.instances.max(1));
         let mut sizes: Vec<u64> = waits.iter().map(size).filter(|size| *size > 0).collect();
         sizes.sort_unstable();
@@ -63,7 +64,8 @@ impl LargestRuns {
 
 impl fmt::Display for LargestRuns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = format!("{} {}{}", number(self.from as f64), self.unit, if self.from == 1 { "" } else { "s" });
+        let size =
+            format!("{} {}{}", number(self.from as f64), self.unit, if self.from == 1 { "" } else { "s" });
         let runs = format!("{} largest runs, with {size} or more,", number(self.runs as f64));
         let [most, all] = [self.p90_wait_seconds, self.worst_wait_seconds].map(span);
         match (self.runs, self.not_started) {

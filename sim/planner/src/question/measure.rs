@@ -97,7 +97,11 @@ impl SimulationFigures {
         let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
         let is_open =
             |job: &&SimulatedJob| job.stops > 0 && matches!(job.fate, Fate::Waiting | Fate::Running);
-        let wait = |one: &Observed| JobWait { job: &subject.workload.jobs[one.number], wait: one.wait, has_started: one.has_started };
+        let wait = |one: &Observed| JobWait {
+            job: &subject.workload.jobs[one.number],
+            wait: one.wait,
+            has_started: one.has_started,
+        };
         SimulationFigures {
             largest: LargestRuns::of(&observed.iter().map(wait).collect::<Vec<_>>()),
             unpaid: outcome.unpaid_work(subject.workload),

@@ -4,16 +4,16 @@ use tidegate_scheduler::resources::Resources;
 
 use super::answer::{Answer, Choice};
 use super::commands::ScenarioChange;
+use super::curve::{beats, curve};
 use super::effort::Halt;
 use super::figures::choice_figures;
-use super::curve::{beats, curve};
 use super::find_low_priority::break_even;
-use super::sizing::Sizing;
 use super::findings::Findings;
 use super::forms::{Ask, Question};
 use super::owning::owning;
 use super::reply::{AnswerError, Contender, Inquiry};
 use super::simulations::Simulations;
+use super::sizing::Sizing;
 use super::survey::{Survey, never_start, pools_in_question};
 use super::target::Target;
 use super::{headline, obstacle, words};
@@ -42,7 +42,8 @@ impl Presentation<'_> {
         mut notes: Vec<String>,
     ) -> Result<Answer, AnswerError> {
         let Contender { layout, mut simulations, survey, mut findings, .. } = contenders.remove(0);
-        let mut around = self.unbeaten(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &survey))?;
+        let mut around =
+            self.unbeaten(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &survey))?;
         notes.append(&mut findings.notes);
         let (effort, targets, pools) = (simulations.effort, &findings.targets, &survey.pools);
         let few = effort.seeds_of_others;
@@ -79,7 +80,11 @@ impl Presentation<'_> {
         let mut answer = Answer {
             question: self.question.clone(),
             sentence: String::new(),
-            caveats: advised.and_then(|best| self.idle_gpus(best, &simulations)).into_iter().chain(spot).collect(),
+            caveats: advised
+                .and_then(|best| self.idle_gpus(best, &simulations))
+                .into_iter()
+                .chain(spot)
+                .collect(),
             curve: curve.unwrap_or_default(),
             curve_shows: best.as_ref().map(words::name_of_wait).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
@@ -116,13 +121,17 @@ impl Presentation<'_> {
             let Some(best) = best.filter(|_| self.is_complete && !self.question.is_about_a_change()) else {
                 return Ok(around);
             };
-            let is_rival = |near: &&Choice| !tested.contains(&near.scenario) && beats(simulations, near, &best);
-            let Some(rival) = around.iter().find(is_rival).map(|near| near.scenario.clone()) else { return Ok(around) };
+            let is_rival =
+                |near: &&Choice| !tested.contains(&near.scenario) && beats(simulations, near, &best);
+            let Some(rival) = around.iter().find(is_rival).map(|near| near.scenario.clone()) else {
+                return Ok(around);
+            };
             // The few seeds of a neighbour may have been lucky.
             self.unless_stopped(simulations.with_fresh_seeds(&rival))?;
-            let wins = self.choice(simulations, (Some(&rival), pools), &findings.targets, 0)?.is_some_and(|rival| {
-                rival.figures.met >= best.figures.met && beats(simulations, &rival, &best)
-            });
+            let wins =
+                self.choice(simulations, (Some(&rival), pools), &findings.targets, 0)?.is_some_and(|rival| {
+                    rival.figures.met >= best.figures.met && beats(simulations, &rival, &best)
+                });
             tested.push(rival.clone());
             if !wins {
                 continue;
@@ -254,7 +263,11 @@ impl Presentation<'_> {
                     heirs.join(", ")
                 ));
             }
-            let Some(pool) = best.pools.iter().find(|pool| pool.name == today.name && today.is_paid && today.commitment.is_none()) else {
+            let Some(pool) = best
+                .pools
+                .iter()
+                .find(|pool| pool.name == today.name && today.is_paid && today.commitment.is_none())
+            else {
                 continue;
             };
             if let Some(hourly) = pool.commitment.and_then(|commitment| commitment.hourly) {

@@ -65,7 +65,9 @@ impl<'a> JudgedPlan<'a> {
     fn sentence(&self, is_overloaded: bool, window: CostWindow, needed: Option<&str>) -> String {
         let all = |figure: Figure| self.bands.get(&Group::All)?.get(&figure);
         let cost = match all(Figure::CostPerWeek).zip(all(Figure::Cost)) {
-            _ if self.scenario.pools.iter().all(|pool| pool.is_paid && pool.commitment.is_none()) => "paid for already".to_owned(),
+            _ if self.scenario.pools.iter().all(|pool| pool.is_paid && pool.commitment.is_none()) => {
+                "paid for already".to_owned()
+            }
             Some((cost, _)) if rate::has_rate(window, needed) => {
                 format!("{}{} a week", rate::at_least(cost), value(Unit::Dollars, cost.p50))
             }

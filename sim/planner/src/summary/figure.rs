@@ -129,7 +129,9 @@ impl Figure {
             | Figure::WaitWorst
             | Figure::WaitMean => Unit::Seconds,
             Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
-            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload | Figure::WorkThatNeverFits => Unit::Part,
+            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload | Figure::WorkThatNeverFits => {
+                Unit::Part
+            }
             Figure::VmHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,

@@ -8,7 +8,8 @@ use tidegate_scheduler::time::Millis;
 use super::overload::PoolLoad;
 use super::{Figure, Group, SimulationFigures};
 use crate::cluster::{
-    ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, UnpaidWork, WaitsByLimit, shakes,
+    ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, UnpaidWork, WaitsByLimit,
+    shakes,
 };
 use crate::outcome::{Figures, Measured, Sample, Span};
 use crate::scenario::Scenario;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{SeedBand, Unit};
-use crate::workload::reading::MUCH_WORK;
 use super::words::{number, span, value};
+use super::{SeedBand, Unit};
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
+use crate::workload::reading::MUCH_WORK;
 
 /// Nodes may be paid for so many times their hours in the window, since the last jobs end after it.
 const SLACK: f64 = 1.02;
@@ -57,7 +57,9 @@ pub(crate) fn of_these_runs(dollars: f64, window: CostWindow) -> String {
 
 /// What a sentence says in place of a cost that would leave out this part of the work, if that is much.
 pub(crate) fn no_price(never_starts: f64) -> Option<String> {
-    (never_starts > MUCH_WORK).then(|| format!("no price, since it would leave out {} of the work", value(Unit::Part, never_starts)))
+    (never_starts > MUCH_WORK).then(|| {
+        format!("no price, since it would leave out {} of the work", value(Unit::Part, never_starts))
+    })
 }
 
 /// What stands before a cost.

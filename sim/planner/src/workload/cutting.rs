@@ -29,7 +29,8 @@ impl Workload {
             let needs = of_shape.entry((job.needs, &job.gpu_model)).or_insert_with(|| cut(job, sizes, limit));
             cuts.extend(needs.filter(|needs| *needs != job.needs).map(|needs| (at, needs)));
         }
-        let (deepest, kept) = *cuts.iter().max_by_key(|(at, kept)| self.jobs[*at].needs.dominant_part(kept))?;
+        let (deepest, kept) =
+            *cuts.iter().max_by_key(|(at, kept)| self.jobs[*at].needs.dominant_part(kept))?;
         let mut workload = self.clone();
         workload.reading.cuts = Some(format!(
             "The CPUs or memory of {} of {} runs were cut to what comes with their GPUs, at most from {} to {}.",

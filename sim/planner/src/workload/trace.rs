@@ -82,7 +82,8 @@ impl Default for TraceOptions {
             swf: SwfRules::default(),
             node_gpus: 8,
             columns: ColumnNames::default(),
-            vm_sizes: BTreeMap::new(), gpu_models: BTreeMap::new(),
+            vm_sizes: BTreeMap::new(),
+            gpu_models: BTreeMap::new(),
             saved: None,
             watched: None,
         }

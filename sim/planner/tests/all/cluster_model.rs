@@ -23,7 +23,8 @@ pub(crate) fn size(name: &str, vcpu: u32, gpus: u32) -> PricedSize {
         name: name.into(),
         family: format!("{name}-family"),
         capacity: Resources { vcpu, memory_mib: 0, gpu_milli: 1000 * gpus },
-        gpu_model: None, dedicated: Some(1_000_000),
+        gpu_model: None,
+        dedicated: Some(1_000_000),
         low_priority: Some(250_000),
     }
 }

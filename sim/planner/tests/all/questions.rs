@@ -48,7 +48,8 @@ fn cluster() -> Scenario {
         name: "Standard_D8s_v3".into(),
         family: "standardDSv3Family".into(),
         capacity: Resources { vcpu: 8, memory_mib: 32_768, gpu_milli: 0 },
-        gpu_model: None, dedicated: Some(384_000),
+        gpu_model: None,
+        dedicated: Some(384_000),
         low_priority: Some(76_800),
     };
     let quota = PlannedQuota {

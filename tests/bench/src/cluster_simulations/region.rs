@@ -26,7 +26,8 @@ pub(crate) fn scenario(nodes: u32) -> Scenario {
         name: "8-gpus".into(),
         family: "gpu".into(),
         capacity: Resources { vcpu: VCPU, memory_mib: 900 << 10, gpu_milli: 8000 },
-        gpu_model: None, dedicated: Some(27_000_000),
+        gpu_model: None,
+        dedicated: Some(27_000_000),
         low_priority: Some(9_000_000),
     };
     let most = nodes / 2 / TEAMS;

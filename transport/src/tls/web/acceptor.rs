@@ -17,8 +17,9 @@ use tokio_rustls::TlsAcceptor;
 use super::{CLUSTER, HTTP, WebIdentity};
 use crate::error::TlsError;
 
-/// From the connection to the end of the handshake. A client that sends a byte a second is cut off.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// From the connection to the end of the handshake. A client on a busy machine may load its certificates only after it has
+/// connected, and some never try again.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -78,7 +79,7 @@ impl WebAcceptor {
     ///
     /// # Errors
     ///
-    /// The handshake fails or takes longer than five seconds.
+    /// The handshake fails or takes longer than 30 seconds.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
         let handshake = async {
             let mut first = [0];
@@ -107,4 +108,22 @@ fn set(slot: &RwLock<Option<Arc<CertifiedKey>>>, identity: &WebIdentity) {
 
 fn get(slot: &RwLock<Option<Arc<CertifiedKey>>>) -> Option<Arc<CertifiedKey>> {
     slot.read().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+    use tokio::{net::TcpListener, time::Instant};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_has_half_a_minute_for_its_handshake() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut slow = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        slow.write_all(&[TLS_HANDSHAKE]).unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        let began = Instant::now();
+        let error = WebAcceptor::new().unwrap().accept(stream).await.err().unwrap();
+        assert_eq!((error.kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 30));
+    }
 }

@@ -3,10 +3,10 @@
 use crate::table::{table, table_without_empty};
 use tidegate_planner::back_test::ComparedNodes;
 use tidegate_planner::question::Answer;
-use tidegate_planner::workload::reading::MUCH_WORK;
 use tidegate_planner::report::{GroupPart, JobsPart, PlanPart, PlanReport, words};
 use tidegate_planner::study::PoolSupply;
 use tidegate_planner::summary::{Figure, SeedBand, Unit};
+use tidegate_planner::workload::reading::MUCH_WORK;
 
 /// The characters of a small chart, the lowest first.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -90,7 +90,8 @@ fn binds(report: &PlanReport) -> Option<String> {
 /// The parts of each plan's cost a week, and its window. Where nothing is paid or a price is unknown, they are node hours.
 fn costs(report: &PlanReport) -> String {
     let row = |plan: &PlanPart| {
-        let paid = plan.weekly_costs().filter(|costs| has_price(plan) && costs.iter().any(|cost| *cost > 0.0));
+        let paid =
+            plan.weekly_costs().filter(|costs| has_price(plan) && costs.iter().any(|cost| *cost > 0.0));
         let (unit, parts) =
             paid.map(|costs| (Unit::Dollars, costs)).or_else(|| Some((Unit::Hours, plan.weekly_hours()?)))?;
         let part = |at: usize| if parts[at] < 0.005 { "-".to_owned() } else { words::value(unit, parts[at]) };

@@ -249,7 +249,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
 }
 
 /// The job of `azureml:RUN`, without the runs that it waited for.
-async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
+pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
     let wrong =
         || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
     let name = named.as_str().and_then(|it| it.strip_prefix("azureml:")).ok_or_else(wrong)?;

@@ -2,7 +2,7 @@
 
 mod kinds;
 
-use super::blob::view::{content_uri, stored};
+use super::blob::view::{content_uri, folder_uri, stored};
 use super::references::{self, ANONYMOUS};
 use super::{ARCHIVED, is_listed, named, remove, resource, route, signed, text, written};
 use crate::problem::ApiResult;
@@ -114,6 +114,9 @@ async fn label(
 /// The newest first: the SDK takes the first for `@latest`.
 async fn versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let (assets, key) = read(&call, collection.kind()).await?;
+    if let Some(body) = built_in(&call, collection, assets.find(&key), "1") {
+        return call.page(vec![body], None);
+    }
     let versions = locate(&assets, &key, LATEST)?.0.versions();
     // Archiving must not break the jobs that name `@latest`.
     let takes_any =
@@ -139,21 +142,31 @@ fn stage(version: &AssetVersion) -> &str {
 async fn show_version(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let version = call.part("version");
     if ANONYMOUS.contains(&call.part("name")) {
-        return ok(body_of(
-            &call,
-            collection,
-            version,
-            references::load(&call, version).await?,
-            json!({"isAnonymous": true}),
-        ));
+        let keys = references::load(&call, version).await?;
+        return ok(body_of(&call, collection, version, keys, json!({"isAnonymous": true})));
     }
     let (assets, key) = read(&call, collection.kind()).await?;
+    if let Some(body) = built_in(&call, collection, assets.find(&key), version) {
+        return ok(body);
+    }
     ok(view(
         &call,
         collection,
         locate(&assets, &key, if version == "azureml_default" { LATEST } else { version })?.1,
     )
     .await?)
+}
+
+/// A version of what Azure ML offers in every workspace, unless an asset has that name.
+fn built_in(
+    call: &ArmCall,
+    collection: &dyn ArmCollection,
+    registered: Option<&Asset>,
+    version: &str,
+) -> Option<Value> {
+    let keys = collection.built_in(call.part("name")).filter(|_| registered.is_none())?;
+    let more = json!({"isArchived": false, "isAnonymous": false});
+    Some(signed(body_of(call, collection, version, keys, more), None, None))
 }
 
 fn keys_of(collection: &dyn ArmCollection, version: &AssetVersion) -> ApiResult<Value> {
@@ -174,6 +187,10 @@ fn body_of(
 ) -> Value {
     let name = call.part("name");
     (keys["name"], keys["version"]) = (name.into(), version.into());
+    // The SDK takes anything but a URL for a local directory.
+    if let Some(digest) = keys["build"]["path"].as_str().and_then(|path| path.strip_prefix("tree:")) {
+        keys["build"]["path"] = folder_uri(digest, "context").into();
+    }
     written(
         call,
         &format!("{}/{name}/versions/{version}", collection.kind().plural),

@@ -88,7 +88,7 @@ async fn update(call: ArmCall) -> ApiResult {
             .flatten()
             .filter(move |(name, value)| known[name.as_str()] != **value)
     };
-    if changed("properties").any(|(name, _)| name != "best_child_run_id") {
+    if changed("properties").any(|(name, _)| name != "best_child_run_id" && name != super::jobs::ORIGINAL) {
         return Err(unsupported("the `properties` of a job cannot change; use `tags`"));
     }
     let own = [

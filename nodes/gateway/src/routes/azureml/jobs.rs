@@ -1,10 +1,12 @@
 //! Jobs, which are runs. What can change about a job is kept in the tags of its tracked run, as on Azure ML.
 
 use super::blob::view::content_uri;
+use super::copies::apply_changes;
 use super::{ARCHIVED, is_listed, named, operations, references, remove, route, signed, written};
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape, ok, optional, unsupported};
+use crate::routes::assets::schedules::job_of_run;
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
@@ -13,13 +15,15 @@ use tidegate_api::{Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepVi
 use tidegate_reconcile::runs::tracking::{run_key, track};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::action::Hint;
-use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
+use tidegate_spec::{CommandJob, PipelineDocument, RestKind, hide_passwords_in, ignored};
 use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
 
 pub(super) const DISPLAY_NAME: &str = "azureml.displayName";
 pub(super) const DESCRIPTION: &str = "mlflow.note.content";
 /// The SDK shows nothing of the answer to a submission, so `jobs.stream` prints these.
 pub(super) const WARNINGS: &str = "azureml.warnings";
+/// A property of answers, with the workspace and name of the job. A request that has it was made of that answer.
+pub(super) const ORIGINAL: &str = "tidegate.job";
 /// MLflow's limit for the value of a tag.
 pub(super) const TAG_LENGTH: usize = 8000;
 pub(super) const PAGE: usize = 50;
@@ -95,6 +99,7 @@ impl AzureJob {
         let page = format!("{}/runs/{}?workspace={}", call.origin(), escape(&name), call.workspace);
         job["properties"]["services"]["Studio"] = json!({"jobServiceType": "Studio", "endpoint": page});
         job["properties"]["experimentName"] = summary.experiment.as_str().into();
+        job["properties"]["properties"][ORIGINAL] = format!("{}/{name}", call.workspace).into();
         job["properties"]["isArchived"] = self.is_archived().into();
         Ok(signed(job, Some(&summary.owner), summary.submitted_at.as_ref()))
     }
@@ -143,7 +148,60 @@ async fn list(call: ArmCall) -> ApiResult {
 }
 
 async fn show(call: ArmCall) -> ApiResult {
-    ok(AzureJob::find(&call, call.part("name")).await?.view(&call).await?)
+    ok(with_steps(&call, call.part("name")).await?)
+}
+
+/// The view of one job. Lists leave the steps of pipelines out, since they may be large.
+async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let mut job = AzureJob::find(call, name).await?;
+    if job.run.job["type"] == "pipeline" {
+        let mut written = as_submitted(call, name).await?;
+        for key in ["jobs", "component"] {
+            job.run.job[key] = remove(&mut written, key);
+        }
+    }
+    job.view(call).await
+}
+
+async fn as_submitted(call: &ArmCall, name: &str) -> ApiResult<Value> {
+    let mut keys = job_of_run(&call.app, &call.workspace, &format!("azureml:{name}").into()).await?;
+    hide_passwords_in(&mut keys);
+    remove(&mut keys, "name");
+    Ok(keys)
+}
+
+/// Gives a copy of a fetched job all that the answer could not show, such as `resources.gpus`.
+async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<()> {
+    let Some(Value::String(original)) = sent.get_mut("properties").map(|all| remove(all, ORIGINAL)) else {
+        return Ok(());
+    };
+    let Some(name) = original.strip_prefix(&format!("{}/", call.workspace)) else { return Ok(()) };
+    let Some(view) = optional(with_steps(call, name).await)? else { return Ok(()) };
+    let shown = references::read(call, RestKind::Job, &view).await?.keys;
+    let mut keys = as_submitted(call, name).await?;
+    apply_changes(&mut keys, &shown, sent);
+    // These may have changed since the submission.
+    for key in ["display_name", "description", "tags", "experiment_name"] {
+        if let Some(value) = sent.get(key) {
+            keys[key] = value.clone();
+        }
+    }
+    *sent = keys;
+    Ok(())
+}
+
+/// On Azure ML, a job without a compute is serverless. Here it is so only if its workspace has no pool.
+pub(super) async fn default_to_serverless(call: &ArmCall, job: &mut Value) -> ApiResult<()> {
+    let workspace = call.workspace.clone();
+    let has_pool = call.app.read(move |core| {
+        let state = core.state();
+        state.workspace(&workspace).and_then(|id| state.default_pool(id)).is_some()
+    });
+    let names_compute = !job["compute"].is_null() || !job["settings"]["default_compute"].is_null();
+    if !has_pool.await? && !names_compute && job.is_object() {
+        job["compute"] = "azureml:serverless".into();
+    }
+    Ok(())
 }
 
 async fn put(call: ArmCall) -> ApiResult {
@@ -152,7 +210,9 @@ async fn put(call: ArmCall) -> ApiResult {
         set_tags(&call, vec![(ARCHIVED.to_owned(), true.to_string())]).await?;
         return show(call).await;
     }
-    let job = references::read(&call, RestKind::Job, &call.body).await?;
+    let mut job = references::read(&call, RestKind::Job, &call.body).await?;
+    complete_copy(&call, &mut job.keys).await?;
+    default_to_serverless(&call, &mut job.keys).await?;
     let answer = call.send(Method::POST, "/runs", &json!({"name": call.part("name"), "job": job.keys})).await;
     let answer = match answer {
         Err(problem) if problem.status == 409 && AzureJob::find(&call, call.part("name")).await.is_ok() => {

@@ -34,8 +34,26 @@ pub(super) async fn read(call: &ArmCall, kind: RestKind, body: &Value) -> ApiRes
         }
         found.insert(reference, value);
     }
-    read_rest(kind, body, &mut |reference| found.get(reference).cloned())
-        .map_err(|error| bad_spec("", &[error]))
+    let mut reading = read_rest(kind, body, &mut |reference| found.get(reference).cloned())
+        .map_err(|error| bad_spec("", &[error]))?;
+    restore_addresses(&mut reading.keys);
+    Ok(reading)
+}
+
+/// The SDK takes the address of uploaded content for the name and version of a data asset.
+fn restore_addresses(value: &mut Value) {
+    match value {
+        Value::Object(keys) => keys.values_mut().for_each(restore_addresses),
+        Value::String(text) => {
+            if let Some(address) = text.strip_prefix("azureml:")
+                && let Some(("tree" | "blob", digest)) = address.split_once(':')
+                && digest.starts_with("sha256-")
+            {
+                *text = address.to_owned();
+            }
+        }
+        _ => {}
+    }
 }
 
 async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<Value>> {

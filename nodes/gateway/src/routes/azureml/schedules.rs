@@ -1,12 +1,13 @@
 //! Schedules. One that is disabled is paused.
 
+use super::copies::says_the_same;
+use super::jobs::default_to_serverless;
 use super::{apply, is_listed, latest, list_of, named, references, remove, route, signed, written};
 use crate::problem::{ApiResult, bad_request};
 use crate::routes::arm::{ArmCall, escape, ok, optional};
 use crate::routes::table::Route;
 use actix_web::http::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use tidegate_api::{Page, ScheduleStatus};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_spec::RestKind;
@@ -54,7 +55,7 @@ async fn put(call: ArmCall) -> ApiResult {
     let was_fetched = known.is_some() && !wanted["properties"][OWNER].is_null();
     let sent = read(&call, &call.body).await?;
     let keys = if was_fetched { with_changes(&call, sent).await? } else { Some(sent) };
-    if let Some(keys) = keys {
+    if let Some(mut keys) = keys {
         // A user who changes a schedule becomes its owner, and a mere switch must never be mistaken for that.
         if let Some(known) = known.filter(|known| known.owner != call.caller.user())
             && is_switched
@@ -65,6 +66,9 @@ async fn put(call: ArmCall) -> ApiResult {
                  with `tidegate schedule pause` or `resume`, and send a change separately",
                 known.owner
             )));
+        }
+        if let Some(job) = keys.get_mut("create_job").filter(|job| job["type"].is_string()) {
+            default_to_serverless(&call, job).await?;
         }
         apply(&call, "schedules", call.part("name"), keys).await?;
     }
@@ -86,24 +90,7 @@ async fn read(call: &ArmCall, body: &Value) -> ApiResult<Value> {
     if let Some(properties) = keys.get_mut("properties") {
         remove(properties, OWNER);
     }
-    restore_addresses(&mut keys);
     Ok(keys)
-}
-
-/// The SDK takes the address of uploaded content for the name and version of a data asset.
-fn restore_addresses(value: &mut Value) {
-    match value {
-        Value::Object(keys) => keys.values_mut().for_each(restore_addresses),
-        Value::String(text) => {
-            if let Some(address) = text.strip_prefix("azureml:")
-                && let Some(("tree" | "blob", digest)) = address.split_once(':')
-                && digest.starts_with("sha256-")
-            {
-                *text = address.to_owned();
-            }
-        }
-        _ => {}
-    }
 }
 
 /// The definition for a schedule that was fetched and sent back, as the SDK does to switch it. `None` if it has not changed.
@@ -141,19 +128,6 @@ fn comparable(mut keys: Value) -> Value {
         }
     }
     keys
-}
-
-/// Whether two values are equal but for empty maps and lists, which the SDK adds and drops.
-fn says_the_same(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
-            let maps = [one, other].into_iter().filter_map(Value::as_object);
-            let keys: BTreeSet<&String> = maps.flat_map(|map| map.keys()).collect();
-            keys.into_iter().all(|key| says_the_same(&one[key], &other[key]))
-        }
-        (Value::Array(items), Value::Null) | (Value::Null, Value::Array(items)) => items.is_empty(),
-        _ => one == other,
-    }
 }
 
 async fn delete(call: ArmCall) -> ApiResult {

@@ -48,9 +48,12 @@ pub(crate) async fn lend(
     // The search reads all children, so it does not hold up the core.
     let state = app.read(|core| core.state().fork()).await?;
     let named = state.find_run(&scope.name(), &name).map(|(run, _)| run);
-    let is_of_run = |fence: &Fence| state.attempt(*fence).is_some_and(|attempt| Some(attempt.slot.run) == named);
+    let is_of_run =
+        |fence: &Fence| state.attempt(*fence).is_some_and(|attempt| Some(attempt.slot.run) == named);
     let Some(lender) = caller.attempt().filter(is_of_run) else {
-        return Err(bad_request("only a run itself can lend its place; use TIDEGATE_RUN_API and TIDEGATE_RUN_TOKEN"));
+        return Err(bad_request(
+            "only a run itself can lend its place; use TIDEGATE_RUN_API and TIDEGATE_RUN_TOKEN",
+        ));
     };
     let waiting = app.waiting.add(lender);
     let search = blocking(move || {

@@ -17,7 +17,8 @@ pub(super) fn headlines(report: &PlanReport) -> String {
         let sentence = with_code(&answer.sentence);
         let caveat = |caveat: &String| format!("<p class=\"warning\">{}</p>\n", with_code(caveat));
         let caveats: String = answer.caveats.iter().map(caveat).collect();
-        let largest = answer.largest_runs().map(|wait| format!("<p>{}</p>\n", escape(&wait))).unwrap_or_default();
+        let largest =
+            answer.largest_runs().map(|wait| format!("<p>{}</p>\n", escape(&wait))).unwrap_or_default();
         format!(
             "<section><p class=\"sentence{class}\">{sentence}</p>\n{largest}{caveats}{}</section>\n",
             curve::curve(answer)

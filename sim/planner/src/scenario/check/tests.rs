@@ -4,8 +4,14 @@ use tidegate_scheduler::resources::{Resources, Tier};
 
 fn good() -> Scenario {
     let capacity = Resources { vcpu: 8, memory_mib: 64 << 10, gpu_milli: 1000 };
-    let size =
-        PricedSize { name: "A".into(), family: "a".into(), capacity, gpu_model: None, dedicated: None, low_priority: None };
+    let size = PricedSize {
+        name: "A".into(),
+        family: "a".into(),
+        capacity,
+        gpu_model: None,
+        dedicated: None,
+        low_priority: None,
+    };
     Scenario { sizes: vec![size], pools: vec![PlannedPool::new("main", "A", 10)], ..Scenario::default() }
 }
 

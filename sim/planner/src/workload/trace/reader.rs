@@ -135,7 +135,9 @@ impl<'a> JobReader<'a> {
     /// Adds a value to the row of this line.
     pub(crate) fn put(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
         // Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
-        let Some((list, model)) = name.split_once("gres/gpu:") else { return self.put_named(line, name, text) };
+        let Some((list, model)) = name.split_once("gres/gpu:") else {
+            return self.put_named(line, name, text);
+        };
         self.put_named(line, &format!("{list}gres/gpu:TYPE"), text)?;
         self.put_named(line, &format!("{list}gres/gpu:MODEL"), model)
     }

@@ -41,7 +41,8 @@ fn offers() -> Vec<OfferedSize> {
             name,
             family,
             capacity,
-            gpu_model: None, dedicated: Some(cents * 10_000),
+            gpu_model: None,
+            dedicated: Some(cents * 10_000),
             low_priority: None,
         })
     };

@@ -12,7 +12,7 @@ use std::future::ready;
 use tidegate_reconcile::assets::models::LabelChanges;
 use tidegate_scheduler::asset::{ComponentKind, DataAssetKind, EnvironmentKind, KindType, ModelKind};
 use tidegate_scheduler::state::assets::AssetVersion;
-use tidegate_spec::RestKind;
+use tidegate_spec::{EnvironmentRef, RestKind, azure_environment};
 
 /// Azure ML defines these, so a new kind of Tidegate's own does not belong here.
 pub(super) const COLLECTIONS: [&dyn ArmCollection; 4] =
@@ -21,6 +21,11 @@ pub(super) const COLLECTIONS: [&dyn ArmCollection; 4] =
 /// Translates one kind of asset to and from Azure ML's API. `keys` are those of a definition.
 pub(super) trait ArmCollection: KindType + Sync {
     fn rest_kind(&self) -> RestKind;
+
+    /// The definition of what Azure ML offers under this name in every workspace.
+    fn built_in(&self, _name: &str) -> Option<Value> {
+        None
+    }
 
     /// The `dataType` of an asset whose latest version has these keys.
     fn data_type<'a>(&self, _keys: &'a Value) -> Option<&'a str> {
@@ -53,6 +58,15 @@ pub(super) trait ArmCollection: KindType + Sync {
 impl ArmCollection for EnvironmentKind {
     fn rest_kind(&self) -> RestKind {
         RestKind::Environment
+    }
+
+    /// Nodes know a curated environment by its image too, so a copy under another name has the same packages.
+    fn built_in(&self, name: &str) -> Option<Value> {
+        let curated = azure_environment(&EnvironmentRef::Reference(format!("azureml:{name}@latest")))?;
+        Some(json!({
+            "image": format!("mcr.microsoft.com/azureml/curated/{}:latest", curated.name),
+            "description": format!("Python {} with {}", curated.python, curated.packages.join(", ")),
+        }))
     }
 }
 

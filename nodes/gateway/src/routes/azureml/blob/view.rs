@@ -36,11 +36,15 @@ pub(crate) fn output_uri(run: &str, output: &str) -> String {
     uri(ARTIFACT_STORE, &format!("Outputs/{run}/{output}/"))
 }
 
+pub(crate) fn folder_uri(digest: &str, name: &str) -> String {
+    uri(ARTIFACT_STORE, &format!("Folders/{digest}/{name}/"))
+}
+
 /// An address that the SDK can download. Without the name of a folder, the only file of stored content is meant.
 pub(crate) async fn content_uri(call: &ArmCall, address: &str, folder: Option<&str>) -> ApiResult<String> {
     Ok(match (address.strip_prefix("tree:"), folder) {
         (None, _) => address.to_owned(),
-        (Some(digest), Some(name)) => uri(ARTIFACT_STORE, &format!("Folders/{digest}/{name}/")),
+        (Some(digest), Some(name)) => folder_uri(digest, name),
         (Some(digest), None) => {
             let file = at(call, &format!("Files/{digest}/"), address, "").await?.pop();
             file.map_or_else(|| address.to_owned(), |file| uri(ARTIFACT_STORE, &file.name))

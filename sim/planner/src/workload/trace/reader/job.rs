@@ -53,11 +53,10 @@ impl JobReader<'_> {
         let limit = self.amount(Limit)?.map(|limit| micros(limit.value));
         draft.job.requested = limit.filter(|limit| limit.0 > 0);
         self.size(&mut draft)?;
-        let [id, task, name, user, team, pool] =
-            [Id, Task, Name, User, Team, Pool].map(|field| {
-                self.mark(field, "");
-                self.row.text(field).to_owned()
-            });
+        let [id, task, name, user, team, pool] = [Id, Task, Name, User, Team, Pool].map(|field| {
+            self.mark(field, "");
+            self.row.text(field).to_owned()
+        });
         draft.job.name = match (id.as_str(), task.as_str()) {
             ("", _) if name.is_empty() => Arc::from(self.row.line.to_string()),
             ("", _) => Arc::from(name.as_str()),
@@ -235,7 +234,11 @@ impl JobReader<'_> {
         if !named.is_empty() || self.options.columns.chooses(GpuModel) {
             return Some(named);
         }
-        let requested = self.row.text(Gpus).split_once("gpu:").and_then(|(_, rest)| rest.split([':', ',', '=', '(']).next());
+        let requested = self
+            .row
+            .text(Gpus)
+            .split_once("gpu:")
+            .and_then(|(_, rest)| rest.split([':', ',', '=', '(']).next());
         let of_size = || self.options.gpu_models.get(&self.known_size()?).map(String::as_str);
         requested.filter(|model| model.contains(char::is_alphabetic)).or_else(of_size)
     }

@@ -116,11 +116,18 @@ fn the_model_of_gpu_is_read_wherever_slurm_writes_it() {
         workload.jobs[0].gpu_model.as_deref().unwrap_or_default().to_owned()
     };
     for (columns, values, expected) in [
-        ("ReqTRES|AllocTRES", "cpu=1,gres/gpu=1|cpu=1,gres/gpu:nvidia_h100_80gb_hbm3=1,gres/gpu=1", "H100-80GB"),
+        (
+            "ReqTRES|AllocTRES",
+            "cpu=1,gres/gpu=1|cpu=1,gres/gpu:nvidia_h100_80gb_hbm3=1,gres/gpu=1",
+            "H100-80GB",
+        ),
         ("NCPUS|AllocGRES", "1|gpu:v100:2", "V100"),
         ("NCPUS|AllocGRES", "1|gpu:2", ""),
     ] {
-        assert_eq!(model(&format!("JobID|Submit|Elapsed|{columns}\n1|2026-03-01T00:00:00|01:00:00|{values}\n")), expected);
+        assert_eq!(
+            model(&format!("JobID|Submit|Elapsed|{columns}\n1|2026-03-01T00:00:00|01:00:00|{values}\n")),
+            expected
+        );
     }
     let json = r#"{"jobs": [{"job_id": 1, "time": {"submission": 1772323200, "elapsed": 60},
         "tres": {"allocated": [{"type": "gres", "name": "gpu:a100", "count": 2}]}}]}"#;

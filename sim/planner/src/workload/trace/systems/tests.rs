@@ -168,8 +168,14 @@ fn any_table_is_read_by_its_columns_and_the_report_says_how() {
     assert_eq!(seconds(&read_with(text, &format!("{columns},time_limit=")).unwrap()), [5400, 1800]);
     let workload = read_with(text, columns).unwrap();
     let capacity = Resources { vcpu: 8, memory_mib: 65_536, gpu_milli: 8000 };
-    let size =
-        PricedSize { name: "s".into(), family: "f".into(), capacity, gpu_model: None, dedicated: None, low_priority: None };
+    let size = PricedSize {
+        name: "s".into(),
+        family: "f".into(),
+        capacity,
+        gpu_model: None,
+        dedicated: None,
+        low_priority: None,
+    };
     let one_node = Scenario {
         sizes: vec![size],
         pools: vec![PlannedPool::new("main", "s".to_owned(), 1)],
