@@ -51,14 +51,15 @@ impl Trigger {
 
     /// The times that are later than `after`, in order.
     pub fn times_after(&self, after: i64, created: i64) -> impl Iterator<Item = i64> + '_ {
-        let first = self.start.unwrap_or(created - created % 60);
+        let start = self.start.unwrap_or_else(|| self.zone.at(created - created % 60));
+        let first = start.instant;
         let after = after.max(first - 1);
         let times: Box<dyn Iterator<Item = i64>> =
             if self.frequency < Frequency::Day && self.pattern == CalendarPattern::default() {
                 let step = self.interval * if self.frequency == Frequency::Hour { 3600 } else { 60 };
                 Box::new(((after - first).div_euclid(step) + 1..).map(move |count| first + count * step))
             } else {
-                Box::new(self.by_calendar(after, first + self.zone.offset(first)))
+                Box::new(self.by_calendar(after, start.local))
             };
         times.take_while(|time| self.end.is_none_or(|end| *time <= end))
     }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::cron;
-use super::zone::{DAY, Zone};
+use super::zone::{DAY, Zone, ZonedTime};
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::source::SourceText;
@@ -25,7 +25,7 @@ const PATTERN: MapSchema =
 #[derive(Debug, Clone)]
 pub struct Trigger {
     pub(super) zone: Zone,
-    pub(super) start: Option<i64>,
+    pub(super) start: Option<ZonedTime>,
     pub(super) end: Option<i64>,
     /// A cron expression has every day.
     pub(super) frequency: Frequency,
@@ -72,8 +72,8 @@ impl Trigger {
         let fields = field.read_map(if is_cron { &CRON } else { &RECURRENCE })?;
         let zone = fields.read("time_zone", Zone::read)?.unwrap_or_else(Zone::utc);
         let start = fields.read("start_time", |time| zone.read_time(time, 0))?;
-        let end = fields.read("end_time", |time| zone.read_time(time, DAY - 1))?;
-        if end.is_some() && end < start {
+        let end = fields.read("end_time", |time| zone.read_time(time, DAY - 1))?.map(|end| end.instant);
+        if end.is_some() && end < start.map(|start| start.instant) {
             return Err(fields.required("end_time")?.contradiction("it is before `start_time`"));
         }
         let (frequency, interval, mut pattern) = if is_cron {

@@ -17,6 +17,13 @@ fn windows_zones() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("windows_zones.tsv").lines().filter_map(|line| line.split_once('\t'))
 }
 
+/// An instant with its local time as it was written. Where clocks skip that time, the instant alone would not give it back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ZonedTime {
+    pub(super) instant: i64,
+    pub(super) local: i64,
+}
+
 impl Zone {
     pub(super) fn utc() -> Zone {
         Zone(tz::TimeZone::utc())
@@ -58,12 +65,19 @@ impl Zone {
         }
     }
 
+    pub(super) fn at(&self, instant: i64) -> ZonedTime {
+        ZonedTime { instant, local: instant + self.offset(instant) }
+    }
+
     /// Reads a time, which is local unless it has an offset. A date alone means the second `of_day` of that day.
-    pub(super) fn read_time(&self, field: &Field<'_>, of_day: i64) -> Result<i64, SpecError> {
+    pub(super) fn read_time(&self, field: &Field<'_>, of_day: i64) -> Result<ZonedTime, SpecError> {
         let text = field.text()?.replacen(' ', "T", 1);
-        let local = |at: PrimitiveDateTime, more| self.resolve(at.assume_utc().unix_timestamp() + more)[0];
+        let local = |at: PrimitiveDateTime, more: i64| {
+            let local = at.assume_utc().unix_timestamp() + more;
+            ZonedTime { instant: self.resolve(local)[0], local }
+        };
         let time = OffsetDateTime::parse(&text, &Iso8601::PARSING)
-            .map(OffsetDateTime::unix_timestamp)
+            .map(|at| self.at(at.unix_timestamp()))
             .or_else(|_| PrimitiveDateTime::parse(&text, &Iso8601::PARSING).map(|at| local(at, 0)))
             .or_else(|_| Date::parse(&text, &Iso8601::DATE).map(|date| local(date.midnight(), of_day)));
         time.map_err(|_| field.invalid("a date and time such as 2027-03-31T18:00:00"))

@@ -36,6 +36,11 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
             "03-28T03:30+02 03-29T02:30+02 03-30T02:30+02",
         ),
         (
+            every(1, "day", "2027-03-28T02:30:00", none()),
+            spring,
+            "03-28T03:30+02 03-29T02:30+02 03-30T02:30+02",
+        ),
+        (
             every(1, "day", "2020-01-01 02:30:00", none()),
             autumn,
             "10-31T02:30+02 11-01T02:30+01 11-02T02:30+01",
