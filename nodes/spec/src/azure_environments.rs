@@ -4,6 +4,8 @@
 //! `assets/training/general/environments` and `assets/responsibleai/environments`. Left out are packages that only
 //! serve requests, and Azure's own clients. Those bring MLflow, which many programs import.
 
+use std::sync::LazyLock;
+
 use crate::job::EnvironmentRef;
 
 /// An environment that Azure ML offers to all workspaces.
@@ -153,11 +155,21 @@ const ENVIRONMENTS: &[AzureEnvironment] = &[
     },
 ];
 
+/// Azure's own has its closed AutoML runtime. Here the name stands for the packages of AutoML's trials, which load their models.
+pub(crate) static AUTOML: LazyLock<AzureEnvironment> = LazyLock::new(|| AzureEnvironment {
+    name: "automl",
+    python: ">=3.10",
+    packages: Vec::from_iter(include_str!("pipeline/automl/requirements.txt").lines()).leak(),
+});
+
 /// The environment of Azure ML that a job names: by its name in a workspace, such as `azureml:AzureML-sklearn-1.5@latest`, by
 /// its name in the registry `azureml`, or by its image. An unknown version stands for the newest one that is known.
 pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureEnvironment> {
     let name = azure_name(environment)?.to_ascii_lowercase();
     let name = plain(&name);
+    if ["automl", "ai-ml-automl"].contains(&name) {
+        return Some(&*AUTOML);
+    }
     // Longer names, such as `sklearn-1.5-ubuntu22.04-py310-cpu`, say more about the same environment. What they say about CUDA
     // does not concern the packages.
     let is_same = |known: &&AzureEnvironment| {
@@ -219,6 +231,7 @@ mod tests {
             ("azureml:AzureML-sklearn-1.5@latest", "sklearn-1.5"),
             ("azureml:AzureML-sklearn-1.0-ubuntu20.04-py38-cpu:12", "sklearn-1.0"),
             ("azureml://registries/azureml/environments/sklearn-1.5/labels/latest", "sklearn-1.5"),
+            ("azureml:AzureML-AutoML@prod", "automl"),
             ("azureml:AzureML-lightgbm-3.3@latest", "lightgbm-3.3"),
             ("azureml:AzureML-lightgbm-3.2-ubuntu18.04-py37-cpu@latest", "lightgbm-3.3"),
             ("azureml:AzureML-tensorflow-2.16-cuda12@latest", "tensorflow-2.16-cuda12"),

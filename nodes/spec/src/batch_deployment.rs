@@ -73,6 +73,11 @@ impl BatchDeploymentFile {
             moved: Vec::new(),
             positions: SourceMap::of(root),
         };
+        if let Some(job) = fields.get("job_definition") {
+            let what = "a deployment of an earlier run's job".to_owned();
+            let advice = Some("write its pipeline as a component, and name that file under `component`");
+            return Err(job.error(SpecProblem::Unsupported { what, advice }));
+        }
         let types = [("model", false), ("pipeline", true)];
         let is_pipeline = fields.read("type", |field| field.choice(&types, str::to_lowercase))?;
         if is_pipeline.unwrap_or(fields.get("component").is_some()) {

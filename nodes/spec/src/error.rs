@@ -140,7 +140,7 @@ pub enum SpecProblem {
     #[error("{what}")]
     NoCounterpart { what: String },
     /// A document of a known kind that cannot be read here.
-    #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" || kind.contains(".batch") { "no job" } else { "not supported yet" }, alternative(kind))]
+    #[error("the file is of kind `{kind}`, which is {}; {}", verdict(kind), how_to_apply(kind).unwrap_or_else(|| alternative(kind)))]
     UnsupportedKind {
         /// The kind's name, such as `job.import`.
         kind: String,
@@ -213,6 +213,19 @@ impl SpecError {
     /// Whether the key is accepted, but changes nothing.
     pub fn has_no_effect(&self) -> bool {
         matches!(self.0.problem, SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. })
+    }
+
+    /// The document's kind, if it was refused only because it is no job, and can be applied.
+    pub fn kind_to_apply(&self) -> Option<&str> {
+        let SpecProblem::UnsupportedKind { kind } = &self.0.problem else { return None };
+        how_to_apply(kind).map(|_| kind.as_str())
+    }
+
+    /// Another problem at the same place.
+    #[must_use]
+    pub fn with_problem(mut self, problem: SpecProblem) -> SpecError {
+        self.0.problem = problem;
+        self
     }
 
     /// Whether the document is valid but asks for something that Tidegate cannot run yet.
@@ -299,43 +312,56 @@ impl Diagnostic for SpecError {
         let label = match &self.0.problem {
             SpecProblem::UnknownKey { .. } => "unknown",
             SpecProblem::DuplicateKey { .. } => "duplicate",
-            SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. } => "not supported yet",
+            SpecProblem::Unsupported { .. } => "not supported yet",
+            SpecProblem::UnsupportedKind { kind } => verdict(kind),
             _ => "here",
         };
         Some(Box::new(std::iter::once(LabeledSpan::new(Some(label.to_owned()), span.0, span.1))))
     }
 }
 
-/// What to do instead of using a document of an unsupported kind.
-fn alternative(kind: &str) -> &'static str {
-    match kind {
+fn verdict(kind: &str) -> &'static str {
+    if how_to_apply(kind).is_some() { "no job" } else { "not supported yet" }
+}
+
+/// How to use a document of a kind that Tidegate has, but that is no job.
+fn how_to_apply(kind: &str) -> Option<&'static str> {
+    Some(match kind {
         "endpoint.batch" => "apply it with `tidegate batch-endpoint apply FILE`",
         kind if kind.starts_with("deployment.batch") => {
             "apply it with `tidegate batch-deployment apply FILE`"
-        }
-        kind if kind.starts_with("component.") => {
-            "the types of components are `command`, `parallel` and `pipeline`"
         }
         "environment" => {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
         "schedule" => "apply it with `tidegate schedule apply FILE`",
-        "endpoint.online" | "endpoint.kubernetes" | "deployment.online" | "deployment.kubernetes" => {
+        "endpoint.online" | "endpoint.kubernetes" | "deployment.online" | "deployment.kubernetes" | "quota" => {
             "apply it with `tidegate apply FILE`"
-        }
-        "schedule.monitor" | "schedule.import" => {
-            "instead, write that work as a job, and name it under `create_job`"
         }
         "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
         "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" => {
             "register it with `tidegate data apply FILE`, and name it under `inputs` in a job"
         }
         "datastore" => "register it with `tidegate datastore apply FILE`",
+        _ => return None,
+    })
+}
+
+/// What to do instead of using a document of an unsupported kind.
+fn alternative(kind: &str) -> &'static str {
+    match kind {
+        kind if kind.starts_with("component.") => {
+            "the types of components are `command`, `parallel`, `pipeline` and `spark`"
+        }
+        "schedule.monitor" | "schedule.import" => {
+            "instead, write that work as a job, and name it under `create_job`"
+        }
         kind if kind.starts_with("compute.") => {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }
         _ => {
-            "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `job.automl`, `job.spark`, `compute.amlcompute`"
+            "supported kinds: jobs (command, pipeline, sweep, automl, parallel, spark), components, pools, compute instances, \
+             environments, data, datastores, models, schedules, quotas, and online and batch endpoints and deployments"
         }
     }
 }

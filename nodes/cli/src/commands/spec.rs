@@ -5,7 +5,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Converted, Document, PipelineDocument, file_kind, read_file, rest_body};
+use tidegate_spec::{Converted, Document, PipelineDocument, SpecError, SpecProblem, file_kind, read_file, rest_body};
 
 #[derive(Debug, Args)]
 pub(crate) struct SpecArgs {
@@ -24,7 +24,7 @@ impl SpecArgs {
             return format.print(&body, |_| String::new());
         }
         super::convert::report_notes(Converted::from_file(&self.file)?)?;
-        let document = read_file(&self.file)?;
+        let document = read_file(&self.file).map_err(not_printed)?;
         // The settings of AutoML for images and text are not known here.
         let is_automl = matches!(&document, Document::Pipeline(it) if PipelineDocument::is_automl(&it.json));
         let findings = document.findings();
@@ -39,4 +39,11 @@ impl SpecArgs {
         }
         format.print(&rest_body(&document), |_| String::new())
     }
+}
+
+/// A kind that only `spec` lacks must not look like one that Tidegate lacks.
+fn not_printed(error: SpecError) -> CliError {
+    let Some(kind) = error.kind_to_apply() else { return error.into() };
+    let what = format!("the file is of kind `{kind}`, which `spec` does not print; `tidegate apply` takes it");
+    error.with_problem(SpecProblem::Contradiction { what }).into()
 }

@@ -13,6 +13,15 @@ fn refused(home: &StoryHome, line: &str, words: &[&str]) -> CliOutput {
 }
 
 #[test]
+fn a_refusal_says_whether_tidegate_or_only_the_command_lacks_something() {
+    let home = StoryHome::new();
+    home.write("model.yml", "{type: custom_model, name: m, path: .}");
+    refused(&home, "spec model.yml", &["`spec` does not print"]);
+    home.write("git.yml", "{type: git, name: g}");
+    refused(&home, "spec git.yml", &["not supported yet", "datastores"]);
+}
+
+#[test]
 fn wrong_files_are_refused_with_their_line_without_a_server() {
     let home = StoryHome::new();
     home.write("slip.yml", "command: echo\nenvironment: azureml:e\nexperiment_nme: x\n");

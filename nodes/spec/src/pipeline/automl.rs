@@ -10,6 +10,7 @@ use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::InputValues;
 use super::search_space::number;
 use super::{PipelineDocument, entries_of, not_yet, present};
+use crate::azure_environments::AUTOML;
 use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
 use crate::job::malformed;
@@ -65,8 +66,6 @@ const LIMITS: MapSchema = MapSchema {
     read_only: &[],
 };
 
-/// What the trials import.
-const PACKAGES: &str = include_str!("automl/requirements.txt");
 /// A trial also starts, reads its data and trains its last model, so it searches for only this part of its time.
 const SEARCHING: f64 = 0.6;
 
@@ -241,8 +240,8 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
     let is_error = metric.as_str().is_some_and(|metric| metric.ends_with("_error"));
     sweep["objective"] =
         json!({"goal": if is_error { "minimize" } else { "maximize" }, "primary_metric": metric});
-    settings["packages"] = PACKAGES.lines().collect();
-    let dependencies = json!(["python>=3.10", "pip", {"pip": settings["packages"]}]);
+    settings["packages"] = json!(AUTOML.packages);
+    let dependencies = json!([format!("python{}", AUTOML.python), "pip", {"pip": settings["packages"]}]);
     sweep["trial"] = json!({
         "command": command,
         "environment": {"name": "automl", "conda_file": {"dependencies": dependencies}},

@@ -82,6 +82,9 @@ impl PlanCompiler<'_> {
                     checked(&at, value.clone(), kind, &port).map_err(|error| at_value(step, name, error))?
                 }
             };
+            if let Some(warning) = outside_enum(&at, &value, &port)? {
+                self.warn(warning);
+            }
             values.insert(name.to_owned(), value);
         }
         // The Azure ML client drops them, and published files rely on that.
@@ -215,14 +218,22 @@ fn within_limits(
             return refuse(format!("{words} {written}"));
         }
     }
-    let Some(choices) = present(port, "enum") else { return Ok(()) };
+    Ok(())
+}
+
+/// The warning about a literal that the input's `enum` lacks. It is no error, because Azure ML's own examples have such values.
+fn outside_enum(at: &Field<'_>, value: &InputValue, port: &Fields<'_>) -> Result<Option<SpecError>, SpecError> {
+    let (InputValue::Literal(literal), Some(choices)) = (value, present(port, "enum")) else { return Ok(None) };
     let texts = choices.list()?.into_iter().map(|choice| Ok(Literal::read(&choice)?.to_text()));
     let texts = texts.collect::<Result<Vec<_>, SpecError>>()?;
-    if texts.iter().any(|choice| choice == text) {
-        Ok(())
-    } else {
-        refuse(format!("one of {}", texts.join(", ")))
-    }
+    let text = literal.to_text();
+    Ok((!texts.contains(&text)).then(|| {
+        at.contradiction(format!(
+            "`{}` is not in the component's `enum` ({}); its command gets the value as it is",
+            shorten(&text),
+            texts.join(", ")
+        ))
+    }))
 }
 
 /// The type of data that is of the type `given`, where `wanted` is named. Only a file and a folder contradict each other.

@@ -245,3 +245,17 @@ fn the_faults_of_a_parallel_step_have_their_lines() {
         assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
     }
 }
+
+#[test]
+fn a_value_outside_an_enum_is_a_warning() {
+    let component = "{command: 'crop ${{inputs.how}}', inputs: {how: {type: string, enum: [left, right]}}}";
+    let text = format!("type: pipeline\njobs:\n  a:\n    component: {component}\n    inputs: {{how: 224}}\n");
+    let warnings = compile(&text).unwrap().warnings;
+    assert!(warnings[0].to_string().contains("`224` is not in the component's `enum` (left, right)"));
+}
+
+#[test]
+fn a_deployment_of_an_earlier_job_is_refused_by_name() {
+    let keys = json!({"type": "pipeline", "job_definition": "azureml:earlier"});
+    assert!(tidegate_spec::BatchDeploymentFile::from_json(&keys).unwrap_err().is_unsupported());
+}
