@@ -95,6 +95,15 @@ def test_a_table_gives_the_rows_of_one_process(client: tidegate.LocalServer) -> 
     assert (got / "named/o/rows").read_text() == "('k0', 33334)\n('k1', 33333)\n('k2', 33333)\n" and "0 failed" in said
 
 
+def test_the_result_names_a_missing_row_and_an_error_cell(client: tidegate.LocalServer) -> None:
+    Path("t.csv").write_text("id,size\n007,1\n008,#DIV/0!\n009,3\n")
+    table, variables = {"type": "uri_file", "path": "t.csv"}, {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
+    said, got = score(client, "def run(t): return t.dropna()", table, mini_batch_size="1kb", environment_variables=variables)
+    assert "2 scored, 1 failed; row 2 of `size` has '#DIV/0!'" in said
+    assert (got / "named/o/rows").read_text() == "007 1\n009 3\n"
+    assert json.loads((got / "outputs/failed.jsonl").read_text())["missing"] == 1
+
+
 def test_a_checkpoint_that_lacks_a_file_loses_the_results_from_there_on(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(REPOSITORY / "nodes/admission/programs")
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
@@ -183,6 +192,6 @@ def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tideg
         client, "batch-deployment", "apply", "d.yml"
     )
     run = client.invoke_batch("e", "new.csv", name="no-code")
-    run.wait()
+    assert "2 rows returned" in typed(client, "run", "wait", run.name)
     typed(client, "run", "download", run.name)
     assert Path("no-code/named/score/predictions.csv").read_text() == "yes,new.csv\nno,new.csv\n"

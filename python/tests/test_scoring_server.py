@@ -219,3 +219,50 @@ def test_an_mlflow_model_needs_no_code(start: Start) -> None:
     ]:
         status, message = seen(port, "POST", "/score", json.dumps(body), JSON)[:2]
         assert status == 400 and said in message
+
+
+# It answers with the values and types that it was given.
+SAVE_ECHO = """
+import mlflow.pyfunc
+from mlflow.types import ColSpec, Schema
+class Echo(mlflow.pyfunc.PythonModel):
+    def predict(self, context, model_input, params=None):
+        return model_input.assign(types=" ".join(map(str, model_input.dtypes)))
+types = dict(zip="string", id="long", rooms="integer", area="double", lift="boolean", day="datetime")
+signature = mlflow.models.ModelSignature(Schema([ColSpec(kind, name) for name, kind in types.items()]))
+mlflow.pyfunc.save_model("model", python_model=Echo(), signature=signature, pip_requirements=[])
+"""
+# The application that `mlflow models serve` runs, on a socket of ours.
+SERVE_AS_MLFLOW = """
+import socket, uvicorn
+from mlflow.pyfunc import scoring_server
+listener = socket.create_server(("127.0.0.1", 0))
+print(listener.getsockname()[1], flush=True)
+uvicorn.Server(uvicorn.Config(scoring_server.init(mlflow.pyfunc.load_model("model")), access_log=False)).run([listener])
+"""
+
+
+def test_an_mlflow_model_answers_as_on_mlflows_server(start: Start, processes: list[subprocess.Popen[str]]) -> None:
+    command, variables = [tool("mlflow3"), "-c", SAVE_ECHO + SERVE_AS_MLFLOW], {**os.environ, "MLFLOW_DISABLE_TELEMETRY": "true"}
+    processes.append(oracle := subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True))
+    assert oracle.stdout
+    theirs = int(oracle.stdout.readline())
+    _, ours = start(None, "--model", "model", python=tool("mlflow3"))
+    row = {"zip": "02134", "id": 1234567890123456789, "rooms": 2, "area": 0.1, "lift": False, "day": "2024-02-01"}
+    bodies = [{"dataframe_records": [row]}, {"dataframe_split": {"columns": list(row), "data": [list(row.values())]}}]
+    requests = [(json.dumps(body), JSON) for body in [*bodies, {"inputs": row}, {"instances": [row]}, row, [row]]]
+    for name, cells in {
+        "zip": ["02134", "1e3", " 7 ", "", "NA"],
+        "id": ["007", "", "x"],
+        "rooms": ["2.0", "2.5", "3000000000"],
+        "area": ["3", "", "n/a", "#DIV/0!", '"1,234"'],
+        "lift": ["TRUE", "0", "", "no"],
+        "day": ["2024-02-01 10:30:00", "13/02/2024", "1 Feb 2024", "", "soon"],
+    }.items():
+        for cell in cells:
+            lines = [row, row.values(), {**row, name: cell}.values()]
+            requests.append(("".join(",".join(map(str, line)) + "\n" for line in lines), {"Content-Type": "text/csv"}))
+    for request in requests:
+        got, wanted = send(ours, "POST", "/score", *request), send(theirs, "POST", "/invocations", *request)
+        assert got.status == wanted.status, request
+        assert got.status == 400 or got.read() == wanted.read(), request

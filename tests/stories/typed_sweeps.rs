@@ -105,6 +105,23 @@ fn spec_converts_automl_as_the_azure_ml_client_does() -> Result<()> {
 }
 
 #[test]
+fn automl_prints_the_report_of_a_trial_once() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let report = "AutoML has read the table:\n  rows  40\n";
+    // This mock is the first library that a trial imports.
+    let mock = format!("print({report:?}); print('step 1'); raise SystemExit");
+    cluster.home().write("work/mock/flaml.py", mock)?;
+    let path = cluster.home().path().join("work/mock");
+    let line = format!(
+        "automl --target kind --trials 2 --environment own --env PYTHONPATH={} rows.csv",
+        path.display()
+    );
+    let ran = typed(&cluster, &line)?;
+    ensure!(ran.stderr.matches(report).count() == 1 && !ran.stderr.contains("step 1"), "{ran}");
+    Ok(())
+}
+
+#[test]
 fn mistakes_say_what_to_do() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("work/text.yml", "{type: automl, task: text_ner}")?;
@@ -118,7 +135,7 @@ fn mistakes_say_what_to_do() -> Result<()> {
         ("sweep --dry-run -- sh train.sh {0..1..0.3}", 0, "4 numbers from 0.0 to 0.9"),
         ("sweep --dry-run -- sh train.sh {1,2} {p=0.1}", 0, "{p=0.1} stays as it is"),
         ("automl --target price --ignore sice rows.csv", 2, "for --ignore"),
-        ("automl --target y latin.csv", 2, "is not in UTF-8"),
+        ("automl --target größe --date-order dmy --dry-run latin.csv", 0, "`größe` has amounts"),
         ("automl --target y empty.csv", 2, "has no rows"),
         (
             "automl --target price --budget 6s --set resources.instance_type=Standard_D2s_v5 --dry-run rows.csv",

@@ -9,7 +9,8 @@ import os
 import sys
 from pathlib import Path
 
-from tidegate_mltable import TableError, read_table
+from tidegate_columns import TableError
+from tidegate_mltable import read_table
 
 TABLES = ("training_data", "validation_data", "test_data")
 NO_PACKAGES = """AutoML cannot start with {python}: {error}.
@@ -29,7 +30,7 @@ def main() -> None:
     os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
     try:
         import tidegate_automl_search as search
-        from tidegate_automl_model import UnusableRows
+        from tidegate_automl_task import Task, training_reader
     except ImportError as error:
         packages = " ".join(f"'{it}'" for it in settings["packages"])
         sys.exit(NO_PACKAGES.format(python=sys.executable, error=error, packages=packages))
@@ -38,9 +39,10 @@ def main() -> None:
     for library in ("flaml", "mlflow"):
         logging.getLogger(library).setLevel(logging.ERROR)
     try:
-        tables = {name: read_table(getattr(given, name)) for name in TABLES if getattr(given, name)}
-        search.run(settings, tables, given.learner, given.seed, given.model)
-    except (TableError, UnusableRows) as error:
+        reader = training_reader(settings)
+        tables = {name: read_table(getattr(given, name), reader) for name in TABLES if getattr(given, name)}
+        search.run(Task(settings, tables, reader), given.learner, given.seed, given.model)
+    except TableError as error:
         sys.exit(str(error))
 
 

@@ -1,8 +1,7 @@
-"""The models that AutoML makes. A copy of this file goes with each of them, so it imports nothing else of Tidegate."""
+"""The models that AutoML makes. Each has a copy of this file and of tidegate_columns.py, and needs no more of Tidegate."""
 
 from __future__ import annotations
 
-import re
 import warnings
 from typing import Any
 
@@ -15,46 +14,16 @@ from sklearn.impute import SimpleImputer
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder, OrdinalEncoder, StandardScaler
 
+from tidegate_columns import Cells, Format, Numbers, TableError, as_text, trimmed, with_nan, without_zone
+
 # A column with more categories gets a column for each of the most frequent ones, and their numbers.
 CATEGORIES = 32
 WORDS = 256
-TIME_PARTS = ("year", "month", "day", "dayofweek", "dayofyear", "hour")
-# As in tidegate_mltable.py.
-NO_NUMBER = ["", "?", "-", "na", "n/a", "#n/a", "nan", "null", "none"]
+TIME_PARTS = ("year", "month", "day", "day_of_week", "day_of_year", "hour")
 
 
-class UnusableRows(ValueError):
+class UnusableRows(TableError):
     """The text says what is wrong with the rows, and what to do."""
-
-
-def as_times(column: Any) -> Any:
-    """Times without a zone; those that had one are in UTC."""
-    if not pandas.api.types.is_datetime64_any_dtype(column):
-        column = column.map(as_text, na_action="ignore")
-        # 01.02.2027 is in February wherever it is written so.
-        dotted = bool(column.dropna().astype(str).str.match(r"\d\d?\.\d\d?\.\d{4}").all())
-        column = pandas.to_datetime(column, format="mixed", dayfirst=dotted, utc=True)
-    return pandas.to_datetime(column, utc=True).dt.tz_localize(None).astype("datetime64[ns]")
-
-
-def as_text(value: Any) -> str:
-    """The same for 3 and 3.0: one missing value turns a column of whole numbers into floats."""
-    return str(int(value)) if isinstance(value, float) and value.is_integer() else str(value)
-
-
-def as_number(value: Any, has_decimal_comma: bool | None) -> Any:
-    """Reads text as the training rows were read. What is no number stays, and is refused later."""
-    if not isinstance(value, str):
-        return value
-    text = value.strip()
-    if has_decimal_comma and re.fullmatch(r"[-+]?(\d{1,3}(\.\d{3})+|\d*)(,\d+)?([eE][-+]?\d+)?", text):
-        text = text.replace(".", "").replace(",", ".")
-    elif has_decimal_comma is False:
-        text = text.replace(",", "")
-    try:
-        return numpy.nan if text.lower() in NO_NUMBER else float(text)
-    except ValueError:
-        return value
 
 
 class Features:
@@ -107,7 +76,7 @@ class Features:
                 if kind == "numeric":
                     typed[name] = pandas.to_numeric(column).astype(float).replace([numpy.inf, -numpy.inf], numpy.nan)
                 elif kind == "datetime":
-                    times = as_times(column)
+                    times = without_zone(column)
                     typed[name] = (times - pandas.Timestamp(0)).dt.total_seconds()
                     typed.update({f"{name} {part}": getattr(times.dt, part).astype(float) for part in TIME_PARTS})
                 else:
@@ -124,8 +93,8 @@ class Model:
 
     def __init__(self, features: Features, columns: list[str]) -> None:
         self.features, self.columns = features, columns
-        # The columns that were read as numbers, and whether their commas are decimal marks.
-        self.numbers: dict[str, bool | None] = {}
+        # How the training table wrote each column. Later rows are read in the same way, however few they are.
+        self.formats: dict[str, Format] = {}
 
     def prepare(self, rows: Any, target: Any) -> tuple[Any, Any]:
         """Learns what it needs of the training rows. Returns what the estimator is to learn from."""
@@ -144,9 +113,12 @@ class Model:
     def _frame(self, rows: Any) -> Any:
         rows = pandas.DataFrame(rows)
         has_no_names = list(rows.columns) == list(range(len(self.columns)))
-        rows = rows.set_axis(self.columns if has_no_names else rows.columns.map(str), axis=1)
-        texts = [name for name in self.numbers if name in rows and not pandas.api.types.is_numeric_dtype(rows[name])]
-        return rows.assign(**{name: [as_number(it, self.numbers[name]) for it in rows[name]] for name in texts})
+        names = [name if name in self.columns else trimmed(name) for name in map(str, rows.columns)]
+        rows = rows.set_axis(self.columns if has_no_names else names, axis=1).reset_index(drop=True)
+        for name, form in self.formats.items():
+            if name in rows and rows[name].dtype.kind not in ("biuf" if isinstance(form, Numbers) else "M"):
+                rows[name] = with_nan(form.require(Cells(rows[name])))
+        return rows
 
 
 class Classifier(Model):
@@ -208,10 +180,10 @@ class Forecaster(Model):
 
     def encode(self, rows: Any) -> Any:
         """For each series: the rows that ask for it, their steps, and the features and known values of all steps up to them."""
-        rows = self._frame(rows).reset_index(drop=True)
+        rows = self._frame(rows)
         if missing := [name for name in (self.time, *self.ids) if name not in rows]:
             raise UnusableRows(f"the rows lack the columns {', '.join(missing)}, which say what to forecast")
-        rows = rows.assign(**{self.time: as_times(rows[self.time])})
+        rows = rows.assign(**{self.time: without_zone(rows[self.time])})
         encoded = []
         for key, part in series_of(rows, self.ids):
             if key not in self.series:

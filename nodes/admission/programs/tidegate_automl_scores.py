@@ -8,8 +8,9 @@ import numpy
 from scipy.stats import spearmanr
 from sklearn import metrics
 
-from tidegate_automl_model import as_text, series_of
+from tidegate_automl_model import series_of
 from tidegate_automl_task import Task
+from tidegate_columns import as_text
 
 
 class Judge:

@@ -20,10 +20,13 @@ import pandas
 from threadpoolctl import threadpool_limits
 
 import tidegate_automl_model
+import tidegate_columns
 from tidegate_automl_learners import MAX_ROWS, Learner
 from tidegate_automl_model import Model, UnusableRows
+from tidegate_automl_report import report
 from tidegate_automl_scores import Judge
 from tidegate_automl_task import Task
+from tidegate_mlflow import RAW_COLUMNS
 
 # With early termination a search ends after this many settings without a gain, for each setting that it tunes; or after as
 # many as its last gain took, if those are more.
@@ -67,6 +70,7 @@ class Search:
         self.folds, self.held = [Fold(task, learnt) for learnt, _ in folds], [held for _, held in folds]
         self.encoded = [fold.model.encode(held[task.columns]) for fold, held in zip(self.folds, self.held)]
         self.judge = Judge(task, pandas.concat(self.held))
+        print(report(task, folds, self.judge), flush=True)
         matrix = self.folds[0].parts[0]
         threads = int(os.environ.get("MKL_NUM_THREADS") or os.cpu_count() or 1) if matrix.size > NUMBERS_FOR_THREADS else 1
         threadpool_limits(threads)
@@ -165,16 +169,15 @@ def _plain(config: dict[str, Any]) -> dict[str, Any]:
     return {key: value.item() if isinstance(value, numpy.generic) else value for key, value in config.items()}
 
 
-def run(settings: dict[str, Any], tables: dict[str, Any], learner: str, seed: int, folder: Path) -> None:
+def run(task: Task, learner: str, seed: int, folder: Path) -> None:
     # Most settings that a search tries are poor, and libraries say so each time.
     warnings.simplefilter("ignore")
-    task = Task(settings, tables)
     search = Search(task, learner, seed)
     config, outputs = search.best()
     scores = search.judge.scores(outputs)
     del scores[search.metric]
     Path("outputs").mkdir(exist_ok=True)
-    if settings.get("explain"):
+    if task.settings.get("explain"):
         search.importances(config).to_csv("outputs/importances.csv")
     config = {key: value for key, value in _plain(config).items() if key != "rows"}
     model = Fold(task, task.rows).train(search.learner, config, None)
@@ -194,12 +197,13 @@ def save(model: Model, folder: Path) -> None:
     )
     versions = {it.metadata["Name"].lower().replace("_", "-"): it.version for it in importlib.metadata.distributions()}
     with tempfile.TemporaryDirectory() as scratch:
-        # The shipped file is read-only, and its copy in the model would be so too.
-        code = shutil.copyfile(tidegate_automl_model.__file__, Path(scratch, "tidegate_automl_model.py"))
+        # The shipped files are read-only, and their copies in the model would be so too.
+        files = [Path(str(module.__file__)) for module in (tidegate_automl_model, tidegate_columns)]
         mlflow.sklearn.save_model(
             model,
             str(folder),
-            code_paths=[str(code)],
+            code_paths=[str(shutil.copyfile(file, Path(scratch, file.name))) for file in files],
+            metadata={RAW_COLUMNS: list(model.formats)},
             serialization_format="cloudpickle",
             pip_requirements=[f"{name}=={versions[name]}" if name in versions else name for name in names if name],
         )

@@ -9,39 +9,60 @@ import numpy
 import pandas
 from sklearn import model_selection
 
-from tidegate_automl_model import Classifier, Features, Forecaster, Model, UnusableRows, as_text, as_times, series_of
+from tidegate_automl_model import Classifier, Features, Forecaster, Model, UnusableRows, series_of
+from tidegate_columns import Dates, Numbers, TableError, as_text, holds_text, trimmed, with_nan, without_zone
 from tidegate_mltable import require_columns
+from tidegate_tables import Purpose, TableReader
 
 # The steps in the season of a frequency.
 SEASONS = {"min": 60, "h": 24, "D": 7, "B": 5, "W": 52, "MS": 12, "ME": 12, "QS": 4, "QE": 4}
 # Azure has the letters that pandas once had.
 FREQUENCIES = {"H": "h", "T": "min", "S": "s", "M": "ME", "Q": "QE", "Y": "YE", "A": "YE", "AS": "YS"}
 MIN_ROWS = 10
+COUNTS_ROWS = "it numbers the rows; to use it, set its type in `featurization.column_name_and_types`"
+
+
+def training_reader(settings: dict[str, Any]) -> TableReader:
+    featurization, forecasting = settings.get("featurization") or {}, settings.get("forecasting") or {}
+    reader = TableReader(Purpose.TRAINING, date_order=featurization.get("date_order"))
+    named = [settings.get(key) for key in ("target_column_name", "weight_column_name", "cv_split_column_names")]
+    named += [
+        forecasting.get(key) for key in ("time_column_name", "time_series_id_column_names", "features_unknown_at_forecast_time")
+    ]
+    named += [imputer["fields"] for imputer in featurization.get("imputers") or []]
+    reader.names.update(featurization.get("column_name_and_types") or {}, *map(_listed, named))
+    return reader
 
 
 class Task:
     """All trials of a job divide the rows alike, so their scores can be compared."""
 
-    def __init__(self, settings: dict[str, Any], tables: dict[str, Any]) -> None:
+    def __init__(self, settings: dict[str, Any], tables: dict[str, Any], reader: TableReader | None = None) -> None:
+        self.reader = reader or training_reader(settings)
+        self.notes, self.kind = self.reader.notes, settings["task"]
+        self.named = (settings.get("featurization") or {}).get("column_name_and_types") or {}
         self.settings, self.target, self.weight = settings, settings["target_column_name"], settings.get("weight_column_name")
         self.forecasting = dict(settings.get("forecasting") or {})
         self.ids = self.forecasting["time_series_id_column_names"] = _listed(self.forecasting.get("time_series_id_column_names"))
         self.marks = settings.get("cv_split_column_names") or []
-        self.commas = tables["training_data"].attrs.get("commas", {})
+        # For each column that is no feature: why not.
+        self.left_out = dict.fromkeys(
+            _listed(self.forecasting.get("features_unknown_at_forecast_time")), "it is not known in advance"
+        )
+        self.left_out.update(dict.fromkeys(self.marks, "it marks a fold"))
+        self.left_out.update(dict.fromkeys(_listed(self.weight), "it has the weights"))
         tables = {name: self._with_target(table, name) for name, table in tables.items()}
         self.rows, self.validation, self.test = tables["training_data"], tables.get("validation_data"), tables.get("test_data")
-        self.kind = settings["task"]
         if self.kind == "classification":
             self.classes = self._classes(pandas.concat([table[self.target] for table in tables.values()]))
         if self.kind == "forecasting":
             self._complete_forecasting()
+        require_columns(self.rows, list(self.left_out), "training_data")
+        self.columns = [name for name in self.rows if name != self.target and name not in self.left_out]
+        self.features = self._features(settings.get("featurization") or {})
         if settings.get("test_data_size"):
             kept, held = self._splits(1, settings["test_data_size"])[0]
             self.rows, self.test = self.rows.iloc[kept], self.rows.iloc[held]
-        others = [self.target, self.weight, *self.marks, *_listed(self.forecasting.get("features_unknown_at_forecast_time"))]
-        require_columns(self.rows, [name for name in others if name], "training_data")
-        self.columns = [name for name in self.rows if name not in others]
-        self.features = self._features(settings.get("featurization") or {})
 
     def new_model(self) -> Model:
         features = Features(*self.features)
@@ -51,7 +72,9 @@ class Task:
             model = Forecaster(features, self.columns, self.target, self.forecasting)
         else:
             model = Model(features, self.columns)
-        model.numbers = {name: self.commas.get(name) for name in self.rows.select_dtypes("number")}
+        used = [*self.features[0], *([self.target] if self.kind == "forecasting" else [])]
+        used += [*self.ids, *_listed(self.forecasting.get("time_column_name"))]
+        model.formats = {name: self.reader.formats[name] for name in used if name in self.reader.formats}
         return model
 
     def truth(self, rows: Any) -> Any:
@@ -79,20 +102,57 @@ class Task:
         table = table.rename(columns=str)
         time = self.forecasting.get("time_column_name")
         require_columns(table, [self.target, *_listed(time), *self.ids], name)
-        if lacking := int(table[self.target].isna().sum()):
-            print(f"{name}: {lacking} rows have no `{self.target}`, and are left out")
-        table = table[table[self.target].notna()].reset_index(drop=True)
+        table = table if table.index.is_unique and table.index.dtype.kind == "i" else table.reset_index(drop=True)
+        target = self._typed(table[self.target], name)
+        if target.hasnans:
+            self.notes.append(f"{name}: rows without a value of `{self.target}` are left out: {target.isna().sum()}")
+        table, target = table[target.notna()], target.dropna().infer_objects()
         if len(table) < (MIN_ROWS if name == "training_data" else 1):
             raise UnusableRows(f"{name} has only {len(table)} rows with a `{self.target}`; AutoML needs more")
+        columns = {column: target if column == self.target else self._typed(table[column], name) for column in table}
+        table = pandas.DataFrame(columns).reset_index(drop=True)
         for column in [self.target] * (self.settings["task"] != "classification") + [self.weight] * (self.weight in table):
             wrong = table[column][~numpy.isfinite(pandas.to_numeric(table[column], errors="coerce").astype(float))]
             if len(wrong):
-                advice = "; if these are classes, the task is classification" if column == self.target else ""
-                raise UnusableRows(f"{name}: `{column}` must have numbers, but has {wrong.iloc[0]!r}{advice}")
+                raise UnusableRows(f"{name}: `{column}` must have finite numbers, but has {wrong.iloc[0]}; correct it")
             table[column] = table[column].astype(float)
         if name == "training_data" and table[self.target].nunique() < 2:
             raise UnusableRows(f"`{self.target}` has the same value in all rows, so there is nothing to learn")
         return self._in_steps(table, time, name) if time else table
+
+    def _typed(self, column: Any, table: str) -> Any:
+        """The values of a column. The training table comes first, and its formats hold for the others."""
+        reader, name, wanted = self.reader, column.name, self._wanted_type(column.name)
+        # Parquet has these types, and later rows may have them as text.
+        wanted = wanted or {"date": "datetime", "boolean": "boolean"}.get(pandas.api.types.infer_dtype(column))
+        is_label = name == self.target and self.kind == "classification"
+        time = self.forecasting.get("time_column_name")
+        noted = len(self.notes)
+        try:
+            if column.dtype.kind == "M":
+                reader.formats.setdefault(name, Dates(reader.date_order))
+            elif column.dtype.kind in "iuf" and wanted != "datetime" and isinstance(reader.formats.get(name, Numbers()), Numbers):
+                reader.formats.setdefault(name, Numbers(unit=""))
+            elif known := reader.formats.get(name, wanted):
+                column = reader.convert(column, known, allows_strays=not is_label and name != time)
+            elif holds_text(column) and table == "training_data":
+                is_feature = not (is_label or name in self.ids or name in self.named or name in self.left_out)
+                column = reader.guess(column, is_feature)
+        except TableError as error:
+            advice = "; if these are classes, the task is classification" if name == self.target and not is_label else ""
+            raise UnusableRows(f"{table}: {error}{advice}") from None
+        if table != "training_data":
+            self.notes[noted:] = [f"{table}: {note}" for note in self.notes[noted:]]
+        return without_zone(column) if column.dtype.kind == "M" else with_nan(column)
+
+    def _wanted_type(self, name: str) -> str | None:
+        if name == self.forecasting.get("time_column_name"):
+            return "datetime"
+        if name == self.weight or name == self.target and self.kind != "classification":
+            return "number"
+        if name in self.named:
+            return {"numeric": "number", "datetime": "datetime", "text": "string", "ignore": "string"}.get(self.named[name])
+        return self.reader.types.get(name)
 
     def _classes(self, labels: Any) -> Any:
         count = labels.nunique()
@@ -102,17 +162,19 @@ class Task:
             labels = labels.astype(int)
         classes = numpy.unique(labels.to_numpy() if labels.dtype.kind in "biuf" else labels.map(as_text).to_numpy(object))
         positive = self.settings.get("positive_label")
+        if isinstance(positive, str):
+            positive = self.settings["positive_label"] = trimmed(positive)
         if positive is not None and as_text(positive) not in map(as_text, classes.tolist()):
             raise UnusableRows(f"positive_label: `{self.target}` has no class `{positive}`")
         return classes
 
     def _features(self, given: dict[str, Any]) -> tuple[dict[str, str], dict[str, dict[str, Any]], list[str]]:
-        named, blocked = given.get("column_name_and_types") or {}, given.get("blocked_transformers") or []
+        named, blocked = self.named, given.get("blocked_transformers") or []
         imputers = {name: it.get("parameters") or {} for it in given.get("imputers") or [] for name in it["fields"]}
         require_columns(self.rows, [*named, *imputers], "featurization")
         kinds = {}
         for name in self.columns:
-            kind = named.get(name) or ("categorical" if name in self.ids else _kind(self.rows[name]))
+            kind = named.get(name) or ("categorical" if name in self.ids else _kind(self.rows[name], self.kind))
             if given.get("mode") == "off" and self.kind != "forecasting" and self.rows[name].dtype.kind not in "biuf":
                 raise UnusableRows(f"featurization is off, but `{name}` has no numbers; set `featurization.mode: auto`")
             if (kind == "text" and "tf_idf" in blocked) or (
@@ -122,12 +184,17 @@ class Task:
             if kind in ("numeric", "categorical", "datetime", "text"):
                 kinds[name] = kind
             else:
-                print(f"the column `{name}` is left out: {'its type is Ignore' if kind == 'ignore' else kind}")
+                self.left_out[name] = "the job ignores it" if kind == "ignore" else kind
+        counters = [name for name, why in self.left_out.items() if why == COUNTS_ROWS]
+        if counters and not kinds:
+            self.notes.append(f"`{counters[0]}` seems to number the rows, and is used only because no other column is left")
+            kinds[counters[0]] = "numeric"
+            del self.left_out[counters[0]]
         if not kinds:
-            raise UnusableRows(f"no column is left from which `{self.target}` could be learnt; check the delimiter of the file")
-        for kind in ("categorical", "datetime", "text"):
-            if names := [name for name in kinds if kinds[name] == kind]:
-                print(f"{kind} columns: {', '.join(names)}")
+            reasons = [f"`{name}`: {why}" for name, why in self.left_out.items()][:10] or ["check the delimiter of the file"]
+            raise UnusableRows(
+                "; ".join([f"no column is left from which `{self.target}` could be learnt", *reasons, *self.notes[:5]])
+            )
         return kinds, imputers, blocked
 
     def _splits(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
@@ -157,7 +224,9 @@ class Task:
         if not is_long.any():
             raise UnusableRows(f"no series is long enough for {count} folds; lower `n_cross_validations` or `forecast_horizon`")
         if not is_long.all():
-            print(f"{(~is_long).sum()} rows are of series that are too short to judge a model by; it only learns from them")
+            self.notes.append(
+                f"{(~is_long).sum()} rows are of series that are too short to judge a model by; it only learns from them"
+            )
         ends = [step * fold for fold in range(count)]
         return [
             (
@@ -169,10 +238,6 @@ class Task:
 
     def _in_steps(self, table: Any, time: str, name: str) -> Any:
         """The table in the order of its times, with one row for each series and time."""
-        try:
-            table[time] = as_times(table[time])
-        except ValueError as error:
-            raise UnusableRows(f"{name}: `{time}` must have times: {error}") from None
         if table[time].isna().any():
             raise UnusableRows(f"{name}: some rows have no `{time}`; remove them")
         how, frequency = self.forecasting.get("target_aggregate_function"), self._frequency()
@@ -227,32 +292,37 @@ class Task:
 
             if country not in holidays.list_supported_countries():
                 raise UnusableRows(f"the holidays of `{country}` are not known; write a code such as US or DE")
-        print(f"{len(series)} series in steps of {given['frequency']}, with a season of {given['seasonality']}")
+        self.notes.append(f"{len(series)} series in steps of {given['frequency']}, with a season of {given['seasonality']}")
 
 
 def _listed(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [] if value is None else [value]
 
 
-def _kind(column: Any) -> str:
+def _counts_rows(values: Any, task: str) -> bool:
+    """In a table that was sorted by its target when it was numbered, such a column gives the target away."""
+    if values.dtype.kind not in "iuf" or not (values % 1 == 0).all() or values.nunique() < max(0.95 * len(values), MIN_ROWS):
+        return False
+    # pandas writes the first name.
+    if re.fullmatch(r"Unnamed: 0|(?i:(.*[_ ])?id)|.*[a-z]I[dD]", values.name):
+        return True
+    # Rows may have been deleted or shuffled since. A forecast is judged on later rows, so there a counter is an honest trend.
+    is_sorted = values.is_monotonic_increasing or values.is_monotonic_decreasing
+    return task != "forecasting" and (numpy.diff(numpy.unique(values)) == 1).mean() >= (0.5 if is_sorted else 0.9)
+
+
+def _kind(column: Any, task: str) -> str:
     """The kind of a column, or why it is of no use."""
-    if pandas.api.types.is_datetime64_any_dtype(column):
-        return "datetime"
     values = column.dropna()
-    # In a table that is sorted by its target, such a column gives that away. pandas writes the first.
-    if re.fullmatch(r"Unnamed: 0|(?i:(.*[_ ])?id)|.*[a-z]I[dD]", column.name) and column.dtype.kind in "iu" and column.is_unique:
-        return "it numbers the rows"
     if values.empty:
         return "it is empty"
-    if pandas.api.types.is_numeric_dtype(column) or pandas.api.types.infer_dtype(values) == "decimal":
+    if column.dtype.kind == "M":
+        return "datetime"
+    if _counts_rows(values, task):
+        return COUNTS_ROWS
+    if pandas.api.types.is_numeric_dtype(column) or pandas.api.types.infer_dtype(values) in ("decimal", "boolean"):
         return "numeric"
     text = values.astype(str)
-    if text.str.fullmatch(r"(\d{4}-\d\d-\d\d|\d\d?[./]\d\d?[./]\d{4})([ T]\d\d?:\d\d.*)?").all():
-        try:
-            as_times(values)
-            return "datetime"
-        except ValueError:
-            pass
     if text.nunique() > 32 and text.str.count(r"\w\w+").mean() > 3:
         return "text"
     return "each row has another value, as in a column of names" if text.is_unique and len(text) > MIN_ROWS else "categorical"

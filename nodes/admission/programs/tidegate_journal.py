@@ -12,7 +12,8 @@ import time
 from pathlib import Path
 from typing import Any, Iterator
 
-# What is known of one mini-batch: its `index`, the items `read` and `scored`, the `bytes` of its rows, and any `error`.
+# What is known of one mini-batch: its `index`, the items `read` and `scored`, the rows `returned` and their `bytes`, and any
+# `error` or `notes`.
 Record = Any
 
 

@@ -15,6 +15,8 @@ from tidegate_journal import Record, files_below, segments
 
 # The log names so many failed mini-batches.
 NAMED = 10
+# The result of the run quotes so many notes of the reader of tables.
+QUOTED_NOTES = 2
 
 
 class Totals:
@@ -73,11 +75,23 @@ def report_failures(records: list[Record]) -> None:
         return
     with open("outputs/failed.jsonl", "w") as file:
         for number, record in enumerate(failed):
+            line = {"mini_batch": record["index"], "items": record["items"]}
             why = record.get("error", f"run() returned {record['scored']} rows for {record['read']} items")
-            print(json.dumps({"mini_batch": record["index"], "items": record["items"], "error": why}), file=file)
+            if record["scored"]:
+                line["missing"] = record["read"] - record["scored"]
+                why += f", so the result lacks {line['missing']} of these {record['read']}; only the script knows which"
+            print(json.dumps({**line, "error": why}), file=file)
             if number < NAMED:
                 print(f"mini-batch {record['index']} ({', '.join(record['items'])[:200]}): {why}", file=sys.stderr)
-    print("outputs/failed.jsonl lists all that failed", file=sys.stderr)
+    print("outputs/failed.jsonl lists each mini-batch with a failure", file=sys.stderr)
+
+
+def report_notes(notes: list[str]) -> list[str]:
+    """Saves what the reader of tables has skipped or guessed. Returns what the run's result says of that."""
+    if notes:
+        Path("outputs/notes.txt").write_text("".join(f"{note}\n" for note in notes), "utf-8", "replace")
+    more = [f"outputs/notes.txt has all {len(notes)} notes"] if len(notes) > QUOTED_NOTES else []
+    return [note[:200] for note in notes[:QUOTED_NOTES]] + more
 
 
 def main() -> int:
@@ -104,8 +118,12 @@ def main() -> int:
     report_failures(records)
     fault = totals.excess(plans[0], len(records))
     fault = fault or (None if totals.scored else "nothing was scored" if records else "the input is empty")
-    text = "; ".join([str(totals), *warnings, *filter(None, [fault])])
-    counts = {"read": totals.read, "scored": totals.scored, "failed": totals.read - totals.scored}
+    warnings += report_notes(plans[0]["notes"] + [note for record in records for note in record.get("notes", [])])
+    returned = sum(record.get("returned", record["scored"]) for record in records)
+    # A model returns a row for each row of a file. What the rows of a script stand for is unknown.
+    rows = [f"{returned} row{'s' * (returned != 1)} returned"] if returned != totals.scored and not plans[0]["script"] else []
+    text = "; ".join([str(totals), *rows, *warnings, *filter(None, [fault])])
+    counts = {"read": totals.read, "scored": totals.scored, "failed": totals.read - totals.scored, "rows": returned}
     Path("outputs/summary.json").write_text(json.dumps({**counts, "text": text}) + "\n")
     print(text, file=sys.stderr if fault else sys.stdout)
     return 1 if fault else 0

@@ -1,24 +1,15 @@
-"""Reads tables: folders with an `MLTable` file, and plain delimited, Parquet and JSON Lines files."""
+"""Reads a job's input as one table: a file, a directory of files, or a directory with an `MLTable` file."""
 
 from __future__ import annotations
 
-import codecs
-import csv
 import glob
-import sys
 from pathlib import Path
 from typing import Any
 
-READERS = {".csv": "read_delimited", ".tsv": "read_delimited", ".parquet": "read_parquet", ".jsonl": "read_json_lines"}
+from tidegate_columns import Booleans, Dates, TableError, holds_text
+from tidegate_tables import READERS, Purpose, TableReader, reader_of
+
 STEPS = ("keep_columns", "drop_columns", "convert_column_types", "skip", "take", "take_random_sample")
-# Azure's names of encodings, where Python has another one or the file may begin with a byte order mark.
-ENCODINGS = {"utf8": "utf-8-sig", "utf8bom": "utf-8-sig", "ascii": "utf-8-sig", "iso88591": "latin-1", "windows1252": "cp1252"}
-# These mean "missing" only among numbers: `None` and `NA` can be a class and a country.
-NO_NUMBER = ["", "?", "-", "na", "n/a", "#n/a", "nan", "null", "none"]
-
-
-class TableError(Exception):
-    """A table cannot be read. The text says why, and what to do."""
 
 
 def table_files(folder: Path) -> list[Path]:
@@ -40,44 +31,57 @@ def table_files(folder: Path) -> list[Path]:
     return list(dict.fromkeys(found))
 
 
-def read_table(path: Path) -> Any:
-    """The rows of an MLTable's folder, of a file, or of the files in a folder, as a pandas DataFrame."""
-    import pandas
-
+def read_table(path: Path, reader: TableReader | None = None) -> Any:
+    """The rows as a pandas DataFrame. For training, columns without a declared type stay text: the task knows their roles."""
+    reader = reader or TableReader()
     if path.name == "MLTable":
         path = path.parent
     if (path / "MLTable").is_file():
         files, steps = table_files(path), [_step(step) for step in _definition(path).get("transformations") or []]
     else:
-        files, steps = [file for file in _files(path) if file == path or _reader(file)], []
+        files, steps = [file for file in _files(path) if file == path or reader_of(file, READERS)], []
+        files = files or [file for file in _files(path) if file.suffix.lower() == ".xlsx"]
     if not files:
-        raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)}")
-    reader, options = steps.pop(0) if steps and steps[0][0] in READERS.values() else (None, None)
-    kinds = {
-        column: change.get("column_type")
-        for name, changes in steps
-        if name == "convert_column_types"
-        for change in changes
-        for column in _names(change.get("columns"))
-    }
-    options = dict(options or {}, texts=[name for name, kind in kinds.items() if kind == "string"], commas={})
+        raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)} or .xlsx")
+    kind, given = steps.pop(0) if steps and steps[0][0] in READERS.values() else (None, None)
+    # Whoever skips rows by their number has counted the title too.
+    options = dict(given or {}, counts_rows=any(name == "skip" for name, _ in steps))
+    for name, settings in steps:
+        if name == "convert_column_types":
+            # They stay text until their step.
+            declared = {column: "string" for change in settings for column in _names(change.get("columns"))}
+            reader.types = {**declared, **reader.types}
+            reader.names.update(declared)
+        elif name in ("keep_columns", "drop_columns"):
+            reader.names.update(_names(settings))
+    table = _joined(path, files, kind, options, reader)
+    for name, settings in steps:
+        table = _transform(table, name, settings, reader)
+    if options.get("infer_column_types") is False:
+        reader.types = {**dict.fromkeys(table.columns, "string"), **reader.types}
+    if reader.purpose is Purpose.TRAINING:
+        return table
+    table = reader.typed(table, guesses=any((kind or reader_of(file)) != "read_parquet" for file in files))
+    if options.get("empty_as_string"):
+        table = table.fillna({name: "" for name in table if holds_text(table[name])})
+    return table.reset_index(drop=True)
+
+
+def _joined(path: Path, files: list[Path], kind: str | None, options: dict[str, Any], reader: TableReader) -> Any:
+    """Files are joined before their text is converted, so a column has one type in all of them."""
+    import pandas
+
     parts: list[Any] = []
     for file in files:
-        part = _read_file(file, reader or _reader(file) or "read_delimited", options)
+        part = reader.read_file(file, kind, options)
         if options.get("header") == "from_first_file":
             options = dict(options, header="no_header", names=list(part.columns))
         if options.get("include_path_column"):
-            part[options.get("path_column", "Path")] = str(file.relative_to(path))
+            part = part.assign(**{options.get("path_column", "Path"): str(file.relative_to(path))})
         if parts and set(part.columns) != set(parts[0].columns) and options.get("header") != "all_files_different_headers":
             raise TableError(f"{file.name} has other columns than {files[0].name}; name only files of one table")
         parts.append(part)
-    table, commas = pandas.concat(parts, ignore_index=True), options["commas"]
-    for name, options in steps:
-        table = _transform(table, name, options)
-    table = table.reset_index(drop=True)
-    # For each column of numbers that were written with commas: whether these are decimal marks.
-    table.attrs["commas"] = commas
-    return table
+    return parts[0] if len(parts) == 1 else pandas.concat(parts, ignore_index=True)
 
 
 def require_columns(table: Any, names: list[str], what: str) -> None:
@@ -111,10 +115,6 @@ def _files(path: Path) -> list[Path]:
     return sorted(file for file in below if not any(part.startswith(".") for part in file.relative_to(path).parts))
 
 
-def _reader(file: Path) -> str | None:
-    return READERS.get(Path(file.stem if file.suffix == ".gz" else file.name).suffix.lower())
-
-
 def _names(written: Any) -> list[str]:
     return [str(name) for name in (written if isinstance(written, list) else [written])]
 
@@ -127,83 +127,7 @@ def _step(step: Any) -> tuple[str, Any]:
     return name, options
 
 
-def _read_file(file: Path, reader: str, options: dict[str, Any]) -> Any:
-    import pandas
-
-    try:
-        if reader == "read_parquet":
-            return pandas.read_parquet(file)
-        if reader == "read_json_lines":
-            return pandas.read_json(file, lines=True)
-        return _read_delimited(file, options)
-    except UnicodeError as error:
-        raise TableError(f"{file.name}: {error}; save it as UTF-8, or name its `encoding` in an MLTable file") from None
-    except (ValueError, OSError, LookupError, csv.Error) as error:
-        raise TableError(f"{file.name} cannot be read as a table: {str(error).strip()}") from None
-
-
-def _read_delimited(file: Path, options: dict[str, Any]) -> Any:
-    import gzip
-
-    import pandas
-
-    with gzip.open(file) if file.suffix == ".gz" else file.open("rb") as stream:
-        head = stream.read(1 << 16)
-    encoding = str(options.get("encoding", "utf16" if head[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf8"))
-    encoding = ENCODINGS.get(encoding.lower().replace("-", ""), encoding)
-    lines = head.decode(encoding, "ignore").splitlines()[:1]
-    widths = {it: len(next(csv.reader(lines, delimiter=it), [])) for it in (";", "\t", "|", ",")}
-    likely = max(widths, key=lambda it: widths[it]) if max(widths.values()) > 1 else ","
-    delimiter = str(options.get("delimiter", likely)).replace("\\t", "\t")
-    if widths.get(delimiter) == 1 and widths[likely] > 1:
-        raise TableError(f"{file.name} has {likely!r} between its columns, not {delimiter!r}; change `delimiter` in MLTable")
-    has_header = options.get("header") != "no_header"
-    table = pandas.read_csv(
-        file,
-        sep=delimiter,
-        encoding=encoding,
-        header=0 if has_header else None,
-        names=options.get("names"),
-        keep_default_na=False,
-        na_values=[""],
-        low_memory=False,
-        dtype=str if options.get("infer_column_types") is False else dict.fromkeys(options["texts"], str),
-    )
-    if not isinstance(table.index, pandas.RangeIndex):
-        raise TableError(f"{file.name}: its rows have more fields than its header; put values with {delimiter!r} in quotes")
-    if not has_header and "names" not in options:
-        table.columns = [f"Column{at + 1}" for at in range(table.shape[1])]
-    for name in table.select_dtypes(exclude=["number", "bool"]):
-        if name not in options["texts"] and options.get("infer_column_types") is not False:
-            table[name] = _numbers(table[name], delimiter, file.name, options["commas"])
-        if options.get("empty_as_string") and not pandas.api.types.is_numeric_dtype(table[name]):
-            table[name] = table[name].fillna("")
-    return table
-
-
-def _numbers(column: Any, delimiter: str, file: str, commas: dict[str, bool]) -> Any:
-    """The column as numbers, if each of its values is one or stands for a missing one."""
-    import pandas
-
-    text = column.dropna().astype(str).str.strip()
-    text = text[~text.str.lower().isin(NO_NUMBER)]
-    # `1,234` can be either; who separates columns by semicolons does so because the comma is taken.
-    if delimiter != ";" and text.str.fullmatch(r"[-+]?([1-9]\d{0,2}(,\d{3})+|\d{1,3})(\.\d+)?").all():
-        plain, meaning = text.str.replace(",", ""), "separates thousands"
-    elif text.str.fullmatch(r"[-+]?(\d{1,3}(\.\d{3})+|\d*)(,\d+)?([eE][-+]?\d+)?").all() and text.str.contains(",").any():
-        plain, meaning = text.str.replace(".", "", regex=False).str.replace(",", "."), "is the decimal mark"
-    else:
-        plain, meaning = text, ""
-    numbers = pandas.to_numeric(plain, errors="coerce")
-    if text.empty or numbers.isna().any():
-        return column
-    if text.str.contains(",").any():
-        print(f"{file}: in `{column.name}` the comma {meaning}", file=sys.stderr)
-        commas[str(column.name)] = meaning == "is the decimal mark"
-    return numbers.reindex(column.index)
-
-
-def _transform(table: Any, name: str, options: Any) -> Any:
+def _transform(table: Any, name: str, options: Any, reader: TableReader) -> Any:
     if name in ("keep_columns", "drop_columns"):
         require_columns(table, _names(options), f"MLTable: {name}")
         return table[_names(options)] if name == "keep_columns" else table.drop(columns=_names(options))
@@ -219,36 +143,31 @@ def _transform(table: Any, name: str, options: Any) -> Any:
             raise ValueError("it must be the first transformation")
         for change in options:
             require_columns(table, _names(change["columns"]), f"MLTable: {name}")
-            table = table.assign(**{it: _converted(table[it], change["column_type"]) for it in _names(change["columns"])})
+            for column in _names(change["columns"]):
+                table = table.assign(**{column: _converted(table[column], change["column_type"], reader)})
         return table
     except (KeyError, TypeError, ValueError) as error:
         raise TableError(f"MLTable: {name}: {'it lacks ' if isinstance(error, KeyError) else ''}{error}") from None
 
 
-def _converted(column: Any, kind: Any) -> Any:
-    import pandas
-
+def _converted(column: Any, kind: Any, reader: TableReader) -> Any:
     kind, options = _only(kind)
     if kind == "string":
-        return column.map(str, na_action="ignore")
+        return column.astype(object).map(str, na_action="ignore")
     if kind in ("int", "float"):
-        new = pandas.to_numeric(column, errors="coerce")
-        new = new.astype(float) if kind == "float" else new
-    elif kind == "datetime":
-        formats = _names(options["formats"]) if "formats" in options else ["mixed"]
-        new = pandas.to_datetime(column, format=formats[0], errors="coerce")
-        for form in formats[1:]:
-            new = new.fillna(pandas.to_datetime(column, format=form, errors="coerce"))
-    elif kind == "boolean":
+        numbers = reader.convert(column, "number")
+        return numbers.astype(float) if kind == "float" else numbers
+    if kind == "datetime":
+        if "formats" in options:
+            return reader.convert(column, Dates(patterns=tuple(_names(options["formats"]))))
+        # A short validation table may not show the order that the training table has.
+        return reader.convert(column, reader.formats.get(column.name, "datetime"))
+    if kind == "boolean":
         words = {word.lower(): True for word in _names(options.get("true_values", ["true", "1"]))}
         words.update({word.lower(): False for word in _names(options.get("false_values", ["false", "0"]))})
-        new = column.map(lambda it: words.get(str(it).lower(), {"true": True, "false": False}.get(options.get("mismatch_as"))))
-    else:
-        raise ValueError(f"the type `{kind}` is not supported; the types are string, int, float, boolean and datetime")
-    wrong = column[new.isna() & column.notna()]
-    if len(wrong):
-        raise ValueError(f"row {wrong.index[0] + 1} of `{column.name}` has {wrong.iloc[0]!r}, which is no {kind}; correct it")
-    return new
+        otherwise = {"true": True, "false": False}.get(str(options.get("mismatch_as")).lower())
+        return reader.convert(column.astype(object).fillna(""), Booleans(words, otherwise))
+    raise ValueError(f"the type `{kind}` is not supported; the types are string, int, float, boolean and datetime")
 
 
 def _only(kind: Any) -> tuple[str, Any]:

@@ -16,9 +16,13 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import Any
 
+from tidegate_columns import TableError
 from tidegate_journal import Journal, files_below
 from tidegate_merge import Totals
+from tidegate_mlflow import column_types
+from tidegate_mltable import read_table, table_files
 from tidegate_script import ScriptError, describe, offer_model
+from tidegate_tables import Purpose, TableReader
 
 # Stands for the folder of the step's outputs, in arguments and variables.
 OUTPUTS = "@tidegate-outputs@"
@@ -39,6 +43,7 @@ class Plan:
 
     def __init__(self, options: argparse.Namespace) -> None:
         self.root, self.table, self.files = Path(options.input), None, []
+        self.notes: list[str] = []
         keys: list[str] = options.partition_key
         if options.unit == "files":
             self.files = self.list_files()
@@ -46,9 +51,11 @@ class Plan:
             total, size = len(self.files), options.size
             values: Any = ([self.folder_value(path, key) for key in keys] for path in self.files)
         else:
-            from tidegate_mltable import read_table
-
-            table = self.table = read_table(self.root)
+            reader = TableReader() if options.script else TableReader(Purpose.MODEL, column_types(os.environ["AZUREML_MODEL_DIR"]))
+            table = self.table = read_table(self.root, reader)
+            self.notes = reader.notes
+            for note in self.notes:
+                print(f"warning: {note}", file=sys.stderr)
             if unknown := [key for key in keys if key not in table.columns]:
                 raise ScriptError(f"the table has no column `{unknown[0]}` to partition by; it has {', '.join(map(str, table))}")
             sample = table.head(1000).to_csv(header=False, index=False).encode()
@@ -68,8 +75,6 @@ class Plan:
 
     def list_files(self) -> list[Path]:
         if (self.root / "MLTable").is_file():
-            from tidegate_mltable import table_files
-
             return table_files(self.root)
         return list(files_below(self.root)) if self.root.is_dir() else [self.root]
 
@@ -176,7 +181,13 @@ class Shard:
             print(f"shard {self.number}: {self.totals}")
         target = Path(self.options.results, str(self.number))
         self.journal.publish(target)
-        (target / "shard.json").write_text(json.dumps({"plan": self.plan.digest, "batches": len(self.plan.batches), **self.limits}))
+        plan = {
+            "plan": self.plan.digest,
+            "batches": len(self.plan.batches),
+            "notes": self.plan.notes,
+            "script": self.options.script,
+        }
+        (target / "shard.json").write_text(json.dumps({**plan, **self.limits}))
         return 0
 
     def turn(self) -> None:
@@ -222,6 +233,9 @@ class Shard:
         else:
             # The rows for a partition, such as a forecast, do not stand for its items one by one.
             record["scored"] = len(positions) if partition else min(answer["count"], len(positions))
+            record["returned"] = answer["count"]
+            if answer.get("notes"):
+                record["notes"] = answer["notes"]
             if self.limits["header"] and answer.get("header"):
                 record["header"] = answer["header"]
         if record["scored"] < record["read"]:
@@ -266,7 +280,7 @@ def main() -> int:
             offer_model(options.model, options.model_name)
         return Shard(options, arguments, limits).score()
     except Exception as error:
-        sys.stderr.write(f"error: {error}\n" if type(error).__name__ == "TableError" else describe(error))
+        sys.stderr.write(f"error: {error}\n" if isinstance(error, TableError) else describe(error))
         return 1
 
 

@@ -57,9 +57,8 @@ def main() -> None:
                 shard.send({"count": len(items), "rows": b""})
                 continue
             count, text, header = as_rows(result, " " if options.script else ",")
-            shard.send(
-                {"count": count, "rows": text.encode(errors="surrogateescape") if options.keep_rows else b"", "header": header}
-            )
+            rows = text.encode(errors="surrogateescape") if options.keep_rows else b""
+            shard.send({"count": count, "rows": rows, "header": header, "notes": [] if options.script else script.notes})
         except Exception as error:
             shard.send({"error": describe(error)})
     getattr(script, "shutdown", lambda: None)()

@@ -20,9 +20,11 @@ const FILES: &[(&str, &str)] = files![
     "tidegate_automl.py",
     "tidegate_automl_learners.py",
     "tidegate_automl_model.py",
+    "tidegate_automl_report.py",
     "tidegate_automl_scores.py",
     "tidegate_automl_search.py",
     "tidegate_automl_task.py",
+    "tidegate_columns.py",
     "tidegate_http.py",
     "tidegate_journal.py",
     "tidegate_merge.py",
@@ -31,6 +33,8 @@ const FILES: &[(&str, &str)] = files![
     "tidegate_parallel.py",
     "tidegate_script.py",
     "tidegate_serve.py",
+    "tidegate_table_files.py",
+    "tidegate_tables.py",
     "tidegate_worker.py",
 ];
 

@@ -1,6 +1,7 @@
 //! Reports on a run that a command waits for.
 
 pub(crate) mod steps;
+mod table_report;
 pub(crate) mod trials;
 
 use crate::error::CliError;

@@ -335,9 +335,11 @@ fn how_to_apply(kind: &str) -> Option<&'static str> {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
         "schedule" => "apply it with `tidegate schedule apply FILE`",
-        "endpoint.online" | "endpoint.kubernetes" | "deployment.online" | "deployment.kubernetes" | "quota" => {
-            "apply it with `tidegate apply FILE`"
-        }
+        "endpoint.online"
+        | "endpoint.kubernetes"
+        | "deployment.online"
+        | "deployment.kubernetes"
+        | "quota" => "apply it with `tidegate apply FILE`",
         "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
         "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" => {
             "register it with `tidegate data apply FILE`, and name it under `inputs` in a job"

@@ -1,17 +1,22 @@
 """The programs of an AutoML trial, without a cluster. `tests/soak/automl.rs` runs this with their packages."""
 
 import json
+from pathlib import Path
 
 import mlflow
 import numpy
+import openpyxl
 import pandas
+import pyarrow.parquet
 import pytest
 import tidegate_automl_search as search
 from sklearn import datasets, metrics
 from tidegate_automl_model import UnusableRows
 from tidegate_automl_scores import Judge
-from tidegate_automl_task import Task
-from tidegate_mltable import TableError, read_table, table_files
+from tidegate_automl_task import Task, training_reader
+from tidegate_columns import TableError
+from tidegate_mlflow import MlflowModel
+from tidegate_mltable import read_table, table_files
 
 TREES = ["light_gbm", "random_forest", "extreme_random_trees", "gradient_boosting", "decision_tree", "knn", "sgd"]
 CLASSIFIERS = [
@@ -37,8 +42,10 @@ def trial(tmp_path, monkeypatch):
     monkeypatch.setattr(mlflow, "log_params", logged.update)
 
     def run(task, learner, rows, test=None, **more):
+        reader = training_reader(settings(task, **more))
+        rows = read_table(rows, reader) if isinstance(rows, Path) else rows
         tables = {"training_data": rows} if test is None else {"training_data": rows, "test_data": test}
-        search.run(settings(task, **more), tables, learner, 0, tmp_path / "model")
+        search.run(Task(settings(task, **more), tables, reader), learner, 0, tmp_path / "model")
         return logged, mlflow.pyfunc.load_model(str(tmp_path / "model"))
 
     return run
@@ -141,7 +148,7 @@ def test_scores_are_those_of_scikit_learn():
         ("regression", {"target_column_name": "plan"}, "the task is classification"),
         ("classification", {}, "the task is regression"),
         ("regression", {"featurization": {"mode": "off"}}, "set `featurization.mode: auto`"),
-        ("forecasting", {"forecasting": {"time_column_name": "plan"}}, "`plan` must have times"),
+        ("forecasting", {"forecasting": {"time_column_name": "plan"}}, "row 1 of `plan` has .* not a date"),
         ("forecasting", {"forecasting": {"time_column_name": "since", "frequency": "W"}}, "target_aggregate_function"),
     ],
 )
@@ -165,9 +172,32 @@ def test_semicolons_and_decimal_commas_are_understood(tmp_path):
 def test_a_model_takes_rows_as_its_file_has_them(trial, tmp_path):
     file = tmp_path / "rows.csv"
     file.write_text("id;size;y\n" + "".join(f"{it};{it}.000,5;{it}\n" for it in range(1, 60)))
-    _, model = trial("regression", "elastic_net", read_table(file))
+    _, model = trial("regression", "elastic_net", file)
     found = model.predict(pandas.DataFrame({"size": ["10.000,5", "20.000", 30_000.5, "n/a"]}))
     assert found == pytest.approx([10, 20, 30, 30], abs=0.5)
+
+
+def test_a_deployed_model_reads_one_row_as_it_read_its_table(trial, tmp_path):
+    file, rents = tmp_path / "rows.csv", {"02134": 900, "10115": 300, "NA": 0}
+    rows = (f"{code};{size}.000,5;{rent + size}\n" for size in range(1, 30) for code, rent in rents.items())
+    file.write_text("zip;size;y\n" + "".join(rows))
+    _, model = trial("regression", "lasso_lars", file)
+    assert model.predict(pandas.DataFrame({"zip": [2134], "size": [20_000]})) == pytest.approx([920], abs=2)
+    deployed = MlflowModel(str(tmp_path / "model"))
+    for code, rent in rents.items():
+        file.write_text(f"zip;size\n{code};20.000\n")
+        assert deployed.run([str(file)])[0].tolist() == pytest.approx([rent + 20], abs=2)
+
+
+def test_workbooks_and_parquet_keep_their_digits(tmp_path):
+    book = openpyxl.Workbook()
+    for row in [["Rents"], [], ["zip", "area"], [2134, 1.5], ["10115", "#DIV/0!"]]:
+        book.active.append(row)
+    book.active["A4"].number_format = "00000"
+    book.save(tmp_path / "rents.xlsx")
+    assert table(tmp_path) == {"zip": ["02134", "10115"], "area": [1.5, "gap"]}
+    pyarrow.parquet.write_table(pyarrow.table({"id": [2**60 + 1, None], "zip": ["1", "2"]}), tmp_path / "ids.parquet")
+    assert table(tmp_path) == {"id": [2**60 + 1, "gap"], "zip": ["1", "2"]}
 
 
 def test_an_mltable_is_followed(tmp_path):

@@ -5,7 +5,9 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Converted, Document, PipelineDocument, SpecError, SpecProblem, file_kind, read_file, rest_body};
+use tidegate_spec::{
+    Converted, Document, PipelineDocument, SpecError, SpecProblem, file_kind, read_file, rest_body,
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct SpecArgs {
@@ -44,6 +46,7 @@ impl SpecArgs {
 /// A kind that only `spec` lacks must not look like one that Tidegate lacks.
 fn not_printed(error: SpecError) -> CliError {
     let Some(kind) = error.kind_to_apply() else { return error.into() };
-    let what = format!("the file is of kind `{kind}`, which `spec` does not print; `tidegate apply` takes it");
+    let what =
+        format!("the file is of kind `{kind}`, which `spec` does not print; `tidegate apply` takes it");
     error.with_problem(SpecProblem::Contradiction { what }).into()
 }

@@ -1,5 +1,6 @@
 //! Shows the trials of a sweep: as a table, and live while a command waits for it.
 
+use super::table_report;
 use crate::commands::capacity::cost::of_run;
 use crate::error::CliError;
 use crate::log::{LogTarget, print_log};
@@ -49,12 +50,17 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     });
     let quiet = client.clone().without_retries().notifying(drop);
     let (mut told, mut has_told_failure, mut status) = (0, false, None);
+    let mut awaits_report = table_report::is_expected(&quiet, name);
     loop {
         let height =
             terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, rows)| usize::from(rows.0));
         let rows = height.saturating_sub(8).clamp(2, 50);
         // The thread that waits reports a server that does not answer.
         if let Ok(mut sweep) = best(&quiet, name, rows) {
+            if awaits_report && let Some(report) = table_report::find(&quiet, &sweep) {
+                awaits_report = false;
+                screen.suspend(|| note(report));
+            }
             if sweep.counts.failed > 0 && !std::mem::replace(&mut has_told_failure, true) {
                 screen.suspend(|| tell_failure(&quiet, name))?;
             }

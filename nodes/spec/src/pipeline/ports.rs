@@ -222,8 +222,14 @@ fn within_limits(
 }
 
 /// The warning about a literal that the input's `enum` lacks. It is no error, because Azure ML's own examples have such values.
-fn outside_enum(at: &Field<'_>, value: &InputValue, port: &Fields<'_>) -> Result<Option<SpecError>, SpecError> {
-    let (InputValue::Literal(literal), Some(choices)) = (value, present(port, "enum")) else { return Ok(None) };
+fn outside_enum(
+    at: &Field<'_>,
+    value: &InputValue,
+    port: &Fields<'_>,
+) -> Result<Option<SpecError>, SpecError> {
+    let (InputValue::Literal(literal), Some(choices)) = (value, present(port, "enum")) else {
+        return Ok(None);
+    };
     let texts = choices.list()?.into_iter().map(|choice| Ok(Literal::read(&choice)?.to_text()));
     let texts = texts.collect::<Result<Vec<_>, SpecError>>()?;
     let text = literal.to_text();

@@ -45,6 +45,7 @@ const FEATURIZATION: MapSchema = keys(&[
     "mode",
     "blocked_transformers",
     "column_name_and_types",
+    "date_order",
     "transformer_params",
     "dataset_language",
     "enable_dnn_featurization",
@@ -194,6 +195,7 @@ fn featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Result<Va
     }
     Ok(json!({
         "mode": given.read("mode", mode)?, "blocked_transformers": blocked, "column_name_and_types": kinds, "imputers": imputers,
+        "date_order": given.read("date_order", |order| word(order, &["dmy", "mdy", "ymd"]))?,
     }))
 }
 

@@ -1,0 +1,174 @@
+"""Finds the table in a file: its encoding, its delimiter and its header."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import importlib.util
+import io
+import itertools
+import json
+import re
+import statistics
+import zipfile
+from pathlib import Path
+from typing import Any, Callable, Container
+
+from tidegate_columns import TableError, is_gap, whole_numbers
+
+# Of two that fit equally well, the first is taken: who separates columns by semicolons does so because the comma is taken.
+DELIMITERS = (";", "\t", "|", ",")
+# Azure's names of encodings, where Python has another one or the file may begin with a byte order mark.
+ENCODINGS = {"utf8bom": "utf-8", "ascii": "utf-8", "iso88591": "latin-1", "windows1252": "cp1252"}
+MARKS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+# So many lines decide the layout.
+HEAD_LINES = 50
+LINE = re.compile(rb"[^\r\n]+(?:\r\n?|\n)?|\r\n?|\n")
+FIGURE = re.compile(r"[^\w]*\d[\d\W]*")
+# The columns of JSON that pandas takes for times.
+TIME_NAME = re.compile(r".*_at|.*_time|timestamp.*|modified|date|datetime", re.IGNORECASE)
+
+Note = Callable[[str], None]
+
+
+def as_utf8(data: bytes, encoding: str | None, note: Note) -> bytes:
+    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
+        raise TableError("it is a workbook or an archive, not text; save it as CSV, or as a file that ends with .xlsx")
+    encoding = encoding or next((name for mark, name in MARKS.items() if data.startswith(mark)), None)
+    if not encoding and 0 in data[:2]:
+        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    if not encoding and data.isascii():
+        return data
+    try:
+        text = data.decode(ENCODINGS.get(encoding.lower().replace("-", ""), encoding) if encoding else "utf-8")
+    except UnicodeError:
+        if encoding:
+            raise
+        text = data.decode("cp1252")
+        word = next(word for word in re.finditer(r'[^ \t\r\n,;|"]{1,30}', text) if not word[0].isascii())[0]
+        note(f"it is not UTF-8, and is read as Windows-1252; if {word!r} is wrong, save it as UTF-8")
+    return text.lstrip("\ufeff").encode()
+
+
+class Layout:
+    """The delimiter of a text, the offset at which its table starts, and its first rows from there on."""
+
+    def __init__(self, data: bytes, delimiter: str | None, names: Container[str], may_have_title: bool) -> None:
+        hint = re.match(rb'"?sep=([\t -~])"?(\r\n?|\n)', data)
+        self.start = hint.end() if hint else 0
+        lines = [line[0] for line in itertools.islice(LINE.finditer(data, self.start), HEAD_LINES)]
+        delimiter = delimiter or (hint[1].decode() if hint else None)
+        split = {mark: _records(lines, mark) for mark in (*DELIMITERS, delimiter or ",")}
+        if not all(split.values()):
+            raise TableError("it is empty")
+        rows = {mark: list(records.values()) for mark, records in split.items()}
+        titles = {mark: _title_rows(found, names) if may_have_title else 0 for mark, found in rows.items()}
+
+        def fitness(mark: str) -> tuple[Any, ...]:
+            header, *body = rows[mark][titles[mark] :]
+            is_even = len(header) > 1 and len(header) == statistics.mode(map(len, body or [header]))
+            known = sum(name in names or name.strip() in names for name in header)
+            return known, is_even, -titles[mark], len(header), len(header) == 1 and mark == ","
+
+        likely = max(DELIMITERS, key=fitness)
+        self.delimiter = delimiter or likely
+        skipped = titles[self.delimiter]
+        self.title, self.rows = rows[self.delimiter][:skipped], rows[self.delimiter][skipped:]
+        if self.delimiter in DELIMITERS and len(self.rows[0]) == 1 and len(rows[likely][titles[likely]]) > 1:
+            raise TableError(f"it has {likely!r} between its columns, not {delimiter!r}; change `delimiter` in MLTable")
+        self.start += sum(map(len, lines[: list(split[self.delimiter])[skipped]]))
+
+
+def _records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
+    """The rows that are not blank, by their first line."""
+    # A cell may hold a whole document.
+    csv.field_size_limit(2**31 - 1)
+    reader = csv.reader((line.decode().replace("\0", "") for line in lines), delimiter=delimiter[0])
+    records, line = {}, 0
+    for row in reader:
+        if len(row) > 1 or "".join(row).strip():
+            records[line] = row
+        line = reader.line_num
+    return records
+
+
+def _title_rows(rows: list[list[str]], names: Container[str]) -> int:
+    """Counts the half-empty rows above a row of names. Figures below it, or a known name, tell that row from data."""
+    filled = [[cell.strip() for cell in row if cell.strip()] for row in rows]
+    half = (max(map(len, filled)) + 1) // 2
+    at = next((at for at, cells in enumerate(filled) if len(cells) > half), 0)
+    if not at or any(cell in names for cell in filled[0]) and not any(cell in names for cell in filled[at]):
+        return 0
+    has_names = not any(FIGURE.fullmatch(cell) or is_gap(cell) for cell in filled[at])
+    has_figures = any(FIGURE.fullmatch(cell) for cells in filled[at + 1 : at + 4] for cell in cells)
+    return at if has_names and has_figures or any(cell in names for cell in filled[at]) else 0
+
+
+def sheet_as_csv(file: Path, note: Note) -> bytes:
+    """The first visible sheet of a workbook, with the results of its formulas."""
+    if not importlib.util.find_spec("openpyxl"):
+        raise TableError("a workbook needs the package openpyxl; add it to the environment, or save the sheet as CSV")
+    import openpyxl  # type: ignore[import-untyped,unused-ignore]
+
+    text = io.StringIO()
+    with file.open("rb") as stream:
+        try:
+            book = openpyxl.load_workbook(stream, read_only=True, data_only=True)
+        except zipfile.BadZipFile:
+            raise TableError("it is damaged, or has a password; save it again without one") from None
+        sheets = [sheet for sheet in book.worksheets if sheet.sheet_state == "visible"]
+        if len(sheets) > 1:
+            note(f"only the first of its {len(sheets)} sheets is read, `{sheets[0].title}`")
+        # Some programs state a wrong size, which would cut the table short.
+        sheets[0].reset_dimensions()
+        rows = [[_shown(cell) for cell in row] for row in sheets[0].iter_rows()]
+    width = max(map(len, rows), default=0)
+    csv.writer(text).writerows(row + [None] * (width - len(row)) for row in rows)
+    return text.getvalue().encode()
+
+
+def _shown(cell: Any) -> Any:
+    """Excel stores the postcode 02134 as 2134 with the format 00000."""
+    is_padded = type(cell.value) is int and re.fullmatch("00+", cell.number_format or "")
+    return str(cell.value).zfill(len(cell.number_format)) if is_padded else cell.value
+
+
+def read_json_lines(data: bytes) -> Any:
+    """pandas alone would make numbers of strings, and round whole numbers with gaps."""
+    import pandas
+
+    rows = []
+    for number, line in enumerate(data.splitlines(), 1):
+        try:
+            rows += [json.loads(line)] if line.strip() else []
+        except ValueError as error:
+            raise TableError(f"line {number} is not JSON: {error}") from None
+    table = pandas.DataFrame(rows, dtype=object)
+    for name in table:
+        values = table[name].dropna()
+        kind = pandas.api.types.infer_dtype(values)
+        if TIME_NAME.fullmatch(str(name)) and all(re.match(r"[1-9]\d{3}(-|\d{4})", str(value)) for value in values):
+            times = pandas.read_json(io.StringIO(table[[name]].to_json(orient="records")))[name]
+            if times.dtype.kind == "M":
+                table[name] = times
+                continue
+        if kind == "integer" and table[name].hasnans and values.abs().max() < 2**63:
+            table[name] = whole_numbers(table[name].tolist())
+        elif kind in ("floating", "mixed-integer-float"):
+            table[name] = table[name].astype(float)
+    return table.infer_objects()
+
+
+def read_parquet(file: Path) -> Any:
+    import pandas
+
+    table = pandas.read_parquet(file).reset_index(drop=True)
+    if importlib.util.find_spec("pyarrow"):
+        import pyarrow.parquet
+
+        # pandas makes floats of whole numbers with gaps.
+        for column in pyarrow.parquet.read_schema(file):
+            if pyarrow.types.is_signed_integer(column.type) and column.name in table and table[column.name].dtype.kind == "f":
+                values = pyarrow.parquet.read_table(file, columns=[column.name])[0].to_pylist()
+                table[column.name] = whole_numbers(values)
+    return table

@@ -1,0 +1,300 @@
+"""The one reader of tables, for AutoML, batch scoring and endpoints.
+
+It reads cells as text, and then gives each column one format: that of its declared type, or else one that loses nothing.
+"""
+
+from __future__ import annotations
+
+import csv
+import enum
+import gzip
+import io
+import re
+import zlib
+from pathlib import Path
+from typing import Any, Iterable
+
+from tidegate_columns import (
+    CODE,
+    Booleans,
+    Cells,
+    Dates,
+    Format,
+    Labels,
+    Numbers,
+    TableError,
+    decimal_marks,
+    holds_text,
+    looks_like_date,
+    trimmed,
+    usual_unit,
+)
+from tidegate_table_files import HEAD_LINES, Layout, Note, as_utf8, read_json_lines, read_parquet, sheet_as_csv
+
+READERS = {".csv": "read_delimited", ".tsv": "read_delimited", ".parquet": "read_parquet", ".jsonl": "read_json_lines"}
+# In a directory, such files are more often notes beside the table.
+OTHER_READERS = {".xlsx": "read_delimited", ".txt": "read_delimited", ".pqt": "read_parquet"}
+# In training, this share of a column may be stray words among its numbers or dates.
+FEW = 0.05
+# So many values of a column are enough to tell that it is text.
+SAMPLE = 200
+# A fraction whose point cannot separate thousands.
+MEASUREMENT = re.compile(r"-?(0\.\d+|[1-9]\d{0,14}\.(\d\d?|\d{4,}))([eE][-+]?\d+)?")
+TOTAL = re.compile(r"(grand )?totals?|totale|totaal|sum|summe|suma|gesamt(ergebnis|summe)?|итого|合計|合计", re.IGNORECASE)
+
+
+class Purpose(enum.Enum):
+    """Who gets the rows, which decides how much may be changed."""
+
+    # A script gets all rows, and the names, dates and units as they are written.
+    SCRIPT = enum.auto()
+    # AutoML also gets dates and amounts, trimmed text, and no rows that are not data.
+    TRAINING = enum.auto()
+    # An MLflow model gets what MLflow's own server would give it.
+    MODEL = enum.auto()
+    # The same, but a caller sees no notes, so a cell that would need one is refused.
+    REQUEST = enum.auto()
+
+
+def reader_of(file: Path, readers: dict[str, str] | None = None) -> str | None:
+    ending = Path(file.stem if file.suffix == ".gz" else file.name).suffix.lower()
+    return (readers or {**READERS, **OTHER_READERS}).get(ending)
+
+
+class TableReader:
+    """`types` declares columns, by name or position, as `string`, `integer`, `number`, `boolean` or `datetime`.
+
+    The type `raw` is for a model that knows the formats of its columns itself.
+    """
+
+    def __init__(self, purpose: Purpose = Purpose.SCRIPT, types: dict[Any, str] | None = None, date_order: str | None = None):
+        self.purpose, self.types, self.date_order = purpose, dict(types or {}), date_order
+        self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and "raw" not in self.types.values()
+        # Columns that somebody has named. They show where the header is, and keep their spaces.
+        self.names = set(self.types)
+        self.formats: dict[str, Format] = {}
+        # What was dropped, repaired or guessed, for the user.
+        self.notes: list[str] = []
+        self.delimiter = ","
+        # The decimal marks that the first rows leave no doubt about.
+        self.marks: set[str] = set()
+
+    def read_file(self, file: Path, reader: str | None = None, options: dict[str, Any] | None = None) -> Any:
+        """The cells of a file. `reader` and `options` are those of an MLTable."""
+
+        def note(text: str) -> None:
+            self.notes.append(f"{file.name}: {text}")
+
+        reader, options = reader or reader_of(file), options or {}
+        try:
+            if reader == "read_parquet":
+                return read_parquet(file)
+            if file.suffix.lower() == ".xlsx":
+                return self.read_text(sheet_as_csv(file, note), dict(options, delimiter=",", encoding="utf8"), note)
+            data = _content(file)
+            if reader == "read_json_lines":
+                return read_json_lines(as_utf8(data, options.get("encoding"), note))
+            return self.read_text(data, options, note)
+        except UnicodeError as error:
+            raise TableError(f"{file.name}: {error}; save it as UTF-8, or name its `encoding` in an MLTable file") from None
+        except (ValueError, OSError, LookupError, EOFError, csv.Error, zlib.error) as error:
+            raise TableError(f"{file.name} cannot be read as a table: {str(error).strip()}") from None
+
+    def read_text(self, data: bytes, options: dict[str, Any], note: Note) -> Any:
+        import pandas
+
+        data, has_header = as_utf8(data, options.get("encoding"), note), options.get("header") != "no_header"
+        delimiter = str(options.get("delimiter", "")).replace("\\t", "\t")
+        keeps_rows = options.get("counts_rows") or self.purpose is Purpose.REQUEST
+        layout = Layout(data, delimiter, self.names, has_header and not keeps_rows)
+        if title := " ".join(cell for row in layout.title for cell in row if cell):
+            note(f"the lines above the header are skipped: {title[:60]!r}")
+        self.delimiter, header = layout.delimiter, layout.rows[0]
+        if self.delimiter != ",":
+            found = (decimal_marks([cell.strip()]) for row in layout.rows for cell in row)
+            self.marks.update(marks[0] for marks in found if len(marks) == 1)
+        names = None if has_header else options.get("names") or [f"Column{at + 1}" for at in range(len(header))]
+        # Earlier versions round the last digits of a fraction wrongly, unless they are told not to.
+        is_inexact = pandas.__version__ < "3.1"
+        stream = io.BytesIO(data)
+        stream.seek(layout.start)
+        table = pandas.read_csv(
+            stream,
+            sep=self.delimiter,
+            names=names,
+            dtype=dict.fromkeys(self._text_columns(layout, names or header, options, note), str),
+            skipinitialspace=len(header) > 1 and all(name[:1] == " " and self._name(name) != name for name in header[1:]),
+            keep_default_na=self.is_like_mlflow,
+            na_values=[""],
+            low_memory=False,
+            **({"float_precision": "round_trip"} if is_inexact and not self.is_like_mlflow else {}),
+        )
+        if not table.index.equals(pandas.RangeIndex(len(table))) or _has_more_fields(layout, table):
+            raise TableError(f"its rows have more fields than its header; put values with {self.delimiter!r} in quotes")
+        renamed = [self._name(name) for name in table.columns]
+        if len(set(renamed)) == len(renamed):
+            table.columns = renamed
+        if spaced := [name for name in table.columns if name != name.strip() and name not in self.names]:
+            note(f"the name of the column {spaced[0]!r} has spaces around it")
+        return table if keeps_rows else self._data_rows(table, note)
+
+    def _name(self, written: str) -> str:
+        is_wanted = self.purpose is Purpose.TRAINING or trimmed(written) in self.names
+        return trimmed(written) if is_wanted and written not in self.names else written
+
+    def _text_columns(self, layout: Layout, names: list[str], options: dict[str, Any], note: Note) -> Iterable[int]:
+        """The other columns are left to pandas, which is much faster, and gives text too if a cell is no number."""
+        for at, name in enumerate(names):
+            declared = self.types.get(self._name(name), self.types.get(at))
+            head = [row[at] for row in layout.rows[1:] if at < len(row) and row[at]]
+            if options.get("infer_column_types") is False or declared not in (None, "integer", "number"):
+                yield at
+            elif self.is_like_mlflow and (not declared or self.delimiter == ","):
+                if not self.types and (code := next(filter(CODE.fullmatch, head), None)):
+                    note(f"`{name}` has {code!r}, which MLflow reads as a number; to keep it text, give the model a signature")
+            elif any(map(CODE.fullmatch, head)) or sum(1 for cell in head if MEASUREMENT.fullmatch(cell)) < HEAD_LINES / 2:
+                yield at
+
+    def _data_rows(self, table: Any, note: Note) -> Any:
+        """In scoring, only empty rows at the end are dropped, so that results stay beside their rows."""
+        is_training, is_filled = self.purpose is Purpose.TRAINING, table.notna().any(axis=1)
+        kept = is_filled if is_training else is_filled[::-1].cummax()[::-1]
+        if not kept.all():
+            note(f"empty rows are skipped: {(~kept).sum()}")
+            table = table[kept]
+        if table.empty:
+            return table
+        name, label = next(iter(table.iloc[-1].dropna().items()))
+        if TOTAL.fullmatch(str(label).strip(" :")) and (table[name] == label).sum() == 1:
+            note(f"the last row, {label!r}, looks like totals, and is {'left out' if is_training else 'scored like the others'}")
+            table = table.iloc[:-1] if is_training else table
+        return table
+
+    def typed(self, table: Any, guesses: bool = True) -> Any:
+        """Turns the text of a table into values. Without `guesses`, only declared columns change."""
+        table = table.copy(deep=False)
+        for at, name in enumerate(table.columns):
+            declared = self.types.get(name, self.types.get(at))
+            if declared == "string" or table[name].dtype.kind != "O":
+                continue
+            if not holds_text(table[name]):
+                if table[name].isna().all() and declared in (None, "integer", "number") and guesses:
+                    table[name] = float("nan")
+                continue
+            if declared:
+                table[name] = self.convert(table[name], declared)
+            elif guesses and self.purpose is not Purpose.REQUEST:
+                table[name] = self.guess(table[name])
+        return table
+
+    def convert(self, column: Any, wanted: str | Format, allows_strays: bool = False) -> Any:
+        """The column in a type or format that is known."""
+        cells = Cells(column)
+        if wanted == "raw":
+            self._report_gaps(cells, cells.errors())
+            return column
+        form = self._format(cells, wanted) if isinstance(wanted, str) else wanted
+        values, wrong = form.read(cells)
+        if self.purpose is Purpose.REQUEST:
+            wrong += cells.gaps
+        if wrong and not (allows_strays and _are_few(cells, wrong)):
+            raise TableError(f"{cells.locate(wrong)}, which is not {form.noun}; correct it")
+        self._adopt(cells, form, wrong)
+        return values
+
+    def guess(self, column: Any, is_feature: bool = False) -> Any:
+        """The column in the type that its text has. Only a feature may be dates, have a unit, or lose a few stray words."""
+        cells = Cells(column)
+        form = self._likely_format(cells, is_feature)
+        if form:
+            values, wrong = form.read(cells)
+            if wrong and not (is_feature and _are_few(cells, wrong)):
+                if cells.share(wrong) < 0.5:
+                    self.notes.append(f"{cells.locate(wrong)}, which is not {form.noun}, so the column stays text")
+            elif isinstance(form, Numbers) and (altered := form.altered(cells, values)):
+                if is_feature:
+                    self.notes.append(f"{cells.locate(altered)}, which would lose a digit as a number, so the column stays text")
+            else:
+                self._adopt(cells, form, wrong)
+                return values
+        return self.convert(column, "string") if self.purpose is Purpose.TRAINING else column
+
+    def _likely_format(self, cells: Cells, is_feature: bool) -> Format | None:
+        if cells.texts and all(text.lower() in ("true", "false") for text in cells.texts):
+            return Booleans()
+        sample = cells.texts[:: len(cells.texts) // SAMPLE + 1]
+        if is_feature and any(map(looks_like_date, sample)):
+            others = [text for text in cells.texts if not looks_like_date(text)]
+            if _are_few(cells, others):
+                return self._format(cells, "datetime")
+        unit = usual_unit(cells) if is_feature else None
+        has_numbers = any(Numbers(mark, unit).number(text) is not None for text in sample for mark in ".,")
+        if has_numbers or any(isinstance(value, (int, float)) for value in cells.values):
+            return Numbers(self._decimal_mark(cells), unit)
+        return None
+
+    def _format(self, cells: Cells, kind: str) -> Format:
+        is_training = self.purpose is Purpose.TRAINING
+        if kind == "datetime":
+            advice = "write the dates as 2024-01-31"
+            if is_training:
+                advice = "say which with `--date-order dmy`, `mdy` or `ymd`, or with `featurization.date_order` in a job file"
+            elif self.purpose is Purpose.SCRIPT:
+                advice += ", or give their `formats` in MLTable"
+            return Dates.of(cells, self.date_order, advice)
+        if kind in ("integer", "number"):
+            # Another model may have learnt `5%` as 0.05, so a unit is not dropped for it.
+            return Numbers(self._decimal_mark(cells), usual_unit(cells) if is_training else "")
+        return Booleans() if kind == "boolean" else Labels.of(cells)
+
+    def _decimal_mark(self, cells: Cells) -> str:
+        has_commas = any("," in text for text in cells.texts)
+        if not has_commas and self.delimiter == ",":
+            return "."
+        if self.purpose is Purpose.REQUEST and self.delimiter == ",":
+            raise TableError(f"{cells.locate(text for text in cells.texts if ',' in text)}; write numbers without commas")
+        marks = decimal_marks(cells.texts)
+        if len(marks) == 1:
+            return marks[0]
+        if len(self.marks) == 1:
+            mark = next(iter(self.marks))
+        else:
+            mark = "," if self.delimiter == ";" and has_commas else "."
+        if marks and (has_commas or mark == "," or self.delimiter == ";" and self.marks != {"."}):
+            place = cells.locate([next(text for text in cells.texts if decimal_marks([text]))])
+            if self.purpose is Purpose.REQUEST and has_commas and len(self.marks) != 1:
+                raise TableError(f"{place}, whose comma can be a decimal mark or separate thousands; write it without a comma")
+            self.notes.append(f"{place}, which can be read in two ways; {mark!r} is taken as the decimal mark")
+        return mark
+
+    def _adopt(self, cells: Cells, form: Format, strays: list[Any]) -> None:
+        self._report_gaps(cells, strays + cells.errors())
+        form.strays = form.strays.union(strays)
+        self.formats.setdefault(cells.name, form)
+
+    def _report_gaps(self, cells: Cells, values: list[Any]) -> None:
+        if values:
+            self.notes.append(f"{cells.locate(values)}, which is read as a missing value")
+
+
+def _are_few(cells: Cells, values: list[Any]) -> bool:
+    """In a short table, one cell is few too."""
+    share = cells.share(values)
+    return share <= FEW or share <= 0.1 and len(cells.rows_with(values)) == 1
+
+
+def _has_more_fields(layout: Layout, table: Any) -> bool:
+    """pandas makes an index of the first field then, which does not show if that counts from 0."""
+    row = layout.rows[1] if len(layout.rows) > 1 else []
+    return len(row) > table.shape[1] and row[0].strip() == "0" and not any('"' in cell for cell in row)
+
+
+def _content(file: Path) -> bytes:
+    if file.suffix == ".gz":
+        return gzip.decompress(file.read_bytes())
+    if file.suffix in (".bz2", ".xz", ".zip", ".zst"):
+        from pandas.io.common import get_handle
+
+        with get_handle(file, "rb", compression="infer", is_text=False) as opened:
+            return opened.handle.read()
+    return file.read_bytes()

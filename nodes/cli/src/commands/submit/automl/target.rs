@@ -1,0 +1,171 @@
+//! Looks at the target column of a local file, to choose the task and to catch a misspelt name before anything is uploaded.
+//!
+//! What the rows mean is decided by the reader on the nodes, `nodes/admission/programs/tidegate_tables.py`.
+
+use crate::error::CliError;
+use anyhow::Context as _;
+use csv::StringRecord;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::Path;
+use tidegate_spec::nearest;
+
+/// So much of a file is read to tell the task.
+const HEAD_BYTES: u64 = 4 << 20;
+/// The header may stand below a title, within so many rows.
+const HEADER_ROWS: usize = 50;
+/// Whole numbers with more values than this are amounts.
+const MOST_CLASSES: usize = 20;
+const MISSING: [&str; 10] = ["", "?", "-", "–", "—", "na", "n/a", "nan", "null", "none"];
+/// The characters of Windows-1252 from 0x80 on, where it differs from Unicode.
+const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
+/// The first values of a column, if the data is a delimited file here. Refuses what each trial would refuse: a column
+/// that it lacks, also among those that `others` options name, and a file without rows.
+pub(super) fn values(
+    file: &Path,
+    target: &str,
+    others: &[(&str, &[String])],
+) -> Result<Option<Vec<String>>, CliError> {
+    let is_delimited = file
+        .extension()
+        .is_some_and(|ending| ["csv", "tsv", "txt"].iter().any(|known| ending.eq_ignore_ascii_case(known)));
+    if !is_delimited || file.to_string_lossy().contains(':') {
+        return Ok(None);
+    }
+    let mut head = Vec::new();
+    let read = std::fs::File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    read.with_context(|| format!("cannot read {}", file.display()))?;
+    let text = decode(&head);
+    // UTF-32, or no text at all.
+    if text.chars().take(8).any(|letter| letter == '\0') {
+        return Ok(None);
+    }
+    let refuse = |what: &str| CliError::Usage(format!("{} {what}", file.display()));
+    let mut rows = table(&text, target).into_iter();
+    let header = rows.next().ok_or_else(|| refuse("is empty; name a file with rows to learn from"))?;
+    let position = |option: &str, column: &str| {
+        header.iter().position(|name| name == column.trim()).ok_or_else(|| {
+            let advice = nearest(column, header.iter())
+                .map_or("name one of them".to_owned(), |near| format!("did you mean `{near}`?"));
+            let known = header.iter().take(30).collect::<Vec<_>>().join(", ");
+            refuse(&format!("has no column `{column}` for {option}. Its header has {known}; {advice}"))
+        })
+    };
+    let at = position("--target", target)?;
+    for (option, columns) in others {
+        columns.iter().try_for_each(|column| position(option, column).map(drop))?;
+    }
+    let values: Vec<String> = rows.filter_map(|row| row.get(at).map(str::to_owned)).collect();
+    if values.is_empty() {
+        return Err(refuse("has no rows below its header; name a file with rows to learn from"));
+    }
+    Ok(Some(values))
+}
+
+/// Reads the encodings in which Excel saves text.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks::<2>().0.iter().copied().map(unit)))
+    };
+    let of_windows = |byte: &u8| {
+        let special = byte.checked_sub(0x80).and_then(|at| WINDOWS_1252.chars().nth(at.into()));
+        special.unwrap_or(char::from(*byte))
+    };
+    match bytes {
+        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
+        // The head may end within a character.
+        _ if std::str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some()) => {
+            bytes.iter().map(of_windows).collect()
+        }
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    }
+}
+
+/// The rows from the header on. That is the widest row that names the target, or else the first with several cells.
+fn table(text: &str, target: &str) -> Vec<StringRecord> {
+    let rows = |delimiter: u8, most: usize| {
+        // The parser sees a quote only at the very start of a cell.
+        let mark = char::from(delimiter);
+        let text = text.replace(&format!("{mark} \""), &format!("{mark}\""));
+        let mut options = csv::ReaderBuilder::new();
+        options.delimiter(delimiter).has_headers(false).flexible(true).trim(csv::Trim::All);
+        Vec::from_iter(options.from_reader(text.as_bytes()).into_records().flatten().take(most))
+    };
+    let mut headers = Vec::new();
+    for delimiter in *b",|\t;" {
+        for (at, row) in rows(delimiter, HEADER_ROWS).iter().enumerate() {
+            let width = row.iter().filter(|name| !name.is_empty()).count();
+            let with_target = row.iter().any(|name| name == target.trim()).then_some(width);
+            headers.push(((with_target, width.min(2), Reverse(at), width), delimiter, at));
+        }
+    }
+    let best = headers.into_iter().max_by_key(|(rank, ..)| *rank);
+    best.map(|(_, delimiter, at)| rows(delimiter, usize::MAX).split_off(at)).unwrap_or_default()
+}
+
+/// The task for a target with these values, and what it has that decides so.
+pub(super) fn task(values: &[String]) -> (&'static str, String) {
+    let is_gap = |text: &str| {
+        MISSING.contains(&&*text.to_lowercase())
+            || text.starts_with('#') && (text.ends_with(['!', '?', '#']) || text == "#N/A")
+    };
+    let values: Vec<&str> = values.iter().map(String::as_str).filter(|text| !is_gap(text)).collect();
+    let is_number = |text: &&str| text.replace(['.', ','], "").parse::<f64>().is_ok();
+    let is_whole =
+        |text: &&str| text.replace(',', ".").parse::<f64>().is_ok_and(|number| number.fract() == 0.0);
+    let different = values.iter().collect::<BTreeSet<_>>().len();
+    let are_few = different <= MOST_CLASSES.min(values.len() / 4);
+    let words = values.iter().filter(|text| !is_number(text) && !is_amount(text)).count();
+    if are_few && values.iter().all(is_whole) {
+        ("classification", format!("only {different} whole numbers"))
+    } else if values.iter().all(is_number) || !are_few && words <= (values.len() / 20).max(1) {
+        ("regression", "amounts".to_owned())
+    } else {
+        ("classification", "text".to_owned())
+    }
+}
+
+/// Such as `$1,200`, `(3.5)` or `1 200 kg`.
+fn is_amount(text: &str) -> bool {
+    let text =
+        ["USD", "EUR", "GBP", "CHF", "R$"].iter().find_map(|name| text.strip_prefix(name)).unwrap_or(text);
+    let figure = text
+        .trim_start_matches(|letter: char| !letter.is_alphanumeric())
+        .trim_end_matches(|letter: char| !letter.is_ascii_digit());
+    !figure.is_empty()
+        && figure
+            .chars()
+            .all(|letter| letter.is_ascii_digit() || letter.is_whitespace() || ".,'’".contains(letter))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_is_found_as_spreadsheets_save_it() {
+        let utf16 = Vec::from_iter("\u{feff}größe\t€\r\n1\t2\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+        for file in [
+            &utf16[..],
+            b"gr\xf6\xdfe;\x80\n1;2\n",
+            "größe, \"€\"\n1, 2\n".as_bytes(),
+            "sep=;\nPrices, by size;\n;\ngröße;€\n1;2\n".as_bytes(),
+        ] {
+            assert_eq!(table(&decode(file), "€"), [vec!["größe", "€"], vec!["1", "2"]]);
+        }
+    }
+
+    #[test]
+    fn units_and_a_few_errors_do_not_make_classes_of_amounts() {
+        let with_errors = |cell: fn(u32) -> String| {
+            task(&Vec::from_iter((100..140).map(cell).chain(["#DIV/0!".to_owned(), "ask".to_owned()]))).0
+        };
+        assert_eq!(with_errors(|row| format!("{row}.5")), "regression");
+        assert_eq!(with_errors(|row| format!("$1 {row}")), "regression");
+        assert_eq!(with_errors(|row| format!("{} stars", row % 5)), "classification");
+        assert_eq!(with_errors(|row| format!("c{row}")), "classification");
+    }
+}

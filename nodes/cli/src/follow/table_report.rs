@@ -1,0 +1,33 @@
+//! Finds what AutoML has made of its table. Only the nodes read the data, so each trial reports that in its log before it trains.
+
+use tidegate_api::{SweepView, TrialState};
+use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputStream};
+
+/// `tidegate_automl_report.py` begins the report with this line, and ends it with an empty one.
+const HEADING: &str = "AutoML has read the table:\n";
+/// So much of a log is searched.
+const LOG_BYTES: usize = 1 << 20;
+
+/// The run of an AutoML job is a sweep that has kept the keys of its task.
+pub(super) fn is_expected(client: &Client, sweep: &str) -> bool {
+    client.run(sweep, None).is_ok_and(|run| run.job.get("target_column_name").is_some())
+}
+
+/// The report of the best trial that has started, if that has come so far. All trials report the same.
+pub(super) fn find(client: &Client, sweep: &SweepView) -> Option<String> {
+    let started = sweep.items.iter().filter(|trial| trial.state != TrialState::Queued);
+    let trial = started.min_by_key(|trial| trial.state == TrialState::Failed)?;
+    let mut log = Vec::new();
+    let mut reader =
+        RunLogReader::new(client, (&trial.name, None), LogAttempts::Latest, RunOutputStream::Stdout);
+    let read = reader.read_present::<ClientError>(None, |_, piece| {
+        log.extend(piece);
+        log.truncate(LOG_BYTES);
+        Ok(())
+    });
+    // The caller looks again.
+    read.ok()?;
+    let log = String::from_utf8_lossy(&log);
+    let (report, _) = log[log.find(HEADING)?..].split_once("\n\n")?;
+    Some(report.to_owned())
+}

@@ -1,0 +1,140 @@
+"""The reader of tables. `test_tables.py` runs this in an environment that has pandas, but no pytest."""
+
+import contextlib
+import random
+import unittest
+from pathlib import Path
+from typing import Any
+
+import pandas
+from tidegate_automl_report import report
+from tidegate_automl_scores import Judge
+from tidegate_automl_task import Task, training_reader
+from tidegate_columns import TableError
+from tidegate_mltable import read_table
+from tidegate_tables import Purpose, TableReader
+
+SIZES = [1000.5 + row * row for row in range(40)]
+DAYS = pandas.date_range("2023-01-01", periods=40)
+CLEAN = "größe,kind,y\n" + "".join(f"{size},k{row % 2},{row}\n" for row, size in enumerate(SIZES))
+
+
+def read(content: str | bytes, reader: Any = None, name: str = "t.csv") -> Any:
+    Path(name).write_bytes(content.encode() if isinstance(content, str) else content)
+    return read_table(Path(name), reader)
+
+
+def task_of(content: str | bytes, validation: str = "", **more: Any) -> Any:
+    settings = {"task": "regression", "target_column_name": "y", "primary_metric": "r2_score", **more}
+    reader = training_reader(settings)
+    tables = {"training_data": content, "validation_data": validation}
+    return Task(settings, {name: read(text, reader) for name, text in tables.items() if text}, reader)
+
+
+def with_column(values: Any) -> str:
+    return "x,other,y\n" + "".join(f'"{value}",{row % 3},{row}\n' for row, value in enumerate(values))
+
+
+class Scoring(unittest.TestCase):
+    def test_a_script_gives_back_the_text_that_it_got(self) -> None:
+        text = "code,id,long,phone,mixed,price,day\n007,1234567890123456789,123456789012345678901,+4915112345678,A7,$5,01/02/2024\n"
+        text += "12,,1,+4915112345679,7,$6,02/02/2024\n" * 30
+        table = read(text)
+        self.assertEqual(table.to_csv(index=False), text)
+        self.assertEqual(table.id[0] + 1, 1234567890123456790)
+
+    def test_json_keeps_its_strings_and_digits(self) -> None:
+        table = read('{"code": "007", "id": 1234567890123456789}\n{"code": "1", "id": null}\n', name="t.jsonl")
+        self.assertEqual(table.to_csv(index=False), "code,id\n007,1234567890123456789\n1,\n")
+
+    def test_a_column_has_one_type_in_all_files(self) -> None:
+        Path("parts").mkdir()
+        Path("parts/a.csv").write_text("zip,size\n" + "10115,0.5\n" * 60)
+        Path("parts/b.csv").write_text("zip,size\n02134,#DIV/0!\n")
+        table = read_table(Path("parts"), reader := TableReader())
+        self.assertEqual((set(table.zip), table["size"].sum()), ({"10115", "02134"}, 30))
+        self.assertEqual(reader.notes, ["row 61 of `size` has '#DIV/0!', which is read as a missing value"])
+
+    def test_other_columns_tell_the_decimal_mark(self) -> None:
+        self.assertEqual(read("a;b\n12.000;0,5\n").a[0], 12000)
+        self.assertEqual(read("a;b\n12.000;0.5\n").a[0], 12)
+
+    def test_text_is_not_taken_for_a_title_or_a_delimiter(self) -> None:
+        self.assertEqual(read("text\na;b\nc;d\n").text.tolist(), ["a;b", "c;d"])
+        self.assertEqual(read("id,tags\n1,a|b|c\n2,d|7|f\n").id.tolist(), [1, 2])
+        with self.assertRaisesRegex(TableError, "more fields than its header"):
+            read("a,b\n0,1,2\n1,2,3\n")
+
+    def test_random_text_is_read_or_refused(self) -> None:
+        pieces = '1 0 07 . , , ; \t \n \n \r " - e 99999999999999999999 #N/A $ ( ) 01/02/2024 13/2/24 Jan true é ² \0 Total'.split(
+            " "
+        )
+        for seed in range(200):
+            choose = random.Random(seed)
+            text = choose.choice(["", "a,b\n", "a;b\n", "a\n"]) + "".join(choose.choices([*pieces, " "], k=choose.randrange(12)))
+            kind = choose.choice(["string", "integer", "number", "boolean", "datetime"])
+            reader = TableReader(choose.choice(list(Purpose)), choose.choice([{}, {"a": kind}]))
+            with self.subTest(seed=seed, text=text), contextlib.suppress(TableError):
+                table = read(text, reader)
+                for name in table:
+                    self.assertEqual(len(reader.guess(table[name], is_feature=True)), len(table))
+
+
+class Training(unittest.TestCase):
+    def test_what_spreadsheets_save_gives_the_clean_rows(self) -> None:
+        for content in [
+            CLEAN.replace(",", "\t").encode("utf-16"),
+            CLEAN.replace(",", ";").replace(".", ",").encode("cp1252"),
+            CLEAN.replace(",", ", ").encode("utf-8-sig"),
+            CLEAN.replace("\n", "\r"),
+            f"sep=,\n{CLEAN},,\n",
+            f"Sizes,,\n,,\n{CLEAN}Total,,780\n",
+        ]:
+            with self.subTest(content[:30]):
+                pandas.testing.assert_frame_equal(task_of(content).rows, task_of(CLEAN).rows)
+
+    def test_amounts_are_numbers(self) -> None:
+        for form in ["-${:,}", "({})", "{}-", "\N{MINUS SIGN}{:_} m²"]:
+            written = [form.format(size).replace("_", "\xa0") for size in SIZES]
+            self.assertEqual((-task_of(with_column(written)).rows.x).tolist(), SIZES, form)
+        self.assertEqual(task_of(with_column(["5k", "6k", "900"] * 9)).features[0]["x"], "categorical")
+
+    def test_a_few_bad_cells_are_reported_gaps(self) -> None:
+        task = task_of(with_column([*SIZES, "#DIV/0!", "about 12"]))
+        self.assertEqual(task.rows.x.dropna().tolist(), SIZES)
+        self.assertIn("row 41 of `x` has '#DIV/0!' (the first of 2 such rows)", task.notes[0])
+
+    def test_a_column_has_one_format_of_dates(self) -> None:
+        for form in ["%d/%m/%Y", "%m/%d/%y", "%d.%m.%Y", "%Y/%m/%d", "%d-%b-%y", "%B %d, %Y", "%d/%m/%Y %I:%M %p"]:
+            task = task_of(with_column(DAYS.strftime(form)), validation=with_column(DAYS[1:2].strftime(form)))
+            self.assertEqual((task.rows.x.tolist(), task.validation.x[0]), (list(DAYS), DAYS[1]), form)
+            model = task.new_model()
+            learnt, _ = model.prepare(task.rows, task.truth(task.rows))
+            self.assertEqual(model.encode({"x": [DAYS[1].strftime(form)], "other": [1]}).tolist(), [learnt[1].tolist()])
+
+    def test_it_asks_where_two_formats_fit(self) -> None:
+        text = with_column(DAYS[:12].strftime("%d/%m/%Y"))
+        with self.assertRaisesRegex(TableError, "row 2 of `x` has '02/01/2023'.*--date-order"):
+            task_of(text)
+        self.assertEqual(task_of(text, featurization={"date_order": "dmy"}).rows.x.tolist(), list(DAYS[:12]))
+        self.assertIn("x", task_of(text, featurization={"column_name_and_types": {"x": "ignore"}}).left_out)
+        with self.assertRaisesRegex(TableError, "in one format"):
+            task_of(with_column([*DAYS.strftime("%d/%m/%Y"), "01/13/2023"]))
+
+    def test_the_report_has_columns_classes_and_the_simplest_guess(self) -> None:
+        labels = ["healthy"] * 20 + [" healthy "] * 10 + ["HEALTHY"] * 10
+        text = "Nr,size,y\n,,\n" + "".join(f"{row}.0,{SIZES[row]} kg,{label}\n" for row, label in enumerate(labels))
+        task = task_of(text, task="classification", primary_metric="accuracy")
+        said = report(task, task.folds(), Judge(task, pandas.concat(held for _, held in task.folds())))
+        for words in [
+            "healthy (30), HEALTHY (10)",
+            "spell them alike",
+            "`size` (in kg)",
+            "`Nr`: it numbers the rows",
+            "accuracy 0.75,",
+        ]:
+            self.assertIn(words, said)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,12 @@
+"""The reader of tables, for AutoML and batch scoring."""
+
+import os
+import subprocess
+from pathlib import Path
+
+from conftest import REPOSITORY, tool
+
+
+def test_tables_are_read_as_they_are_meant() -> None:
+    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/admission/programs")}
+    subprocess.run([tool("mlflow3"), "-B", Path(__file__).with_name("table_cases.py")], env=variables, check=True)
