@@ -103,6 +103,8 @@ class Training(unittest.TestCase):
         task = task_of(with_column([*SIZES, "#DIV/0!", "about 12"]))
         self.assertEqual(task.rows.x.dropna().tolist(), SIZES)
         self.assertIn("row 41 of `x` has '#DIV/0!' (the first of 2 such rows)", task.notes[0])
+        for values in (SIZES, DAYS):
+            self.assertRegex(task_of(with_column([*values, *["later"] * 9])).notes[0], "row 41 of `x` has 'later'.* stays text")
 
     def test_a_column_has_one_format_of_dates(self) -> None:
         for form in ["%d/%m/%Y", "%m/%d/%y", "%d.%m.%Y", "%Y/%m/%d", "%d-%b-%y", "%B %d, %Y", "%d/%m/%Y %I:%M %p"]:

@@ -196,6 +196,7 @@ def save(model: Model, folder: Path) -> None:
         getattr(model, "country", None)
     )
     versions = {it.metadata["Name"].lower().replace("_", "-"): it.version for it in importlib.metadata.distributions()}
+    types = {name: "raw_number" if isinstance(form, tidegate_columns.Numbers) else "raw" for name, form in model.formats.items()}
     with tempfile.TemporaryDirectory() as scratch:
         # The shipped files are read-only, and their copies in the model would be so too.
         files = [Path(str(module.__file__)) for module in (tidegate_automl_model, tidegate_columns)]
@@ -203,7 +204,7 @@ def save(model: Model, folder: Path) -> None:
             model,
             str(folder),
             code_paths=[str(shutil.copyfile(file, Path(scratch, file.name))) for file in files],
-            metadata={RAW_COLUMNS: list(model.formats)},
+            metadata={RAW_COLUMNS: types},
             serialization_format="cloudpickle",
             pip_requirements=[f"{name}=={versions[name]}" if name in versions else name for name in names if name],
         )

@@ -183,6 +183,11 @@ class Numbers(Format):
         import pandas
 
         numbers = [self.number(value) for value in values]
+        # Later rows may clearly have another decimal mark than the training table.
+        if any(number is None and re.search(r"\d[.,]\d", str(value)) for number, value in zip(numbers, values)):
+            marks = decimal_marks(value for value in values if isinstance(value, str))
+            if marks and self.decimal not in marks:
+                return Numbers(marks[0], self.unit).parse(values)
         is_whole = all(number is None or isinstance(number, int) and -(2**63) <= number < 2**63 for number in numbers)
         return pandas.Series(whole_numbers(numbers)) if is_whole else pandas.Series(numbers, dtype=object).astype(float)
 

@@ -51,7 +51,7 @@ def column_types(folder: str) -> dict[Any, str]:
     model = yaml.safe_load(model_file(folder).read_bytes())
     inputs = json.loads((model.get("signature") or {}).get("inputs") or "[]")
     types = {column.get("name") or at: TYPES[column["type"]] for at, column in enumerate(inputs) if column["type"] in TYPES}
-    return types or dict.fromkeys((model.get("metadata") or {}).get(RAW_COLUMNS, []), "raw")
+    return types or (model.get("metadata") or {}).get(RAW_COLUMNS, {})
 
 
 class MlflowModel:

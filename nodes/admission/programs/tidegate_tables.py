@@ -34,6 +34,7 @@ from tidegate_table_files import HEAD_LINES, Layout, Note, as_utf8, read_json_li
 READERS = {".csv": "read_delimited", ".tsv": "read_delimited", ".parquet": "read_parquet", ".jsonl": "read_json_lines"}
 # In a directory, such files are more often notes beside the table.
 OTHER_READERS = {".xlsx": "read_delimited", ".txt": "read_delimited", ".pqt": "read_parquet"}
+RAW_TYPES = ("raw", "raw_number")
 # In training, this share of a column may be stray words among its numbers or dates.
 FEW = 0.05
 # So many values of a column are enough to tell that it is text.
@@ -64,12 +65,12 @@ def reader_of(file: Path, readers: dict[str, str] | None = None) -> str | None:
 class TableReader:
     """`types` declares columns, by name or position, as `string`, `integer`, `number`, `boolean` or `datetime`.
 
-    The type `raw` is for a model that knows the formats of its columns itself.
+    The types `raw` and `raw_number` are for a model that knows the formats of its columns itself.
     """
 
     def __init__(self, purpose: Purpose = Purpose.SCRIPT, types: dict[Any, str] | None = None, date_order: str | None = None):
         self.purpose, self.types, self.date_order = purpose, dict(types or {}), date_order
-        self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and "raw" not in self.types.values()
+        self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and set(RAW_TYPES).isdisjoint(self.types.values())
         # Columns that somebody has named. They show where the header is, and keep their spaces.
         self.names = set(self.types)
         self.formats: dict[str, Format] = {}
@@ -147,6 +148,9 @@ class TableReader:
         for at, name in enumerate(names):
             declared = self.types.get(self._name(name), self.types.get(at))
             head = [row[at] for row in layout.rows[1:] if at < len(row) and row[at]]
+            # Between commas, 1.234 is a fraction, even for a model whose table had decimal commas.
+            if declared == "raw_number" and self.delimiter == ",":
+                continue
             if options.get("infer_column_types") is False or declared not in (None, "integer", "number"):
                 yield at
             elif self.is_like_mlflow and (not declared or self.delimiter == ","):
@@ -190,7 +194,7 @@ class TableReader:
     def convert(self, column: Any, wanted: str | Format, allows_strays: bool = False) -> Any:
         """The column in a type or format that is known."""
         cells = Cells(column)
-        if wanted == "raw":
+        if wanted in RAW_TYPES:
             self._report_gaps(cells, cells.errors())
             return column
         form = self._format(cells, wanted) if isinstance(wanted, str) else wanted
@@ -227,6 +231,8 @@ class TableReader:
             others = [text for text in cells.texts if not looks_like_date(text)]
             if _are_few(cells, others):
                 return self._format(cells, "datetime")
+            if cells.share(others) < 0.5:
+                self.notes.append(f"{cells.locate(others)}, which is not a date, so the column stays text")
         unit = usual_unit(cells) if is_feature else None
         has_numbers = any(Numbers(mark, unit).number(text) is not None for text in sample for mark in ".,")
         if has_numbers or any(isinstance(value, (int, float)) for value in cells.values):

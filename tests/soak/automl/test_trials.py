@@ -187,6 +187,9 @@ def test_a_deployed_model_reads_one_row_as_it_read_its_table(trial, tmp_path):
     for code, rent in rents.items():
         file.write_text(f"zip;size\n{code};20.000\n")
         assert deployed.run([str(file)])[0].tolist() == pytest.approx([rent + 20], abs=2)
+    for text in ["zip,size\n10115,20.125\n", "zip;size\n10115;20.5\n"]:
+        file.write_text(text)
+        assert deployed.run([str(file)])[0].tolist() == pytest.approx([300], abs=2)
 
 
 def test_workbooks_and_parquet_keep_their_digits(tmp_path):
