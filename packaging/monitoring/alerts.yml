@@ -88,6 +88,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "VMs of provider {{ $labels.provider }} cannot be listed or deleted, and may go on costing."
+      - alert: TidegateVmNotDeleted
+        expr: max by (job, provider) (tidegate_provider_longest_deletion_seconds) >= 900
+        labels: {severity: critical}
+        annotations:
+          summary: "A VM of provider {{ $labels.provider }} is still billed 15 minutes after its release."
       - alert: TidegateMoneyNearlySpent
         expr: max without (instance) (tidegate_monthly_cost_dollars / tidegate_monthly_cost_limit_dollars) > 0.9
         labels: {severity: warning}

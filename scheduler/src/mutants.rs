@@ -192,6 +192,12 @@ pub enum Mutant {
     GoneWhenAsked,
     /// A VM that is missing from a listing counts as gone.
     TrustListing,
+    /// A VM counts as gone once its deletion is confirmed, although it is still listed.
+    TrustConfirmation,
+    /// A VM that is shutting down keeps its node, and is billed.
+    BillEndingVm,
+    /// A deletion that never ends is not reported.
+    SilentDeletion,
     /// A position that has a step gets another one.
     StepTwice,
     /// A step is submitted although one that it needs has failed.
@@ -230,7 +236,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 111] = [
+    pub const ALL: [Mutant; 114] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -325,6 +331,9 @@ impl Mutant {
         Mutant::DeleteOnce,
         Mutant::GoneWhenAsked,
         Mutant::TrustListing,
+        Mutant::TrustConfirmation,
+        Mutant::BillEndingVm,
+        Mutant::SilentDeletion,
         Mutant::StepTwice,
         Mutant::StepAfterFailure,
         Mutant::HideFailedStep,

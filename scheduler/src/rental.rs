@@ -6,11 +6,13 @@
 //!
 //! - A VM is deleted only if its node is released or is known to have been, if it is stopped, or if another VM has joined as
 //!   its node.
-//! - A node is gone only when the cloud says so of its VM.
-//! - A VM that is missing from a listing changes nothing. If it is gone, its node falls silent and is released.
+//! - A node is gone only when a listing shows that its VM has ended, or when the cloud confirms the deletion and no longer
+//!   lists the VM. No answer is final: a VM that is listed again is deleted again.
+//! - A VM that is merely missing from a listing changes nothing. If it is gone, its node falls silent and is released.
 
 mod answers;
 mod calls;
+mod known_vm;
 mod reconciler;
 mod zones;
 

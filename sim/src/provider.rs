@@ -16,6 +16,7 @@ const PACING: Pacing = Pacing {
     list_idle: Millis::seconds(4),
     sweep: Millis::seconds(60),
     settle: Millis::seconds(8),
+    overdue: Millis::seconds(60),
     stock_out: Millis::seconds(4),
     call: Millis(10),
 };

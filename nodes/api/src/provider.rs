@@ -25,6 +25,9 @@ pub struct ProviderView {
     /// Since when that is so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem_since: Option<Timestamp>,
+    /// Seconds since the oldest VM that is still billed was released; 0 if there is none.
+    #[serde(default)]
+    pub longest_deletion_s: u64,
 }
 
 /// What a pool or an account spends, and may.

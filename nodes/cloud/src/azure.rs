@@ -49,6 +49,9 @@ fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
         return (!has_failed).then_some(VmState::Live);
     };
     Some(match statuses.iter().find_map(|status| text(&status["code"]).strip_prefix("PowerState/")) {
+        Some("deallocating" | "deallocated") if vm["properties"]["provisioningState"] == "Deleting" => {
+            VmState::Ending
+        }
         Some("stopped" | "deallocated") => VmState::Stopped,
         // It has never had a host.
         None if has_failed => VmState::Leftover,
@@ -276,6 +279,9 @@ mod tests {
         let vm = |state: &str| json!({"properties": {"provisioningState": state}});
         assert_eq!(state(&vm("Failed"), None), None);
         assert_eq!(state(&vm("Failed"), Some(&json!([]))), Some(VmState::Leftover));
+        let deallocated = json!([{"code": "PowerState/deallocated"}]);
+        assert_eq!(state(&vm("Deleting"), Some(&deallocated)), Some(VmState::Ending));
+        assert_eq!(state(&vm("Succeeded"), Some(&deallocated)), Some(VmState::Stopped));
         assert_eq!(state(&vm("Creating"), None), Some(VmState::Live));
     }
 }

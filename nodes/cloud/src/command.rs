@@ -41,6 +41,7 @@ struct CommandVm {
 enum CommandVmState {
     Running,
     Stopped,
+    Ending,
     Gone,
 }
 
@@ -111,6 +112,7 @@ impl RentingCloud for CommandCloud {
             let state = match state {
                 CommandVmState::Running => VmState::Live,
                 CommandVmState::Stopped => VmState::Stopped,
+                CommandVmState::Ending => VmState::Ending,
                 CommandVmState::Gone => VmState::Gone,
             };
             let notice = notice_s.map(|seconds| Millis((seconds * 1000.0) as u64));

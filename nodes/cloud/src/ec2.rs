@@ -147,6 +147,7 @@ impl RentingCloud for Ec2 {
             for instance in reservation.items("instancesSet") {
                 let state = match instance.text("instanceState/name") {
                     "terminated" => VmState::Gone,
+                    "shutting-down" => VmState::Ending,
                     "stopped" => VmState::Stopped,
                     _ => VmState::Live,
                 };

@@ -1,7 +1,8 @@
 //! What the reconciler learns from the answers of its cloud.
 
-use super::calls::{CallFailure, CloudAnswer, FailureKind, ListedVm, VmState};
-use super::reconciler::{KnownVm, Reconciler};
+use super::calls::{CallFailure, CloudAnswer, FailureKind, ListedVm};
+use super::known_vm::KnownVm;
+use super::reconciler::Reconciler;
 use crate::ids::NodeId;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
@@ -41,18 +42,11 @@ impl Reconciler {
         self.listing.failure = None;
         let listed: BTreeSet<&str> = vms.iter().map(|vm| vm.id.as_str()).collect();
         for (_, known) in self.vms.iter_mut().filter(|(id, _)| !listed.contains(id.as_str())) {
-            // The answer to the deletion says whether it is gone, so ask now.
-            known.delete_at = known.delete_at.map(|at| if at == Millis::NEVER { at } else { now });
-            if mutants::is(Mutant::TrustListing) && known.settles <= now {
-                known.vm.state = VmState::Gone;
-            }
+            known.unlisted(now);
         }
-        // A listing that lags must not bring back a VM that is gone.
         let nodes = &self.nodes;
         self.vms.retain(|id, known| {
-            known.vm.state != VmState::Gone
-                || listed.contains(id.as_str())
-                || nodes.contains_key(&known.vm.node)
+            known.exists() || listed.contains(id.as_str()) || nodes.contains_key(&known.vm.node)
         });
         for vm in vms {
             // Azure lists a VM while it is still looking for a host, so trust only the answer to the create call.
@@ -61,16 +55,7 @@ impl Reconciler {
             {
                 continue;
             }
-            let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm::new(vm.clone(), now));
-            known.settles = known.settles.min(now);
-            if known.vm.state != VmState::Gone {
-                // EC2 lists a VM that has ended without its address.
-                let address = if vm.address.is_empty() { &known.vm.address } else { &vm.address }.clone();
-                // Its node is not gone before the cloud has removed all of it.
-                let was_vm = vm.state == VmState::Leftover && known.vm.state != VmState::Leftover;
-                known.vm =
-                    ListedVm { address, state: if was_vm { VmState::Stopped } else { vm.state }, ..vm };
-            }
+            self.vms.entry(vm.id.clone()).or_insert(KnownVm::new(vm.clone(), now)).listed(now, vm);
         }
     }
 
@@ -118,11 +103,12 @@ impl Reconciler {
 
     fn deleted(&mut self, now: Millis, vm: String, result: Result<bool, CallFailure>) {
         let Some(known) = self.vms.get_mut(&vm) else { return };
-        known.delete_at = Some(now.after(self.pacing.repeat()));
-        match result {
-            Ok(true) if known.was_settled => known.vm.state = VmState::Gone,
-            Ok(_) => {}
-            Err(failure) => self.delete_failure = Some((vm, failure.message)),
+        let was_confirmed = known.confirmed().is_some();
+        known.deletion_answered(now, result == Ok(true), &self.pacing);
+        // The VM counts as billed until a listing agrees.
+        self.listing.is_urgent |= !was_confirmed && known.confirmed().is_some() && known.exists();
+        if let Err(failure) = result {
+            self.delete_failure = Some((vm, failure.message));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The calls to a cloud, their answers, and how often they may be made.
 
 use crate::ids::NodeId;
+use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
 /// One call to a cloud. Each gets exactly one [`CloudAnswer`].
@@ -64,13 +65,26 @@ pub struct ListedVm {
 /// The state of a VM in its cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VmState {
-    /// Starting, running or shutting down.
+    /// Starting or running.
     Live,
     /// Powered off. It may still be billed.
     Stopped,
+    /// Being deleted. It still exists, but is no longer billed, and will never run again.
+    Ending,
     Gone,
     /// No VM, but what one has left: a disk, a network card, an address, or the record of a failed allocation.
     Leftover,
+}
+
+impl VmState {
+    /// Whether the cloud may charge for it. A VM keeps its node for that long, and is deleted for as long as it exists.
+    pub(super) fn is_billed(self) -> bool {
+        match self {
+            VmState::Live | VmState::Stopped | VmState::Leftover => true,
+            VmState::Ending => mutants::is(Mutant::BillEndingVm),
+            VmState::Gone => false,
+        }
+    }
 }
 
 /// Why a call failed.
@@ -108,8 +122,11 @@ pub struct Pacing {
     pub list_idle: Millis,
     /// The interval between listings that include leftovers.
     pub sweep: Millis,
-    /// How long after its creation an eventually consistent cloud may report a VM as not found.
+    /// How long after its creation an eventually consistent cloud may report a VM as not found, and how long after
+    /// its deletion it may still list it.
     pub settle: Millis,
+    /// A deletion that takes longer is reported as a problem.
+    pub overdue: Millis,
     /// How long a zone is avoided for a size that is out of stock there.
     pub stock_out: Millis,
     /// The minimum interval between calls, after a burst of ten.
@@ -125,6 +142,7 @@ impl Pacing {
             list_idle: times(6),
             sweep: times(60),
             settle: times(60),
+            overdue: times(180),
             stock_out: times(36),
             call: Millis(poll.0 / 25),
         }

@@ -1,6 +1,7 @@
 //! Compares the nodes of the state with the VMs that are known, and takes the next step for each.
 
 use super::calls::{CallLimiter, CloudCall, ListedVm, Pacing, VmState};
+use super::known_vm::KnownVm;
 use super::zones::{Market, ZoneHistory, market};
 use crate::command::PoolSettings;
 use crate::ids::{NodeId, PoolId};
@@ -12,6 +13,9 @@ use crate::state::State;
 use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The most VMs that a problem names.
+const NAMED_VMS: usize = 5;
 
 /// A pool of the reconciler's account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +53,8 @@ pub struct Reconciler {
 pub(super) struct Listing {
     pub(super) asked: Option<Millis>,
     pub(super) is_in_flight: bool,
+    /// Whether the next listing is due at once.
+    pub(super) is_urgent: bool,
     /// The nodes whose create calls were answered while the listing was in flight. Timestamps could not show this, because
     /// the clock may not advance between steps.
     pub(super) answered: BTreeSet<NodeId>,
@@ -73,24 +79,6 @@ pub(super) struct NodeRental {
     pub(super) failure: Option<String>,
     is_evicted: bool,
     is_gone: bool,
-}
-
-#[derive(Debug)]
-pub(super) struct KnownVm {
-    pub(super) vm: ListedVm,
-    /// Until then the cloud may deny that it exists, unless it was listed.
-    pub(super) settles: Millis,
-    /// When to ask for its deletion again; never while that call is in flight.
-    pub(super) delete_at: Option<Millis>,
-    /// Whether `settles` had passed when the deletion was last requested. Only then does "not found" prove that the VM is
-    /// gone.
-    pub(super) was_settled: bool,
-}
-
-impl KnownVm {
-    pub(super) fn new(vm: ListedVm, settles: Millis) -> KnownVm {
-        KnownVm { vm, settles, delete_at: None, was_settled: false }
-    }
 }
 
 /// A node with its pool and its VMs, without leftovers.
@@ -125,12 +113,26 @@ impl Reconciler {
         }
     }
 
-    /// Why the last listing failed, or the deletion of a VM that still exists.
+    /// Why the last listing failed, or what is wrong with the deletion of VMs that still exist.
     pub fn problem(&self) -> Option<String> {
-        let stays = |vm: &String| self.vms.get(vm).is_some_and(|known| known.vm.state != VmState::Gone);
+        let stays = |vm: &String| self.vms.get(vm).is_some_and(KnownVm::exists);
         let deleting = self.delete_failure.as_ref().filter(|(vm, _)| stays(vm));
         let listing = self.listing.failure.as_ref().map(|failure| format!("VMs cannot be listed: {failure}"));
-        listing.or(deleting.map(|(vm, failure)| format!("{vm} cannot be deleted: {failure}")))
+        listing
+            .or(deleting.map(|(vm, failure)| format!("{vm} cannot be deleted: {failure}")))
+            .or_else(|| self.stuck_deletions())
+    }
+
+    fn stuck_deletions(&self) -> Option<String> {
+        let listed = self.listing.complete?;
+        let mut stuck = self.vms.values().filter_map(|known| known.problem(listed, &self.pacing));
+        let named = stuck.by_ref().take(NAMED_VMS).collect::<Vec<_>>().join("; ");
+        let more = match stuck.count() {
+            0 => String::new(),
+            more => format!("; and {more} more"),
+        };
+        (!named.is_empty())
+            .then(|| format!("{named}{more}. The request is repeated; check the cloud's console"))
     }
 
     /// Takes the next step for each node of `pools` and for each VM. Call it after each answer, and several times in
@@ -148,7 +150,7 @@ impl Reconciler {
         let mut by_node: BTreeMap<NodeId, Vec<ListedVm>> = BTreeMap::new();
         for vm in self.vms.values().map(|known| known.vm.clone()).collect::<Vec<_>>() {
             if is_unwanted(state, &vm) {
-                self.delete(now, &vm);
+                self.delete(now, &vm, now);
             } else if vm.state != VmState::Leftover {
                 by_node.entry(vm.node).or_default().push(vm);
             }
@@ -203,33 +205,30 @@ impl Reconciler {
     }
 
     fn list(&mut self, now: Millis, is_busy: bool) {
-        let is_deleting =
-            self.vms.values().any(|known| known.delete_at.is_some() && known.vm.state != VmState::Gone);
+        let is_deleting = self.vms.values().any(KnownVm::is_being_deleted);
         let every = if is_busy || is_deleting { self.pacing.list_busy } else { self.pacing.list_idle };
         let is_due = |last: Option<Millis>, every| last.is_none_or(|last| now.since(last) >= every);
         let with_leftovers = is_due(self.listing.swept, self.pacing.sweep);
         if !self.listing.is_in_flight
-            && is_due(self.listing.asked, every)
+            && (self.listing.is_urgent || is_due(self.listing.asked, every))
             && self.call(now, CloudCall::List { with_leftovers })
         {
             self.listing.asked = Some(now);
             self.listing.is_in_flight = true;
+            self.listing.is_urgent = false;
             if with_leftovers {
                 self.listing.swept = Some(now);
             }
         }
     }
 
-    fn delete(&mut self, now: Millis, vm: &ListedVm) {
-        let asked = self.vms.get(&vm.id).and_then(|known| known.delete_at);
-        let is_due = asked.is_none_or(|at| at <= now && !mutants::is(Mutant::DeleteOnce));
-        if vm.state != VmState::Gone
-            && is_due
+    /// Deletes a VM that has been unwanted `since` that time.
+    fn delete(&mut self, now: Millis, vm: &ListedVm, since: Millis) {
+        if self.vms.get(&vm.id).is_some_and(|known| known.may_delete(now))
             && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
             && let Some(known) = self.vms.get_mut(&vm.id)
         {
-            known.delete_at = Some(Millis::NEVER);
-            known.was_settled = known.settles <= now;
+            known.deletion_requested(now, since);
         }
     }
 
@@ -354,7 +353,7 @@ impl Reconciler {
         for vm in &rented.vms {
             let is_early = vm.notice.is_some() && mutants::is(Mutant::DeleteAtNotice);
             if is_duplicate(vm) || vm.state == VmState::Stopped || is_early {
-                self.delete(now, vm);
+                self.delete(now, vm, now);
             } else if vm.state == VmState::Live {
                 self.pass_on_notice(rented, vm);
             }
@@ -376,7 +375,7 @@ impl Reconciler {
     fn release(&mut self, now: Millis, rented: &NodeVms<'_>) {
         let most = if mutants::is(Mutant::KeepDoubles) { 1 } else { usize::MAX };
         for vm in rented.vms.iter().take(most) {
-            self.delete(now, vm);
+            self.delete(now, vm, rented.node.since);
         }
         let settle = self.pacing.settle;
         let listed = self.listing.complete;
@@ -384,8 +383,7 @@ impl Reconciler {
         // A second VM that is listed later is deleted as an orphan.
         let is_certain =
             !rented.vms.is_empty() || rental.uncertain.is_none_or(|at| listed >= Some(at.after(settle)));
-        let is_gone =
-            rented.vms.iter().all(|vm| vm.state == VmState::Gone) || mutants::is(Mutant::GoneWhenAsked);
+        let is_gone = rented.vms.iter().all(|vm| !vm.state.is_billed()) || mutants::is(Mutant::GoneWhenAsked);
         if is_gone && is_certain && !rental.is_in_flight && !rental.is_gone {
             rental.is_gone = true;
             self.tell(rented.id, ProviderEvent::Gone);

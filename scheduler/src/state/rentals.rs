@@ -4,6 +4,7 @@
 
 use super::State;
 use super::costs::{CostLedger, SpendingMeter};
+use super::nodes::NodePhase;
 use crate::allowance::{Allowance, Period};
 use crate::command::{AccountTerms, CloudLimit, QuotaKey, RentalTerms, SpendingLimits};
 use crate::ids::{Fence, NodeId, PoolId};
@@ -166,6 +167,15 @@ impl State {
         machine.is_some_and(|machine| {
             machine.is_revoked || (machine.problem.is_some() && machine.drained.is_none())
         })
+    }
+
+    /// How long ago the oldest of an account's VMs that are still billed was released.
+    pub fn longest_deletion(&self, account: &str) -> Millis {
+        let nodes = self.rentals.vms.iter().filter_map(|(id, _)| self.node(id));
+        let own =
+            nodes.filter(|node| self.pool(node.pool).is_some_and(|pool| pool.settings.region == account));
+        let leaving = own.filter(|node| node.phase == NodePhase::Leaving);
+        leaving.map(|node| self.now.since(node.since)).max().unwrap_or_default()
     }
 
     /// The cost limits of a pool and of its account.

@@ -1,5 +1,7 @@
 //! Pools of rented VMs: what they cost, their limits in money, and VMs that do not join.
 
+mod deletions;
+
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{
@@ -306,5 +308,6 @@ fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() 
     let next = step(&mut reconciler, later);
     assert!(next.calls.contains(&delete) && !next.events.contains(&(node, ProviderEvent::Gone)), "{next:?}");
     reconciler.answer(later, CloudAnswer::Deleted { vm: vm.id, result: Ok(true) });
+    reconciler.answer(later, CloudAnswer::Listed(Ok(Vec::new())));
     assert_eq!(step(&mut reconciler, later).events, [(node, ProviderEvent::Gone)]);
 }

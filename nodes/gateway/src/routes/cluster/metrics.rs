@@ -14,7 +14,7 @@ const STATES: [NodeState; 9] = {
 };
 
 /// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
-const FAMILIES: [(&str, &str); 33] = [
+const FAMILIES: [(&str, &str); 34] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
     ("is_leader", "Whether this controller leads"),
@@ -43,6 +43,7 @@ const FAMILIES: [(&str, &str); 33] = [
     ("machine_disk_size_bytes", "Size of the disk of a machine's directory"),
     ("quota_limit_vcpus", "The limit of a quota"),
     ("quota_used_vcpus", "What counts against a quota"),
+    ("provider_longest_deletion_seconds", "Time since the oldest VM that is still billed was released"),
     ("provider_up", "Whether the VMs of an account can be listed and deleted"),
     ("provider_vms", "VMs of an account that exist or were requested"),
     ("hourly_cost_dollars", "The sum of the hourly prices of the VMs of an account or pool"),
@@ -161,6 +162,7 @@ impl MetricSeries {
         for provider in &it.providers {
             let label = ("provider", &*provider.name);
             self.add("provider_up", &[label], provider.problem.is_none().into());
+            self.add("provider_longest_deletion_seconds", &[label], provider.longest_deletion_s as f64);
             self.add("provider_vms", &[label], provider.vms.into());
             self.add_spending(&[("scope", "provider"), label], &provider.spending);
         }

@@ -84,6 +84,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
             })
         }),
         problem_since: account.problem.as_ref().and_then(|(since, _)| Timestamp::of(*since)),
+        longest_deletion_s: state.longest_deletion(name).0 / 1000,
     });
     views.collect()
 }

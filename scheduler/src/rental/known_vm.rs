@@ -1,0 +1,104 @@
+//! The evidence about one VM: what listings show, and what the cloud has answered to its deletion.
+
+use super::calls::{ListedVm, Pacing, VmState};
+use crate::mutants::{self, Mutant};
+use crate::time::Millis;
+
+#[derive(Debug)]
+pub(super) struct KnownVm {
+    pub(super) vm: ListedVm,
+    /// Until then the cloud may deny that it exists, unless it was listed.
+    settles: Millis,
+    /// Whether the last listing lacked it.
+    is_unlisted: bool,
+    deletion: Option<VmDeletion>,
+}
+
+#[derive(Debug)]
+struct VmDeletion {
+    began: Millis,
+    /// When to ask again; never while a call is in flight.
+    repeat_at: Millis,
+    /// Whether `settles` had passed at the last request. Only then is "not found" a confirmation.
+    was_settled: bool,
+    /// Since when the cloud has been answering that the VM is gone.
+    confirmed: Option<Millis>,
+}
+
+impl KnownVm {
+    pub(super) fn new(vm: ListedVm, settles: Millis) -> KnownVm {
+        KnownVm { vm, settles, is_unlisted: false, deletion: None }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.vm.state != VmState::Gone
+    }
+
+    pub(super) fn is_being_deleted(&self) -> bool {
+        self.exists() && self.deletion.is_some()
+    }
+
+    /// Whether a request for its deletion may be made now.
+    pub(super) fn may_delete(&self, now: Millis) -> bool {
+        let is_due = |deletion: &VmDeletion| deletion.repeat_at <= now && !mutants::is(Mutant::DeleteOnce);
+        self.exists() && self.deletion.as_ref().is_none_or(is_due)
+    }
+
+    pub(super) fn confirmed(&self) -> Option<Millis> {
+        self.deletion.as_ref()?.confirmed
+    }
+
+    pub(super) fn listed(&mut self, now: Millis, vm: ListedVm) {
+        self.settles = self.settles.min(now);
+        self.is_unlisted = false;
+        // EC2 lists a VM that has ended without its address.
+        let address = if vm.address.is_empty() { &self.vm.address } else { &vm.address }.clone();
+        // Its node is not gone before the cloud has removed all of it.
+        let was_vm =
+            vm.state == VmState::Leftover && matches!(self.vm.state, VmState::Live | VmState::Stopped);
+        self.vm = ListedVm { address, state: if was_vm { VmState::Stopped } else { vm.state }, ..vm };
+    }
+
+    pub(super) fn unlisted(&mut self, now: Millis) {
+        self.is_unlisted = true;
+        if self.confirmed().is_some() || (mutants::is(Mutant::TrustListing) && self.settles <= now) {
+            self.vm.state = VmState::Gone;
+        }
+        // The answer to the deletion says whether it is gone, so ask now.
+        if let Some(deletion) = self.deletion.as_mut().filter(|deletion| deletion.repeat_at != Millis::NEVER)
+        {
+            deletion.repeat_at = now;
+        }
+    }
+
+    /// Records a request to delete the VM, which has been unwanted `since` that time.
+    pub(super) fn deletion_requested(&mut self, now: Millis, since: Millis) {
+        self.deletion = Some(VmDeletion {
+            began: self.deletion.as_ref().map_or(since, |deletion| deletion.began),
+            repeat_at: Millis::NEVER,
+            was_settled: self.settles <= now,
+            confirmed: self.confirmed(),
+        });
+    }
+
+    pub(super) fn deletion_answered(&mut self, now: Millis, says_gone: bool, pacing: &Pacing) {
+        let Some(deletion) = &mut self.deletion else { return };
+        deletion.repeat_at = now.after(pacing.repeat());
+        deletion.confirmed = (says_gone && deletion.was_settled).then_some(deletion.confirmed.unwrap_or(now));
+        if deletion.confirmed.is_some() && (self.is_unlisted || mutants::is(Mutant::TrustConfirmation)) {
+            self.vm.state = VmState::Gone;
+        }
+    }
+
+    /// What is wrong with its deletion, as of the listing that was requested at `listed`.
+    pub(super) fn problem(&self, listed: Millis, pacing: &Pacing) -> Option<String> {
+        let deletion = self.deletion.as_ref().filter(|_| self.exists())?;
+        let id = &self.vm.id;
+        if deletion.confirmed.is_some_and(|at| listed.since(at) > pacing.settle) {
+            return Some(format!("{id} is still listed, although the cloud has confirmed its deletion"));
+        }
+        let is_overdue =
+            listed.since(deletion.began) >= pacing.overdue && !mutants::is(Mutant::SilentDeletion);
+        is_overdue.then(|| format!("the deletion of {id} has not finished within {}", pacing.overdue))
+    }
+}
