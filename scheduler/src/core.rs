@@ -39,7 +39,7 @@ use crate::state::nodes::Node;
 use crate::time::{Millis, Moment};
 use disk_space::DiskSpaceReports;
 use following::FollowedLeader;
-use leader_clock::LeaderClock;
+use leader_clock::{LeaderClock, LeaderSeen};
 use pending_reads::PendingReads;
 use serde::{Deserialize, Serialize};
 use snapshot_schedule::SnapshotSchedule;
@@ -82,6 +82,7 @@ pub struct Core {
     /// Machines that the entry in flight declares lost.
     losing: BTreeSet<NodeId>,
     leading: Option<LeaderClock>,
+    leader_seen: Option<LeaderSeen>,
     /// Absent if this controller leads, and until it has asked the leader.
     followed: Option<FollowedLeader>,
     replan_at: Option<Millis>,
@@ -132,6 +133,7 @@ impl Core {
             in_flight: BTreeMap::new(),
             losing: BTreeSet::new(),
             leading: None,
+            leader_seen: None,
             followed: None,
             replan_at: None,
             holds: BTreeSet::new(),

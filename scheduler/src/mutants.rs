@@ -198,6 +198,12 @@ pub enum Mutant {
     BillEndingVm,
     /// A deletion that never ends is not reported.
     SilentDeletion,
+    /// A step of the wall clock is billed.
+    BillClockSteps,
+    /// The time without a leader is not billed.
+    ForgetOutage,
+    /// An outage that a wrong clock has measured stays in the ledger after the clock is corrected.
+    KeepFalseOutage,
     /// A position that has a step gets another one.
     StepTwice,
     /// A step is submitted although one that it needs has failed.
@@ -236,7 +242,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 114] = [
+    pub const ALL: [Mutant; 117] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -334,6 +340,9 @@ impl Mutant {
         Mutant::TrustConfirmation,
         Mutant::BillEndingVm,
         Mutant::SilentDeletion,
+        Mutant::BillClockSteps,
+        Mutant::ForgetOutage,
+        Mutant::KeepFalseOutage,
         Mutant::StepTwice,
         Mutant::StepAfterFailure,
         Mutant::HideFailedStep,

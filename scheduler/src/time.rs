@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The longest time between two entries while use or cost is counted, and the most that a new leader adds to the cluster's time.
+pub(crate) const LONGEST_QUIET: Millis = Millis::seconds(60);
+
 /// Milliseconds, as a duration or as a point in time. A point counts from the creation of the group (`State::now`),
 /// or from the start of the driver.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -49,6 +52,16 @@ impl fmt::Display for Millis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WallMicros(pub u64);
+
+impl WallMicros {
+    pub(crate) fn after(self, span: Millis) -> WallMicros {
+        WallMicros(self.0.saturating_add(span.0.saturating_mul(1000)))
+    }
+
+    pub(crate) fn before(self, span: Millis) -> WallMicros {
+        WallMicros(self.0.saturating_sub(span.0.saturating_mul(1000)))
+    }
+}
 
 /// The driver's clocks when an input arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -1,19 +1,24 @@
 //! Reads the real clocks. No other module of the controller gives times to the core.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tidegate_os::clock::time_asleep;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 
-/// Measures time since its creation.
+/// Measures time since its creation. It goes on while the machine sleeps, as the bills of rented VMs do.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock(Instant);
+pub(crate) struct Clock {
+    started: Instant,
+    asleep_before: Duration,
+}
 
 impl Clock {
     pub(crate) fn start() -> Clock {
-        Clock(Instant::now())
+        Clock { started: Instant::now(), asleep_before: time_asleep() }
     }
 
     pub(crate) fn moment(&self) -> Moment {
-        Moment { elapsed: Millis(self.0.elapsed().as_millis() as u64), wall: wall() }
+        let elapsed = self.started.elapsed() + time_asleep().saturating_sub(self.asleep_before);
+        Moment { elapsed: Millis(elapsed.as_millis() as u64), wall: wall() }
     }
 }
 

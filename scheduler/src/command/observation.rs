@@ -100,4 +100,9 @@ pub enum Observation {
         /// How long ago billing began. It is capped at the time since the node was requested.
         ago: Millis,
     },
+    /// Until now no controller has led, and rented VMs were billed.
+    Outage {
+        /// The part of that time that the cluster's time lacks.
+        span: Millis,
+    },
 }

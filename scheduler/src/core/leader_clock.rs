@@ -3,11 +3,23 @@
 //! That time is stored only in entries, and usage and budgets are counted by it. So a new leader adds the time since the last
 //! entry, by the wall clock. Clocks can be wrong, and a cluster can be off for days, so it adds at most [`LONGEST_QUIET`]; and
 //! while something is counted, the leader writes an entry that often.
+//!
+//! Each controller also remembers, by its monotonic clock, when the cluster last had a leader, and tells the candidates that it
+//! votes for. A new leader thus knows how long the outage was at most, or else that the whole cluster has restarted.
 
 use super::Core;
-use crate::time::Millis;
+use crate::command::Observation;
+use crate::consensus::{PeerMessage, PeerMessageKind};
+use crate::mutants::{self, Mutant};
+use crate::time::{LONGEST_QUIET, Millis};
 
-const LONGEST_QUIET: Millis = Millis::seconds(60);
+/// When the cluster was last known to have a leader: `ago` before `at` on this controller's clock, which may have started
+/// later than that.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderSeen {
+    at: Millis,
+    ago: Millis,
+}
 
 /// The start of leadership, on the leader's clock and in the cluster's time.
 pub(super) struct LeaderClock {
@@ -20,8 +32,49 @@ pub(super) struct LeaderClock {
 impl Core {
     /// The cluster's time with which this controller begins to lead.
     pub(super) fn resumed_time(&self) -> Millis {
-        let quiet = Millis(self.moment.wall.0.saturating_sub(self.state.wall().0) / 1000);
-        self.state.now().after(if self.is_counting() { quiet.min(LONGEST_QUIET) } else { Millis(0) })
+        self.state.now().after(if self.is_counting() { self.quiet().min(LONGEST_QUIET) } else { Millis(0) })
+    }
+
+    /// The time since the last entry, by the wall clock.
+    fn quiet(&self) -> Millis {
+        Millis(self.moment.wall.0.saturating_sub(self.state.wall().0) / 1000)
+    }
+
+    /// Records that the cluster had a leader this long ago.
+    pub(super) fn note_leader(&mut self, ago: Millis) {
+        let ago = self.leaderless_for().map_or(ago, |known| known.min(ago));
+        self.leader_seen = Some(LeaderSeen { at: self.moment.elapsed, ago });
+    }
+
+    /// `None` if neither this controller nor its voters have seen a leader since they started.
+    pub(super) fn leaderless_for(&self) -> Option<Millis> {
+        self.leader_seen.map(|seen| seen.ago.after(self.moment.elapsed.since(seen.at)))
+    }
+
+    /// Adds the time without a leader to a vote. Raft and earlier releases ignore the context of a vote.
+    pub(super) fn report_last_leader(&self, message: &mut PeerMessage) {
+        if message.kind == PeerMessageKind::RequestVoteResponse
+            && let Some(span) = self.leaderless_for()
+        {
+            message.context = span.0.to_le_bytes().into();
+        }
+    }
+
+    pub(super) fn note_last_leader(&mut self, message: &PeerMessage) {
+        if message.kind == PeerMessageKind::RequestVoteResponse
+            && let Ok(bytes) = message.context.as_slice().try_into()
+        {
+            self.note_leader(Millis(u64::from_le_bytes(bytes)));
+        }
+    }
+
+    /// Has the VMs billed for the time before this term that the cluster's time lacks.
+    pub(super) fn report_outage(&mut self) {
+        let bridged = self.cluster_now().since(self.state.now());
+        let span = self.quiet().since(bridged).min(self.leaderless_for().unwrap_or(Millis::NEVER));
+        if span > Millis(0) && self.state.is_billing() && !mutants::is(Mutant::ForgetOutage) {
+            self.observe(Observation::Outage { span });
+        }
     }
 
     /// Whether an entry is due even without a command.
@@ -32,6 +85,6 @@ impl Core {
     fn is_counting(&self) -> bool {
         let state = &self.state;
         let uses_budget = || state.nodes().next().is_some() && state.quota().has_budget();
-        !state.is_standby() && (state.attempts().next().is_some() || uses_budget())
+        !state.is_standby() && (state.attempts().next().is_some() || state.is_billing() || uses_budget())
     }
 }

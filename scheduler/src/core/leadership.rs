@@ -11,6 +11,7 @@ use crate::mutants::{self, Mutant};
 use crate::node_monitor::{NodeMonitor, boot_timeout};
 use crate::refusal::Refusal;
 use crate::state::nodes::NodePhase;
+use crate::time::Millis;
 
 impl Core {
     /// A controller leads once it has applied an entry of its own term. It then derives its work from the state.
@@ -19,13 +20,16 @@ impl Core {
         let leads = self.consensus.leads();
         if let Some(leading) = &self.leading {
             if (leads && leading.term == term) || mutants::is(Mutant::NeverStepDown) {
-                return;
+                return self.note_leader(Millis(0));
             }
             self.step_down();
         }
         let own = self.consensus.point(self.state.applied()).is_some_and(|point| point.term == term);
         if leads && own {
             self.lead(term);
+        }
+        if own && self.consensus.leader().is_some() {
+            self.note_leader(Millis(0));
         }
     }
 
@@ -52,6 +56,7 @@ impl Core {
                 | NodePhase::Cordoned { .. } => self.effects.push_back(Effect::Provision { node: id }),
             }
         }
+        self.report_outage();
         self.propose_cards();
     }
 

@@ -132,6 +132,7 @@ impl Core {
     pub(crate) fn peer(&mut self, message: crate::consensus::PeerMessage) {
         if message.kind != PeerMessageKind::Snapshot {
             self.note_disk_space(&message);
+            self.note_last_leader(&message);
             self.consensus.step(message);
         }
     }

@@ -71,8 +71,14 @@ impl Core {
             return false;
         }
         let (mut commands, clients) = self.take_waiting();
-        commands.extend(self.plan());
-        if commands.is_empty() && !self.must_store_time() {
+        // A plan would take a step of the wall clock for money that was spent, so it waits until the ledger has followed.
+        let is_clock_step = self.state.is_clock_step(self.cluster_now(), self.moment.wall);
+        if is_clock_step {
+            self.mark_all_pools();
+        } else {
+            commands.extend(self.plan());
+        }
+        if commands.is_empty() && !is_clock_step && !self.must_store_time() {
             return false;
         }
         let entry = Entry { now: self.cluster_now(), wall: self.moment.wall, commands };

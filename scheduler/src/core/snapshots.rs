@@ -83,6 +83,7 @@ impl Core {
     /// Sends a Raft message. A snapshot has an effect of its own.
     pub(super) fn send_peer(&mut self, mut message: PeerMessage) {
         self.report_disk_space(&mut message);
+        self.report_last_leader(&mut message);
         let to = message.to;
         let message = Box::new(message);
         self.effects.push_back(match message.kind {

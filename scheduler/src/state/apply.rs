@@ -123,8 +123,7 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Changes {
         debug_assert_eq!(index, self.applied + 1, "entries are applied in order, each once");
         self.applied = index;
-        self.now = self.now.max(entry.now);
-        self.wall = entry.wall;
+        self.set_clocks(entry.now, entry.wall);
         let keyed = |command: &&Command| matches!(command, Command::Client { key: Some(_), .. });
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
         let mut changes = Changes::default();

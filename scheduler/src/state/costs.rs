@@ -1,5 +1,8 @@
-//! What rented VMs cost, split into work, lost work, boot and idle time. It follows the wall clock, because clouds keep
-//! billing while no controller leads.
+//! What rented VMs cost, split into work, lost work, boot and idle time.
+
+mod clock;
+
+pub(super) use clock::BookedOutage;
 
 use super::State;
 use super::runs::Attempt;
@@ -8,18 +11,33 @@ use crate::command::PoolSettings;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::limits::agreed;
 use crate::page_map::PageMap;
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
+use crate::version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A whole node, as `Resources::dominant_part` counts it.
 const WHOLE: u64 = 1_000_000;
 
+/// The ledger keeps this many days of any age, so that a clock that is years ahead cannot empty it.
+const DAYS_KEPT: usize = (agreed::USAGE_KEPT.0 / Millis::seconds(24 * 3600).0) as usize;
+
 /// The cost of `micros` microseconds, in billionths of a US dollar, at an hourly `price` in millionths. The finer unit is
 /// needed because a short attempt costs less than a millionth.
 fn nanos(price: u64, micros: u64) -> u64 {
     u64::try_from(u128::from(price) * u128::from(micros) / 3_600_000).unwrap_or(u64::MAX)
+}
+
+/// Splits a span at midnight: the start of each day, with the microseconds that fall on it.
+fn by_day(mut from: WallMicros, until: WallMicros) -> impl Iterator<Item = (WallMicros, u64)> {
+    std::iter::from_fn(move || {
+        let (day, next) = Period::Day.around(from);
+        let micros = next.min(until).0.checked_sub(from.0).filter(|micros| *micros > 0)?;
+        from = next;
+        Some((day, micros))
+    })
 }
 
 /// The VMs of a pool or of an account, and what they have cost this month.
@@ -83,6 +101,12 @@ pub struct CostKey {
     pub team: Box<str>,
     /// Empty for boots and idle time.
     pub user: Box<str>,
+}
+
+impl CostKey {
+    fn is_of(&self, pool: &PoolSettings) -> bool {
+        *self.workspace == pool.workspace && *self.pool == pool.name
+    }
 }
 
 /// Amounts in billionths of a US dollar.
@@ -156,30 +180,47 @@ impl CostLedger {
     fn add(&mut self, day: WallMicros, key: CostKey, parts: CostParts) {
         let days = Arc::make_mut(&mut self.days);
         *Arc::make_mut(days.entry(day).or_default()).entry(key).or_default() += parts;
+    }
+
+    /// Drops the days that are too long before `day`, but keeps at least this many.
+    fn forget_old_days(&mut self, day: WallMicros, least: usize) {
+        let days = Arc::make_mut(&mut self.days);
         let oldest = WallMicros(day.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
-        while let Some(first) = days.first_entry().filter(|first| *first.key() < oldest) {
+        while days.len() > least
+            && let Some(first) = days.first_entry().filter(|first| *first.key() < oldest)
+        {
             first.remove();
         }
+    }
+
+    /// The cost of the entries that `counts` accepts, on these days.
+    fn spent(&self, days: Range<WallMicros>, counts: &dyn Fn(&CostKey) -> bool) -> u64 {
+        let entries = self.days.range(days).flat_map(|(_, all)| all.iter()).filter(|(key, _)| counts(key));
+        let parts = entries.flat_map(|(_, parts)| [parts.work, parts.lost, parts.boot, parts.idle]);
+        parts.fold(0, u64::saturating_add)
     }
 }
 
 impl State {
     /// The ledger, brought up to date until `wall`. The stored one covers each VM only up to its last change.
     pub fn ledger_at(&self, wall: WallMicros) -> CostLedger {
-        let mut state = State { wall, ..self.fork() };
-        for (node, _) in self.rentals.vms.iter() {
-            state.bill(node);
-        }
+        let mut state = State { wall: self.plausible_wall(wall), ..self.fork() };
+        state.bill_all();
         state.rentals.ledger
+    }
+
+    fn bill_all(&mut self) {
+        for (node, _) in self.rentals.vms.clone().iter() {
+            self.bill(node);
+        }
     }
 
     /// What deleted pools of this name have spent this month, so that a new one does not escape its limit.
     pub(super) fn former_meter(&self, pool: &PoolSettings) -> SpendingMeter {
-        let (month, _) = Period::Month.around(self.wall);
-        let entries = self.rentals.ledger.days.range(month..).flat_map(|(_, all)| all.iter());
-        let own = entries.filter(|(key, _)| *key.workspace == pool.workspace && *key.pool == pool.name);
-        let parts = own.flat_map(|(_, parts)| [parts.work, parts.lost, parts.boot, parts.idle]);
-        SpendingMeter { at: self.wall, spent: parts.fold(0, u64::saturating_add), ..SpendingMeter::default() }
+        let (month, next) = Period::Month.around(self.wall);
+        let end = if self.version >= version::BILLED_TIME { next } else { WallMicros(u64::MAX) };
+        let spent = self.rentals.ledger.spent(month..end, &|key| key.is_of(pool));
+        SpendingMeter { at: self.wall, spent, ..SpendingMeter::default() }
     }
 
     fn cost_key(&self, pool: PoolId, run: Option<RunId>) -> Option<CostKey> {
@@ -196,15 +237,14 @@ impl State {
 
     /// Books a VM's cost up to now. Call it before the node's attempts change, and before the node becomes ready.
     pub(super) fn bill(&mut self, id: NodeId) {
-        let Some(mut from) = self.rentals.vm(id).and_then(|vm| vm.billed_until) else { return };
-        while from < self.wall {
-            let (day, next) = Period::Day.around(from);
-            let until = next.min(self.wall);
-            self.bill_span(id, day, until.0 - from.0);
-            from = until;
+        let Some(from) = self.rentals.vm(id).and_then(|vm| vm.billed_until) else { return };
+        let days_kept = if self.version >= version::BILLED_TIME { DAYS_KEPT } else { 0 };
+        for (day, micros) in by_day(from, self.wall) {
+            self.bill_span(id, day, micros);
+            self.rentals.ledger.forget_old_days(day, days_kept);
         }
         if let Some(vm) = self.rentals.vms.get_mut(&id) {
-            vm.billed_until = Some(from);
+            vm.billed_until = Some(from.max(self.wall));
         }
     }
 

@@ -3,7 +3,7 @@
 //! An account counts as a region: it has quota and shortages of its own, and the `region` of its pools is its name.
 
 use super::State;
-use super::costs::{CostLedger, SpendingMeter};
+use super::costs::{BookedOutage, CostLedger, SpendingMeter};
 use super::nodes::NodePhase;
 use crate::allowance::{Allowance, Period};
 use crate::command::{AccountTerms, CloudLimit, QuotaKey, RentalTerms, SpendingLimits};
@@ -23,6 +23,9 @@ pub struct Rentals {
     pub(super) pools: PageMap<PoolId, RentedPool>,
     pub(super) vms: PageMap<NodeId, RentedVm>,
     pub(super) ledger: CostLedger,
+    /// The latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) outages: Arc<Vec<BookedOutage>>,
 }
 
 /// An account with a cloud.
@@ -55,7 +58,7 @@ pub struct RentedPool {
     pub failed_at: Millis,
 }
 
-/// The VM of a rented node, from the request until the cloud confirms that it is gone.
+/// The VM of a rented node, from the request until the cloud no longer bills it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RentedVm {
     /// The cloud's id; empty until the VM is made.

@@ -1,5 +1,6 @@
 //! Pools of rented VMs: what they cost, their limits in money, and VMs that do not join.
 
+mod clocks;
 mod deletions;
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};

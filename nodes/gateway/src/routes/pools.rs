@@ -357,7 +357,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         provider: rented
             .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
             .to_owned(),
-        rental: rented.map(|rented| rented_pools::view(settings, rented)),
+        rental: rented.map(|rented| rented_pools::view(core.state(), settings, rented)),
         name: settings.name.clone(),
         is_default: core.state().default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
         workspace: settings.workspace.clone(),

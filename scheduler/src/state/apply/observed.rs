@@ -41,6 +41,7 @@ impl State {
             }
             Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
             Observation::NodeFailed { node, reason } => self.node_failed(*node, reason, context),
+            Observation::Outage { span } => self.book_outage(*span),
             Observation::NodeLost { node } => self.node_lost(*node, context),
             Observation::NodeGone { node } => self.node_gone(*node, context),
             Observation::Ended { node, report } => self.attempt_ended(*node, report, context),

@@ -14,7 +14,8 @@ use crate::state::machines::MachineNode;
 use crate::state::names::check_name;
 use crate::state::quota;
 use crate::state::rentals::{RentedPool, RentedVm};
-use crate::time::{Millis, WallMicros};
+use crate::time::Millis;
+use crate::version;
 use std::sync::Arc;
 
 /// The pool backs off for longer after this many consecutive rounds in which VMs were billed but did not join.
@@ -211,10 +212,15 @@ impl State {
     }
 
     fn begin_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
-        let pool = self.nodes.get(&id)?.pool;
+        let node = self.nodes.get(&id)?;
+        let pool = node.pool;
         let wall = self.wall;
         let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.billed_until.is_none())?;
-        let from = WallMicros(wall.0.saturating_sub(ago.0.saturating_mul(1000))).max(vm.requested);
+        let from = if self.version >= version::BILLED_TIME {
+            wall.before(ago.min(self.now.since(node.requested)))
+        } else {
+            wall.before(ago).max(vm.requested)
+        };
         vm.billed_until = Some(from);
         let price = vm.price;
         self.meter(pool, |meter| meter.begin(price, from, wall))

@@ -19,7 +19,7 @@ use tidegate_store::RunHistory;
 
 /// Reports what rented VMs have cost up to now: for work, lost work, boots and idle time.
 ///
-/// A VM counts at the price that it had when it was requested, from its creation until the cloud confirms that it is gone. A
+/// A VM counts at the price that it had when it was requested, from its creation until the cloud no longer bills it. A
 /// run pays for its largest part of any resource of the VM, and for the runs below it.
 #[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
     (status = 200, description = "The report", body = CostReport),
@@ -135,11 +135,11 @@ pub(super) fn dollars(micros: u64) -> f64 {
     micros as f64 / 1e6
 }
 
-pub(super) fn spending(meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
+pub(super) fn spending(state: &State, meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
     SpendingView {
         hourly_cost: dollars(meter.hourly),
         max_hourly_cost: limits.hourly.map(dollars),
-        monthly_cost: dollars(meter.month(wall())),
+        monthly_cost: dollars(meter.month(state.plausible_wall(wall()))),
         max_monthly_cost: limits.monthly.map(dollars),
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         owner: owner_tag(state.rentals().cluster(), name),
         vms: account.meter.vms,
         max_vms: account.terms.max_vms,
-        spending: spending(&account.meter, account.terms.limits),
+        spending: spending(state, &account.meter, account.terms.limits),
         problem: account.problem.as_ref().map(|(_, problem)| problem.clone()).or_else(|| {
             // In standby no leader looks after the accounts.
             (state.is_standby() && !app.controller.accounts().contains_key(name)).then(|| {

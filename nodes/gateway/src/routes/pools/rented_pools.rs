@@ -168,11 +168,15 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
     all
 }
 
-pub(super) fn view(settings: &PoolSettings, pool: &RentedPool) -> RentalView {
+pub(super) fn view(
+    state: &tidegate_scheduler::State,
+    settings: &PoolSettings,
+    pool: &RentedPool,
+) -> RentalView {
     RentalView {
         hourly_price: Some(settings.size.hourly_price_micros).filter(|price| *price > 0).map(dollars),
         image: pool.image().to_owned(),
         image_failure: pool.image_failure.clone(),
-        spending: spending(&pool.meter, pool.terms.limits),
+        spending: spending(state, &pool.meter, pool.terms.limits),
     }
 }

@@ -1,0 +1,172 @@
+//! Keeps steps of the wall clock out of the ledger.
+//!
+//! The wall clock dates cost, but only the cluster's time measures it. When the two disagree, every VM is billed for the time
+//! that has elapsed, and goes on from the new date.
+//!
+//! Clouds also bill while no controller leads and the cluster's time stands still, so a new leader reports that outage. After
+//! a restart of all controllers only its wall clock can measure it. An outage is therefore remembered, and is shortened if the
+//! clock is set back into it.
+
+use super::{CostKey, CostLedger, CostParts, by_day, nanos};
+use crate::allowance::Period;
+use crate::mutants::{self, Mutant};
+use crate::state::State;
+use crate::time::{LONGEST_QUIET, Millis, WallMicros};
+use crate::version;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Up to this many microseconds, a difference between the clocks is drift or rounding.
+const TOLERANCE: u64 = 500_000;
+/// Bounds the work and the ledger entries that a wrong clock can cause.
+const LONGEST_OUTAGE: Millis = Millis::seconds(92 * 24 * 3600);
+/// How many outages can still be shortened.
+const OUTAGES_KEPT: usize = 8;
+
+/// A time without a leader, which is in the ledger as idle time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct BookedOutage {
+    from: WallMicros,
+    until: WallMicros,
+    /// Its end in the cluster's time.
+    ended: Millis,
+    pools: BTreeMap<CostKey, BilledVms>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct BilledVms {
+    count: u64,
+    /// The sum of their prices.
+    hourly: u64,
+}
+
+impl BookedOutage {
+    fn entries(&self) -> impl Iterator<Item = (WallMicros, &CostKey, CostParts)> {
+        by_day(self.from, self.until).flat_map(move |(day, micros)| {
+            self.pools.iter().map(move |(key, vms)| {
+                let idle = nanos(vms.hourly, micros);
+                (day, key, CostParts { idle, vm_micros: micros * vms.count, ..CostParts::default() })
+            })
+        })
+    }
+
+    fn add_to(&self, ledger: &mut CostLedger) {
+        for (day, key, parts) in self.entries() {
+            ledger.add(day, key.clone(), parts);
+        }
+    }
+
+    fn remove_from(&self, ledger: &mut CostLedger) {
+        let days = Arc::make_mut(&mut ledger.days);
+        for (day, key, parts) in self.entries() {
+            let Some(all) = days.get_mut(&day).map(Arc::make_mut) else { continue };
+            let Some(booked) = all.get_mut(key) else { continue };
+            booked.idle = booked.idle.saturating_sub(parts.idle);
+            booked.vm_micros = booked.vm_micros.saturating_sub(parts.vm_micros);
+            if *booked == CostParts::default() {
+                all.remove(key);
+            }
+        }
+        days.retain(|_, all| !all.is_empty());
+    }
+}
+
+impl State {
+    /// Whether there are VMs that are billed by the cluster's time.
+    pub(crate) fn is_billing(&self) -> bool {
+        self.version >= version::BILLED_TIME && !self.rentals.vms.is_empty()
+    }
+
+    /// The moment up to which a controller whose clock shows `wall` reports cost. The leader writes entries regularly while
+    /// there are VMs, so a clock that is far from the last one is wrong.
+    pub fn plausible_wall(&self, wall: WallMicros) -> WallMicros {
+        let latest = self.wall.after(LONGEST_QUIET).after(LONGEST_QUIET);
+        let is_wrong = self.is_billing() && !self.is_standby && wall > latest;
+        if is_wrong { self.wall } else { wall }
+    }
+
+    /// What the wall clock shows at `now`, unless it has been set since the last entry.
+    fn expected_wall(&self, now: Millis) -> WallMicros {
+        self.wall.after(now.since(self.now))
+    }
+
+    /// Whether an entry with these times would move the ledger to another date.
+    pub(crate) fn is_clock_step(&self, now: Millis, wall: WallMicros) -> bool {
+        self.version >= version::BILLED_TIME
+            && !self.rentals.is_empty()
+            && self.expected_wall(now).0.abs_diff(wall.0) > TOLERANCE
+            && !mutants::is(Mutant::BillClockSteps)
+    }
+
+    /// Adopts the times of an entry.
+    pub(in crate::state) fn set_clocks(&mut self, now: Millis, wall: WallMicros) {
+        if self.is_clock_step(now, wall) {
+            self.wall = self.expected_wall(now);
+            self.bill_all();
+            for (id, _) in self.rentals.vms.clone().iter() {
+                if let Some(vm) = self.rentals.vms.get_mut(&id) {
+                    vm.billed_until = vm.billed_until.and(Some(wall));
+                }
+            }
+            if wall < self.wall && !mutants::is(Mutant::KeepFalseOutage) {
+                self.shorten_outages(now, wall);
+            }
+            self.recount_meters(wall);
+        }
+        self.now = self.now.max(now);
+        self.wall = wall;
+    }
+
+    /// Bills all VMs for a time without a leader, which has just ended.
+    pub(in crate::state) fn book_outage(&mut self, span: Millis) {
+        let mut pools: BTreeMap<CostKey, BilledVms> = BTreeMap::new();
+        for (id, vm) in self.rentals.vms.iter().filter(|(_, vm)| vm.billed_until.is_some()) {
+            if let Some(key) = self.node(id).and_then(|node| self.cost_key(node.pool, None)) {
+                let vms = pools.entry(key).or_default();
+                vms.count += 1;
+                vms.hourly += vm.price;
+            }
+        }
+        let from = self.wall.before(span);
+        let outage =
+            BookedOutage { from, until: from.after(span.min(LONGEST_OUTAGE)), ended: self.now, pools };
+        outage.add_to(&mut self.rentals.ledger);
+        let outages = Arc::make_mut(&mut self.rentals.outages);
+        outages.insert(0, outage);
+        outages.truncate(OUTAGES_KEPT);
+        self.bill_all();
+        self.recount_meters(self.wall);
+    }
+
+    /// Measures the outages again with a clock that was set back. If one would end before it began, it is this clock that is
+    /// wrong.
+    fn shorten_outages(&mut self, now: Millis, wall: WallMicros) {
+        for outage in Arc::make_mut(&mut self.rentals.outages) {
+            let end = wall.before(now.since(outage.ended));
+            // The cluster's time has bridged the first part of the outage.
+            let earliest = outage.from.before(LONGEST_QUIET).before(LONGEST_QUIET);
+            if (earliest..outage.until).contains(&end) {
+                outage.remove_from(&mut self.rentals.ledger);
+                outage.until = end.max(outage.from);
+                outage.add_to(&mut self.rentals.ledger);
+            }
+        }
+    }
+
+    /// Sets every meter to what the ledger, which must be up to date, has for the month of `wall`.
+    fn recount_meters(&mut self, wall: WallMicros) {
+        let (month, next) = Period::Month.around(wall);
+        let ledger = &self.rentals.ledger;
+        for (name, account) in &mut self.rentals.accounts {
+            account.meter.at = wall;
+            account.meter.spent = ledger.spent(month..next, &|key| *key.provider == **name);
+        }
+        for (id, pool) in self.pools.iter() {
+            if let Some(rented) = self.rentals.pools.get_mut(&id) {
+                rented.meter.at = wall;
+                rented.meter.spent = ledger.spent(month..next, &|key| key.is_of(&pool.settings));
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What is billed when the leader's wall clock is wrong, or no controller runs.
+
+use super::*;
+
+const SECOND: u64 = 1_000_000;
+const DAY: u64 = 24 * 3600 * SECOND;
+
+fn with_vm_of_seven_seconds() -> ManualCluster {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    cluster.submit(run("train", 1, Need::WholeNode));
+    created(&mut cluster, 1);
+    wait(&mut cluster, 7);
+    cluster
+}
+
+/// The seconds that are billed, by the ledger and by the meter of the month.
+fn billed(cluster: &ManualCluster) -> [u64; 2] {
+    let state = cluster.core.state();
+    let micros: u64 = state.ledger_at(cluster.moment.wall).days().map(|(_, _, parts)| parts.vm_micros).sum();
+    [micros / SECOND, state.rentals().account("sky").unwrap().meter.month(cluster.moment.wall) / 1000]
+}
+
+#[test]
+fn a_vm_that_ends_while_the_clock_is_ahead_costs_its_own_time() {
+    for days in [4, 40, 4000] {
+        let mut cluster = with_vm_of_seven_seconds();
+        cluster.moment.wall.0 += days * DAY;
+        cluster.step(Input::Wake);
+        cluster.moment.elapsed.0 += 10;
+        cluster.moment.wall.0 += 10_000;
+        cluster.evict(1, Millis(0));
+        cluster.moment.wall.0 -= days * DAY;
+        cluster.step(Input::Wake);
+        assert_eq!(billed(&cluster), [7, 7], "{days} days ahead");
+    }
+}
+
+#[test]
+fn an_outage_is_billed_and_is_corrected_with_the_clock_that_has_measured_it() {
+    for wrong_by in [0, 4 * DAY, 400 * DAY] {
+        let mut cluster = with_vm_of_seven_seconds();
+        cluster.moment.wall.0 += 3600 * SECOND + wrong_by;
+        cluster.crash();
+        cluster.moment.wall.0 -= wrong_by;
+        cluster.step(Input::Wake);
+        assert_eq!(billed(&cluster), [3607, 3607], "wrong by {wrong_by}");
+    }
+}
