@@ -109,12 +109,14 @@ pub enum StopCause {
     Postponed,
     /// The deadline of its node's drain has passed.
     Drained,
+    /// Its pool or account has reached a monthly limit that is a cap.
+    Capped,
 }
 
 impl StopCause {
-    /// The cause to send to an agent. Agents of earlier releases cannot decode `Drained`.
+    /// The cause to send to an agent. Agents of earlier releases cannot decode `Drained` and `Capped`.
     pub(crate) fn for_agent(self) -> StopCause {
-        if self == StopCause::Drained { StopCause::NodeLeaving } else { self }
+        if matches!(self, StopCause::Drained | StopCause::Capped) { StopCause::NodeLeaving } else { self }
     }
 }
 

@@ -204,6 +204,10 @@ pub enum Mutant {
     ForgetOutage,
     /// An outage that a wrong clock has measured stays in the ledger after the clock is corrected.
     KeepFalseOutage,
+    /// Runs continue although a monthly limit that is a cap is reached.
+    RunPastCap,
+    /// VMs are requested although a monthly limit is reached.
+    RentPastLimit,
     /// A position that has a step gets another one.
     StepTwice,
     /// A step is submitted although one that it needs has failed.
@@ -242,7 +246,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 117] = [
+    pub const ALL: [Mutant; 119] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -343,6 +347,8 @@ impl Mutant {
         Mutant::BillClockSteps,
         Mutant::ForgetOutage,
         Mutant::KeepFalseOutage,
+        Mutant::RunPastCap,
+        Mutant::RentPastLimit,
         Mutant::StepTwice,
         Mutant::StepAfterFailure,
         Mutant::HideFailedStep,

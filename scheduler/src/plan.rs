@@ -81,6 +81,7 @@ pub(crate) fn plan_ahead(
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(situation);
     over_quota::shed(situation, &mut plan);
+    over_quota::enforce_caps(situation, index, &mut plan);
     over_quota::shed_unpaid(situation, index, &mut plan);
     let first = situation.state.turn(situation.now);
     for id in dirty.range(first..).chain(dirty.range(..first)) {

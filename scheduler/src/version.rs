@@ -109,6 +109,8 @@ pub const BACKUPS: u32 = 3;
 pub const RENTALS: u32 = 3;
 /// From this version on VMs are billed by elapsed time, and the wall clock only dates their cost.
 pub const BILLED_TIME: u32 = 4;
+/// From this version on a monthly limit in money can stop runs.
+pub const SPENDING_CAPS: u32 = 4;
 /// From this version on, in a new machine pool without a node size, each machine becomes one node with its full capacity.
 pub const UNEQUAL_MACHINES: u32 = 3;
 /// From this version on the drain of a node can have a deadline.

@@ -43,6 +43,9 @@ pub struct SpendingView {
     /// The limit on that cost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_monthly_cost: Option<f64>,
+    /// Whether active runs are stopped and held at that limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_at_limit: bool,
 }
 
 /// What only a pool of rented VMs has.

@@ -25,6 +25,9 @@ pub struct AccountSettings {
     max_hourly_cost: Option<f64>,
     /// A limit in US dollars a month.
     max_monthly_cost: Option<f64>,
+    /// Whether active runs are stopped and held at `max_monthly_cost`. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stop_at_limit: bool,
     /// The most VMs at once. Default: 20.
     #[serde(default = "default_max_vms")]
     max_vms: u32,
@@ -190,6 +193,7 @@ impl AccountSettings {
             limits: SpendingLimits {
                 hourly: self.max_hourly_cost.map(micros),
                 monthly: self.max_monthly_cost.map(micros),
+                is_cap: self.stop_at_limit,
             },
             max_vms: self.max_vms,
         }
@@ -236,6 +240,8 @@ impl AccountSettings {
             "`namespace` has lower-case letters, digits and `-`".to_owned()
         } else if amounts.into_iter().flatten().any(|amount| !(0.0..1e12).contains(&amount)) {
             "an amount of money is a number of US dollars from 0".to_owned()
+        } else if self.stop_at_limit && self.max_monthly_cost.is_none() {
+            "`stop_at_limit` needs `max_monthly_cost`".to_owned()
         } else if self.poll.is_some_and(|poll| !(0.1..=60.0).contains(&poll)) {
             "`poll` is 0.1 to 60 seconds".to_owned()
         } else if self.power_off.as_ref().is_some_and(Vec::is_empty) {

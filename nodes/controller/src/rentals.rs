@@ -116,10 +116,17 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     }
 }
 
+/// The terms of the file. A cap waits until all controllers are upgraded, so that VMs are managed meanwhile.
+fn storable_terms(account: &CloudAccount, state: &State) -> AccountTerms {
+    let mut terms = account.settings.terms();
+    terms.limits.is_cap &= state.version() >= version::SPENDING_CAPS;
+    terms
+}
+
 /// Whether the state lacks something of the file that it would take.
 fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
     state.rentals().account(name).is_some_and(|known| {
-        let terms = account.settings.terms();
+        let terms = storable_terms(account, state);
         let location = if known.meter.vms > 0 { &known.terms.location } else { &terms.location }.clone();
         known.terms != AccountTerms { location, ..terms }
     })
@@ -136,7 +143,7 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
                 controller,
                 RentalCommand::SetAccount {
                     account: name.to_owned(),
-                    terms: account.settings.terms(),
+                    terms: storable_terms(account, state),
                     cluster,
                     key,
                 },

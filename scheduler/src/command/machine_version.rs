@@ -50,6 +50,7 @@ impl ClientCommand {
                 version::ENVIRONMENTS
             }
             ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
+            ClientCommand::Rental(command) if command.sets_cap() => version::SPENDING_CAPS,
             ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
             ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
             ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,

@@ -111,4 +111,6 @@ pub enum ReleaseReason {
     Drained,
     /// The cluster is being stopped at once. The node's runs are queued again.
     Stopped,
+    /// A monthly limit that is a cap is reached. The node's runs are stopped and held.
+    Capped,
 }

@@ -42,6 +42,13 @@ pub enum RentalCommand {
     },
 }
 
+impl RentalCommand {
+    pub(super) fn sets_cap(&self) -> bool {
+        matches!(self, RentalCommand::SetAccount { terms, .. } if terms.limits.is_cap)
+            || matches!(self, RentalCommand::ApplyPool { terms, .. } if terms.limits.is_cap)
+    }
+}
+
 /// What the scheduler knows of a provider account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountTerms {
@@ -59,6 +66,9 @@ pub struct SpendingLimits {
     pub hourly: Option<u64>,
     /// The cost of a calendar month in UTC.
     pub monthly: Option<u64>,
+    /// Whether runs are stopped and held when `monthly` is reached. Otherwise they continue to their end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cap: bool,
 }
 
 impl SpendingLimits {

@@ -5,13 +5,16 @@ use crate::message::{End, StopCause};
 /// The reason of attempts whose node was evicted without notice.
 pub(crate) const EVICTED_AT_ONCE: &str = "its VM was evicted";
 
-const CAUSES: [(StopCause, &str); 6] = [
+pub(crate) const CAPPED: &str = "stopped and held: `max_monthly_cost` is reached";
+
+const CAUSES: [(StopCause, &str); 7] = [
     (StopCause::Evicted, "stopped: its node was taken away"),
     (StopCause::Preempted, "stopped: a more entitled run needed its resources"),
     (StopCause::GangBroken, "stopped: its gang starts again"),
     (StopCause::Postponed, "stopped: it is ahead of its deadline and returns to cheaper VMs"),
     (StopCause::NodeLeaving, "stopped: the cluster was stopped"),
     (StopCause::Drained, "stopped: the deadline for draining its node has passed"),
+    (StopCause::Capped, CAPPED),
 ];
 
 /// The sentence for an attempt that has reported its end.

@@ -5,6 +5,7 @@
 //! again holds at once.
 
 use super::pass::{DrainMode, Plan, Situation};
+use super::scale::stop_and_release;
 use crate::allowance::Period;
 use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{NodeId, PoolId};
@@ -15,6 +16,30 @@ use crate::state::quota::{Account, Quota};
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Stops the runs and releases the VMs of the pools that have reached a cap, also during a drain of the cluster.
+pub(super) fn enforce_caps(situation: &Situation<'_>, index: &Index, plan: &mut Plan) {
+    let state = situation.state;
+    if !state.is_billing() || mutants::is(Mutant::RunPastCap) {
+        return;
+    }
+    for (pool, _) in state.pools() {
+        let Some((lasts, nodes)) = state.cap_lasts(pool, situation.wall).zip(index.pool_nodes(pool)) else {
+            continue;
+        };
+        if lasts > Millis(0) {
+            plan.look_again_at(situation.now.after(lasts));
+            continue;
+        }
+        let ready = nodes.free().map(|(_, node)| node);
+        let coming = nodes.coming().map(|(_, node)| node);
+        let cordoned = nodes.cordoned().map(|(_, node)| node);
+        for node in ready.chain(coming).chain(cordoned).chain(nodes.draining()) {
+            plan.over_quota.insert(node);
+            stop_and_release(situation, node, ReleaseReason::Capped, plan);
+        }
+    }
+}
 
 /// Sheds all VMs of the pools that have reached a monthly cost limit. Otherwise a long queue would keep them busy for ever.
 pub(super) fn shed_unpaid(situation: &Situation<'_>, index: &Index, plan: &mut Plan) {

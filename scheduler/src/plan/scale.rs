@@ -113,15 +113,25 @@ pub(super) fn drain(situation: &Situation<'_>, nodes: Option<&PoolNodes>, plan: 
         let idle: BTreeSet<_> = nodes.idle().map(|(_, node)| node).chain(nodes.drained()).collect();
         let up = nodes.free().map(|(_, node)| node).chain(nodes.draining()).chain(cordoned(true));
         for node in up.filter(|node| !idle.contains(node)) {
-            match stopped_by(situation, node).filter(|by| *by > situation.now) {
-                Some(by) => plan.look_again_at(by),
-                None => plan.commands.push(release(node, ReleaseReason::Stopped)),
-            }
+            stop_and_release(situation, node, ReleaseReason::Stopped, plan);
         }
     }
 }
 
-/// Until when a forced drain waits for a node's attempts. `None` if one is still to be asked, or the node cannot answer.
+/// Releases a node that may be busy. The first such command only asks its attempts to stop.
+pub(super) fn stop_and_release(
+    situation: &Situation<'_>,
+    node: NodeId,
+    reason: ReleaseReason,
+    plan: &mut Plan,
+) {
+    match stopped_by(situation, node).filter(|by| *by > situation.now) {
+        Some(by) => plan.look_again_at(by),
+        None => plan.commands.push(PlanCommand::ReleaseNode { node, reason }),
+    }
+}
+
+/// Until when a release waits for a node's attempts. `None` if one is still to be asked, or the node cannot answer.
 fn stopped_by(situation: &Situation<'_>, node: NodeId) -> Option<Millis> {
     /// The time after the grace period in which results are stored.
     const STORING: Millis = Millis::seconds(120);

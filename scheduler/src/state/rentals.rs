@@ -8,6 +8,7 @@ use super::nodes::NodePhase;
 use crate::allowance::{Allowance, Period};
 use crate::command::{AccountTerms, CloudLimit, QuotaKey, RentalTerms, SpendingLimits};
 use crate::ids::{Fence, NodeId, PoolId};
+use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -103,6 +104,15 @@ struct MeteredLimits<'a> {
     limits: &'a SpendingLimits,
     meter: &'a SpendingMeter,
     is_of_account: bool,
+}
+
+impl MeteredLimits<'_> {
+    /// 0 only if the monthly limit is reached.
+    fn lasts(&self, wall: WallMicros) -> Option<Millis> {
+        let left = u128::from(self.limits.monthly?.saturating_sub(self.meter.month(wall)));
+        let millis = (left * 3_600_000).div_ceil(self.meter.hourly.max(1).into());
+        Some(Millis(u64::try_from(millis).unwrap_or(u64::MAX)).min(Period::Month.remaining(wall)))
+    }
 }
 
 impl RentedPool {
@@ -207,7 +217,9 @@ impl State {
                 return Some(room(0, SpendingKind::NoPrice, 0, 0));
             }
             let spent = meter.month(wall);
-            if let Some(limit) = limits.monthly.filter(|limit| spent >= *limit) {
+            if let Some(limit) =
+                limits.monthly.filter(|limit| spent >= *limit && !mutants::is(Mutant::RentPastLimit))
+            {
                 return Some(room(0, SpendingKind::Monthly, limit, spent));
             }
             let hourly = limits.hourly.map(|limit| (limit.saturating_sub(meter.hourly) / price, limit));
@@ -225,11 +237,12 @@ impl State {
 
     /// How long the monthly limits of a pool last at the present prices, at most until the month ends; `None` without one.
     pub(crate) fn budget_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
-        let lasts = |MeteredLimits { limits, meter, .. }: MeteredLimits<'_>| {
-            let left = u128::from(limits.monthly?.saturating_sub(meter.month(wall)));
-            let millis = (left * 3_600_000).div_ceil(meter.hourly.max(1).into());
-            Some(Millis(u64::try_from(millis).unwrap_or(u64::MAX)).min(Period::Month.remaining(wall)))
-        };
-        self.meters(id)?.into_iter().filter_map(lasts).min()
+        self.meters(id)?.iter().filter_map(|metered| metered.lasts(wall)).min()
+    }
+
+    /// The same for those limits that are caps.
+    pub(crate) fn cap_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
+        let caps = self.meters(id)?.into_iter().filter(|metered| metered.limits.is_cap);
+        caps.filter_map(|metered| metered.lasts(wall)).min()
     }
 }

@@ -111,7 +111,7 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
 
 #[test]
 fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
-    let hourly = |vms: u64| SpendingLimits { hourly: Some(vms * PRICE + 1), monthly: None };
+    let hourly = |vms: u64| SpendingLimits { hourly: Some(vms * PRICE + 1), ..SpendingLimits::default() };
     for (of_account, of_pool, vms, kind) in
         [(3, 2, 2, SpendingKind::Hourly), (3, 9, 3, SpendingKind::Hourly), (9, 9, 4, SpendingKind::Vms)]
     {
@@ -132,7 +132,8 @@ fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
 
 #[test]
 fn once_the_month_is_spent_runs_end_and_no_other_starts() {
-    let mut cluster = with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000) });
+    let mut cluster =
+        with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000), is_cap: false });
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     cluster.submit(run("queue", 5, Need::WholeNode));
     created(&mut cluster, 1);
@@ -145,6 +146,37 @@ fn once_the_month_is_spent_runs_end_and_no_other_starts() {
     assert_eq!(nodes(&cluster), 0);
     cluster.advance(Millis::seconds(32 * 24 * 3600));
     assert_eq!(cluster.executions.len(), 3);
+}
+
+#[test]
+fn at_a_cap_a_run_gets_notice_and_is_held_and_its_vm_goes_even_if_it_never_stops() {
+    for obeys in [true, false] {
+        let mut cluster = with_account(SpendingLimits::default());
+        let cap = |monthly| RentalTerms {
+            limits: SpendingLimits { hourly: None, monthly: Some(monthly), is_cap: true },
+            ..RentalTerms::default()
+        };
+        apply(&mut cluster, "spot", PRICE, cap(60_000)).unwrap();
+        cluster.submit(run("hangs", 1, Need::WholeNode));
+        created(&mut cluster, 1);
+        for (seconds, stopping) in [(59, 0), (2, 1)] {
+            wait(&mut cluster, seconds);
+            assert_eq!(cluster.workers[&NodeId(1)].stopping.len(), stopping);
+        }
+        if obeys {
+            cluster.end_stopped();
+        } else {
+            wait(&mut cluster, 131);
+        }
+        assert_eq!(nodes(&cluster), 0);
+        apply(&mut cluster, "spot", PRICE, cap(1_000_000)).unwrap();
+        assert_eq!(nodes(&cluster), 0, "the run is held");
+        cluster
+            .execute(ClientCommand::Hold { workspace: "default".into(), run: "hangs".into(), held: false })
+            .unwrap();
+        assert_eq!(cluster.executions.len(), 2);
+        cluster.check();
+    }
 }
 
 #[test]

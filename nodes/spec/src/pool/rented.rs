@@ -7,7 +7,7 @@ use crate::nearest::nearest;
 use super::{Accelerator, POOL_SETTINGS};
 
 /// Keys of `tidegate` that a pool of rented VMs has.
-const RENTED_SETTINGS: [&str; 12] = [
+const RENTED_SETTINGS: [&str; 13] = [
     "accelerator",
     "image",
     "disk_gb",
@@ -18,6 +18,7 @@ const RENTED_SETTINGS: [&str; 12] = [
     "power_off_after",
     "max_hourly_cost",
     "max_monthly_cost",
+    "stop_at_limit",
     "conda",
     "containers",
 ];
@@ -41,6 +42,7 @@ pub struct RentedPoolSpec {
     /// In US dollars, as is `max_monthly_cost`.
     pub max_hourly_cost: Option<f64>,
     pub max_monthly_cost: Option<f64>,
+    pub stop_at_limit: bool,
     pub conda: Option<bool>,
     pub containers: Option<bool>,
     pub accelerator: Option<Accelerator>,
@@ -68,6 +70,7 @@ impl RentedPoolSpec {
                 "power_off_after" => pool.power_off_after = Some(value.duration(1)?),
                 "max_hourly_cost" => pool.max_hourly_cost = Some(dollars(&value)?),
                 "max_monthly_cost" => pool.max_monthly_cost = Some(dollars(&value)?),
+                "stop_at_limit" => pool.stop_at_limit = value.boolean()?,
                 "conda" => pool.conda = Some(value.boolean()?),
                 "containers" => pool.containers = Some(value.boolean()?),
                 key if POOL_SETTINGS.contains(&key) => {}
@@ -82,6 +85,10 @@ impl RentedPoolSpec {
                     )));
                 }
             }
+        }
+        if pool.stop_at_limit && pool.max_monthly_cost.is_none() {
+            let advice = "for the account's limit, set it in the controller's file";
+            return Err(field.contradiction(format!("`stop_at_limit` needs `max_monthly_cost`; {advice}")));
         }
         Ok(pool)
     }

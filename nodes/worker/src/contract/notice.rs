@@ -61,7 +61,7 @@ impl From<StopCause> for NoticeReason {
         match cause {
             StopCause::Canceled => NoticeReason::Canceled,
             StopCause::Superseded => NoticeReason::Superseded,
-            StopCause::NodeLeaving | StopCause::Drained => NoticeReason::Leaving,
+            StopCause::NodeLeaving | StopCause::Drained | StopCause::Capped => NoticeReason::Leaving,
             StopCause::Evicted => NoticeReason::Evicted,
             StopCause::Preempted | StopCause::Postponed => NoticeReason::Preempted,
             StopCause::GangBroken => NoticeReason::Gang,

@@ -36,7 +36,7 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u
         (_, Some(StopCause::Preempted)) => {
             AttemptVerdict::Requeued(Tries { preempted: preempted.saturating_add(1), ..tries })
         }
-        (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::NodeLeaving)) => {
+        (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
         }

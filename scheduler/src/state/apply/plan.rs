@@ -2,7 +2,7 @@
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{Place, PlanCommand, ReleaseReason};
-use crate::event::{NodeChange, What};
+use crate::event::{NodeChange, What, requeue_reason};
 use crate::gpus::Gpus;
 use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
 use crate::message::{Assignment, StopCause, ToWorker};
@@ -11,6 +11,7 @@ use crate::resources::Resources;
 use crate::state::elements::ElementState;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::runs::Attempt;
+use crate::time::Millis;
 
 impl State {
     /// Returns whether the command still fitted.
@@ -214,9 +215,22 @@ impl State {
     }
 
     fn release_node(&mut self, id: NodeId, reason: ReleaseReason, context: &mut ApplyContext<'_>) -> bool {
+        if reason == ReleaseReason::Capped {
+            // The limit may have been raised since this was planned.
+            if self.nodes.get(&id).and_then(|node| self.cap_lasts(node.pool, self.wall)) != Some(Millis(0)) {
+                return false;
+            }
+            self.hold_runs_on(id, context);
+            if self.ask_all_to_stop(id, StopCause::Capped, context) {
+                return true;
+            }
+            self.lose_attempts(id, requeue_reason::CAPPED, context);
+        }
         if reason == ReleaseReason::Stopped {
             // Attempts are first asked to stop. They are given up only if the planner says so again.
-            if self.version >= crate::version::DRAIN_WITH_NOTICE && self.ask_all_to_stop(id, context) {
+            if self.version >= crate::version::DRAIN_WITH_NOTICE
+                && self.ask_all_to_stop(id, StopCause::NodeLeaving, context)
+            {
                 return true;
             }
             if self.is_own_machine(id) {
@@ -231,10 +245,11 @@ impl State {
             return false;
         }
         // A client may have drained the node since this was planned.
-        let may_go = matches!(reason, ReleaseReason::Drained | ReleaseReason::Stopped)
-            || self.machines.node(id).is_some_and(|machine| machine.is_revoked)
-            || self.is_broken_vm(id)
-            || self.pools.get(&node.pool).is_none_or(|pool| pool.deleting);
+        let may_go =
+            matches!(reason, ReleaseReason::Drained | ReleaseReason::Stopped | ReleaseReason::Capped)
+                || self.machines.node(id).is_some_and(|machine| machine.is_revoked)
+                || self.is_broken_vm(id)
+                || self.pools.get(&node.pool).is_none_or(|pool| pool.deleting);
         if node.is_cordoned() && !may_go {
             return false;
         }
@@ -254,12 +269,26 @@ impl State {
         true
     }
 
+    /// Holds the runs on a node. Otherwise one that hangs would move to a fallback pool, or spend the next month's money too.
+    fn hold_runs_on(&mut self, node: NodeId, context: &mut ApplyContext<'_>) {
+        for fence in self.fences_on(node) {
+            let Some(id) = self.attempts.get(&fence).map(|attempt| attempt.slot.run) else { continue };
+            if let Some(run) =
+                self.runs.get_mut(id).filter(|run| !run.cancel_requested && !run.elements.is_held())
+            {
+                run.elements.set_held(true);
+                context.touch(IndexUpdate::Run(id));
+                context.event(What::Held { run: id, held: true });
+            }
+        }
+    }
+
     /// Asks all attempts on a node to stop. Returns whether any of them was not stopping already.
-    fn ask_all_to_stop(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> bool {
+    fn ask_all_to_stop(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
         let mut fences = self.fences_on(id);
         fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
         for fence in &fences {
-            self.ask_to_stop(*fence, StopCause::NodeLeaving, context);
+            self.ask_to_stop(*fence, cause, context);
         }
         !fences.is_empty()
     }

@@ -127,6 +127,7 @@ fn release(node: &Node, reason: ReleaseReason, at: &PoolSituation<'_>) -> Option
         | ReleaseReason::Evicted
         | ReleaseReason::Reclaimed
         | ReleaseReason::Incomplete { .. } => None,
+        ReleaseReason::Capped => Some("the pool has no limit in money"),
         ReleaseReason::Drained | ReleaseReason::Stopped => Some("the cluster is not being stopped"),
     }
 }

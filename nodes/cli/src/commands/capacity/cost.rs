@@ -63,7 +63,8 @@ fn has_no_price(cost: &CostView) -> bool {
 /// Says so if the money of the month is spent.
 pub(crate) fn spent(spending: &SpendingView) -> Option<String> {
     let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
-    Some(format!("has spent its {} of this month, so no run starts there", dollars(limit)))
+    let held = if spending.stop_at_limit { ", and those that were active are held" } else { "" };
+    Some(format!("has spent its {} of this month, so no run starts there{held}", dollars(limit)))
 }
 
 /// To the cent; less than a dollar with four digits, as prices are written.

@@ -184,6 +184,7 @@ fn of_node(change: &NodeChange) -> (&'static str, String) {
                 ReleaseReason::Reclaimed => "its quota went to another pool",
                 ReleaseReason::Incomplete { .. } => "a distributed run did not get its other nodes",
                 ReleaseReason::Drained => "the cluster is drained",
+                ReleaseReason::Capped => "`max_monthly_cost` is reached",
                 ReleaseReason::Stopped => "the cluster was stopped",
             };
             ("leaving", format!("released: {why}"))

@@ -141,5 +141,6 @@ pub(super) fn spending(state: &State, meter: &SpendingMeter, limits: SpendingLim
         max_hourly_cost: limits.hourly.map(dollars),
         monthly_cost: dollars(meter.month(state.plausible_wall(wall()))),
         max_monthly_cost: limits.monthly.map(dollars),
+        stop_at_limit: limits.is_cap,
     }
 }

@@ -69,6 +69,7 @@ pub(super) async fn command(
         limits: SpendingLimits {
             hourly: rented.max_hourly_cost.map(micros),
             monthly: rented.max_monthly_cost.map(micros),
+            is_cap: rented.stop_at_limit,
         },
         boot_timeout: rented.boot_timeout.map_or(RentalTerms::default().boot_timeout, Millis::seconds),
         image,
@@ -163,6 +164,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
         "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
+        "stop_at_limit": terms.limits.is_cap.then_some(true),
     });
     all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
     all
