@@ -4,9 +4,17 @@ use crate::cloud::{CloudResult, refused};
 use crate::http::{CloudHttp, items, text};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
+
+/// The time that is left if a notice file names none.
+const USUAL_NOTICE: Duration = Duration::from_secs(30);
+/// How much of a notice file is read.
+const NOTICE_BYTES: u64 = 64;
 
 /// Where a VM learns of its eviction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +26,8 @@ pub enum NoticeSource {
     Azure { url: String },
     /// A Pod's first process writes its end into this file when it gets SIGTERM, in seconds since 1970.
     Pod { file: String },
+    /// A program on the VM creates this file, with the seconds that are left or empty.
+    File { file: PathBuf },
 }
 
 impl NoticeSource {
@@ -42,6 +52,10 @@ impl NoticeSource {
                     }
                     Err(error) => return Err(refused(format!("cannot read {file}: {error}"))),
                 },
+                NoticeSource::File { file } => {
+                    return time_left(file)
+                        .map_err(|error| refused(format!("cannot read {}: {error}", file.display())));
+                }
                 NoticeSource::Azure { url } => {
                     let get = |path: &str| {
                         let response =
@@ -68,6 +82,19 @@ impl NoticeSource {
             }))
         }
     }
+}
+
+/// Reads a notice file. Whatever it contains, it is a notice, since a missed one would cost the runs their checkpoints.
+fn time_left(path: &Path) -> io::Result<Option<Duration>> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let age = file.metadata()?.modified()?.elapsed().unwrap_or_default();
+    let mut bytes = Vec::new();
+    file.take(NOTICE_BYTES).read_to_end(&mut bytes)?;
+    let seconds = String::from_utf8_lossy(&bytes).trim().parse::<u32>();
+    Ok(Some(seconds.map_or(USUAL_NOTICE, |seconds| Duration::from_secs(seconds.into())).saturating_sub(age)))
 }
 
 /// When the first event begins that ends the runs of this VM. A `Freeze` of some seconds does not.

@@ -11,6 +11,8 @@ use tokio::sync::watch;
 
 /// A notice is to reach the runs within a second.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// Where the VM of a custom provider raises its own notice.
+const NOTICE_FILE: &str = "eviction-notice";
 
 pub(crate) struct RentedMachine {
     pub(crate) agent: RentedAgent,
@@ -29,12 +31,10 @@ impl RentedMachine {
         let is_pod = matches!(settings.notices, Some(NoticeSource::Pod { .. }));
         let variables = if is_pod { container_variables() } else { Vec::new() };
         let (notify, eviction) = watch::channel(None);
-        if let Some(source) = settings.notices {
-            let asking = thread::Builder::new()
-                .name("notices".to_owned())
-                .spawn(move || await_notice(source, &notify));
-            asking.context("cannot start a thread")?;
-        }
+        let source = settings.notices.unwrap_or(NoticeSource::File { file: folder.path().join(NOTICE_FILE) });
+        let asking =
+            thread::Builder::new().name("notices".to_owned()).spawn(move || await_notice(source, &notify));
+        asking.context("cannot start a thread")?;
         let [idle_after, busy_after] =
             [settings.idle_after_s, settings.busy_after_s].map(Duration::from_secs);
         Ok(Some(RentedMachine {
@@ -74,5 +74,27 @@ fn await_notice(source: NoticeSource, notify: &watch::Sender<Option<Instant>>) {
         }
         was_failing = answer.is_err();
         thread::sleep(ASK_EVERY);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vm_without_a_metadata_service_raises_its_notice_with_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = r#"{"power_off": ["true"], "idle_after_s": 1, "busy_after_s": 1, "notices": null}"#;
+        fs::write(directory.path().join("vm.json"), settings).unwrap();
+        let file = directory.path().join(NOTICE_FILE);
+        let mut ask = NoticeSource::File { file: file.clone() }.asker();
+        assert_eq!(ask(), Ok(None));
+        for (text, seconds) in [("7200\n", 3600..=7200), ("", 0..=30), ("TRUE", 0..=30)] {
+            fs::write(&file, text).unwrap();
+            assert!(seconds.contains(&ask().unwrap().unwrap().as_secs()), "{text}");
+        }
+        let folder = MachineFolder::choose(Some(directory.path())).unwrap();
+        let mut eviction = RentedMachine::start(&folder).unwrap().unwrap().agent.eviction;
+        assert!(actix_rt::System::new().block_on(eviction.wait_for(Option::is_some)).is_ok());
     }
 }
