@@ -27,6 +27,10 @@ pub struct CloudSettings {
     pub creates_twice: u32,
     /// Rate of deletions that are accepted and forgotten.
     pub delete_ignored: u32,
+    /// Rate of deletions that are confirmed and forgotten.
+    pub confirms_falsely: u32,
+    /// How long a VM that has ended, and is no longer billed, shows as shutting down.
+    pub shutdown: Micros,
     /// Rate of requests that fail with a stock-out.
     pub refuses: u32,
     /// Rate of listings that fail, or are empty although there are VMs.
@@ -89,6 +93,8 @@ pub struct Cloud {
     scarce: Option<CloudError>,
     /// The first zone is out of stock.
     pub is_zone_out: bool,
+    /// All deletions are accepted and forgotten.
+    pub are_deletions_stuck: bool,
     /// The nodes whose token was used.
     joined: BTreeSet<NodeId>,
     /// A rack that is out of service.
@@ -128,6 +134,7 @@ impl Cloud {
             next: 0,
             scarce: None,
             is_zone_out: false,
+            are_deletions_stuck: false,
             joined: BTreeSet::new(),
             failed_rack: None,
             notices: BTreeMap::new(),
@@ -198,9 +205,13 @@ impl Cloud {
         let lag = self.settings.list_lag.min(MAX_DENIAL);
         let is_found = |vm: &Vm| vm.ended_at.is_none() && vm.billed_since <= now.since(lag);
         if !self.vms.get(&vm).is_some_and(is_found) {
+            let ended_at = self.vms.get(&vm).and_then(|vm| vm.ended_at);
+            return ended_at.is_none_or(|ended_at| ended_at.after(self.settings.shutdown) <= now);
+        }
+        if self.settings.confirms_falsely > 0 && self.random.chance(self.settings.confirms_falsely) {
             return true;
         }
-        if self.random.chance(self.settings.delete_ignored) {
+        if self.are_deletions_stuck || self.random.chance(self.settings.delete_ignored) {
             self.tally.ignored += 1;
             return false;
         }
@@ -280,7 +291,10 @@ impl Cloud {
         let then = now.since(self.settings.list_lag);
         let state = |vm: &Vm| match vm.ended_at {
             _ if vm.billed_since > then => None,
-            Some(ended_at) if ended_at <= then => self.settings.lists_gone.then_some(VmState::Gone),
+            Some(ended_at) if ended_at.after(self.settings.shutdown) <= then => {
+                self.settings.lists_gone.then_some(VmState::Gone)
+            }
+            Some(ended_at) if ended_at <= then => Some(VmState::Ending),
             _ => Some(if vm.is_stopped { VmState::Stopped } else { VmState::Live }),
         };
         let is_stale = self.vms.values().any(|vm| vm.billed_since > then || vm.ended_at > Some(then));
@@ -314,7 +328,7 @@ impl Cloud {
                 events.extend(vm.has_joined.then_some(CloudEvent::Booted { vm: *id, node: vm.node }));
             }
         }
-        let then = now.since(self.settings.list_lag).since(Micros::seconds(20));
+        let then = now.since(self.settings.list_lag).since(self.settings.shutdown).since(Micros::seconds(20));
         self.vms.retain(|_, vm| vm.ended_at.is_none_or(|ended_at| ended_at > then));
         events
     }
@@ -337,6 +351,7 @@ impl Cloud {
             create_times_out: 0,
             creates_twice: 0,
             delete_ignored: 0,
+            confirms_falsely: 0,
             list_fails: 0,
             ..self.settings
         };
@@ -361,9 +376,11 @@ mod tests {
             create_times_out: 0,
             creates_twice: 0,
             delete_ignored: 0,
+            confirms_falsely: 0,
             refuses: 0,
             list_fails: 0,
             lists_gone: false,
+            shutdown: Micros(0),
             racks: 2,
         }
     }

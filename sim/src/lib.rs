@@ -27,6 +27,7 @@ mod controller;
 mod events;
 #[cfg(test)]
 mod example;
+mod ledger;
 mod liveness;
 mod naive;
 mod record;
@@ -40,6 +41,7 @@ mod world;
 
 pub use coverage::{Coverage, Mark};
 pub use faults::FaultKind;
+pub use ledger::simulate_ledger;
 pub use options::{RangeError, SimulationOptions, parse_ranges};
 pub use record::{Parity, RecordError, replay_record};
 pub use shrink::shrink;

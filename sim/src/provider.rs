@@ -11,7 +11,7 @@ use tidegate_scheduler::{Core, ProviderEvent, State};
 use tidegate_sim_base::Micros;
 
 /// Shorter than with a real cloud, so that a simulation sees much of it. See `MAX_DENIAL` in `cloud.rs` for `settle`.
-const PACING: Pacing = Pacing {
+pub(crate) const PACING: Pacing = Pacing {
     list_busy: Millis::seconds(2),
     list_idle: Millis::seconds(4),
     sweep: Millis::seconds(60),
@@ -41,6 +41,11 @@ impl ProviderLoop {
     /// Whether answers wait for the next step.
     pub fn has_answers(&self) -> bool {
         !self.answers.is_empty()
+    }
+
+    /// What the leader would tell operators.
+    pub fn problem(&self) -> Option<String> {
+        self.reconciler.problem()
     }
 
     /// Takes one step and makes its calls. `committed` is the newest state, which a deposed leader does not have.

@@ -61,11 +61,13 @@ fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
 
 fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult {
     let mut world = SimulatedWorld::new(seed, options);
-    let both = || match judge(&mut world, options) {
-        SimulationVerdict::Kept => crate::simulate_trees(seed),
-        failed => failed,
+    let all = || {
+        let others =
+            [crate::simulate_trees, crate::simulate_ledger].into_iter().map(|simulate| simulate(seed));
+        let mut verdicts = std::iter::once(judge(&mut world, options)).chain(others);
+        verdicts.find(|verdict| !verdict.is_kept()).unwrap_or(SimulationVerdict::Kept)
     };
-    let verdict = match catch_unwind(AssertUnwindSafe(both)) {
+    let verdict = match catch_unwind(AssertUnwindSafe(all)) {
         Ok(verdict) => verdict,
         Err(payload) => SimulationVerdict::Crashed { message: message(&*payload) },
     };

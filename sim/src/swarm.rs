@@ -149,6 +149,9 @@ fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
         create_times_out: part(FaultKind::CreateTimesOut, 300_000),
         creates_twice: part(FaultKind::CreatesTwice, 200_000),
         delete_ignored: part(FaultKind::DeleteIgnored, 300_000),
+        // No reconciler can see through a false confirmation that an empty listing backs, so `ledger.rs` plays those.
+        confirms_falsely: 0,
+        shutdown: if lists_gone { delete } else { Micros(0) },
         refuses: part(FaultKind::Partial, 300_000),
         list_fails: part(FaultKind::ListFails, 200_000),
         lists_gone,

@@ -42,13 +42,23 @@ fn a_shrunk_simulation_fails_in_the_same_way() {
     assert!(small.to_string().contains("tidegate sim replay --seed"), "{small}");
 }
 
-#[test]
-fn the_bugs_of_trees_and_sweeps_are_found() {
-    for mutant in Mutant::ALL.into_iter().skip_while(|mutant| *mutant != Mutant::StepTwice).take(17) {
-        let play =
-            |seed| tidegate_scheduler::mutants::with(Some(mutant), || tidegate_sim::simulate_trees(seed));
+/// Checks that one of the small simulations finds `count` mutants, from `first` on.
+fn assert_found(first: Mutant, count: usize, simulate: fn(u64) -> SimulationVerdict) {
+    for mutant in Mutant::ALL.into_iter().skip_while(|mutant| *mutant != first).take(count) {
+        let play = |seed| tidegate_scheduler::mutants::with(Some(mutant), || simulate(seed));
         let found = (1..300).map(|seed| (seed, play(seed))).find(|(_, verdict)| !verdict.is_kept());
         let (seed, verdict) = found.unwrap_or_else(|| panic!("no seed finds {mutant}"));
+        assert!(simulate(seed).is_kept(), "seed {seed} fails without {mutant} too");
         println!("{mutant}: seed {seed}, {}", verdict.signature());
     }
+}
+
+#[test]
+fn the_bugs_of_trees_and_sweeps_are_found() {
+    assert_found(Mutant::StepTwice, 17, tidegate_sim::simulate_trees);
+}
+
+#[test]
+fn the_bugs_of_the_ledger_are_found() {
+    assert_found(Mutant::TrustConfirmation, 8, tidegate_sim::simulate_ledger);
 }
