@@ -1,6 +1,6 @@
 //! Machines that join a pool by themselves, and the tokens with which they and new controllers join.
 
-use crate::ids::{ContentId, FNV_OFFSET, fnv1a};
+use crate::ids::{ContentId, ControllerId, FNV_OFFSET, fnv1a};
 use crate::resources::Resources;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,8 @@ pub enum Admits {
         /// The controller votes once it has caught up.
         voter: bool,
     },
+    /// A controller that replaces another one, which leaves when the new one votes.
+    Successor { of: ControllerId },
 }
 
 /// A machine that asks to join.

@@ -56,6 +56,9 @@ pub struct TokenCreate {
     /// `true` (default): a controller votes once it has caught up. `false`: it only receives the log.
     #[serde(default = "default_voter")]
     pub voter: bool,
+    /// Number of the controller that the new one replaces. It is removed once the new one votes and has all files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
     /// Seconds until the token expires; 3600 if absent.
     #[serde(default = "default_ttl")]
     pub ttl_s: u64,
@@ -96,6 +99,9 @@ pub struct TokenView {
     /// What a node offers if the pool is made for the first machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeOffer>,
+    /// Number of the controller that the new one replaces. It is removed once the new one votes and has all files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
     /// When the token expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,

@@ -3,6 +3,7 @@
 use super::ClientCommand;
 use crate::access::{Act, UserChange};
 use crate::job::RunSetting;
+use crate::machine::Admits;
 use crate::version;
 
 impl ClientCommand {
@@ -27,19 +28,11 @@ impl ClientCommand {
             ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
-            ClientCommand::SetRun { settings, .. }
-                if settings.iter().any(|setting| matches!(setting, RunSetting::Resume { .. })) =>
-            {
-                version::LASTING_CHECKPOINTS
-            }
-            ClientCommand::SetRun { settings, .. }
-                if settings.iter().any(|setting| matches!(setting, RunSetting::TimeLimit(_))) =>
-            {
-                version::ATTEMPT_SETTINGS
+            ClientCommand::SetRun { settings, .. } => {
+                settings.iter().map(setting_since).fold(version::HOLD_AND_DRAIN, u32::max)
             }
             ClientCommand::SubmitJob(_) | ClientCommand::Keep { .. } => version::JOB_SETTINGS,
             ClientCommand::Hold { .. }
-            | ClientCommand::SetRun { .. }
             | ClientCommand::DeleteRun { .. }
             | ClientCommand::DrainNode { .. }
             | ClientCommand::ResumeNode { .. }
@@ -58,6 +51,9 @@ impl ClientCommand {
             ClientCommand::Configure(_) => version::CONFIGURATION,
             ClientCommand::Webhook(_) => version::WEBHOOKS,
             ClientCommand::Track(_) => version::TRACKING,
+            ClientCommand::AddJoinToken { token, .. } if matches!(token.admits, Admits::Successor { .. }) => {
+                version::SUCCESSOR_TOKENS
+            }
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }
@@ -76,5 +72,16 @@ impl ClientCommand {
                 version::AUTHORITY_RENEWAL
             }
         }
+    }
+}
+
+fn setting_since(setting: &RunSetting) -> u32 {
+    match setting {
+        RunSetting::Priority(_)
+        | RunSetting::Team(_)
+        | RunSetting::ExpectedTime(_)
+        | RunSetting::MaxConcurrent(_) => version::HOLD_AND_DRAIN,
+        RunSetting::TimeLimit(_) => version::ATTEMPT_SETTINGS,
+        RunSetting::Resume { .. } => version::LASTING_CHECKPOINTS,
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::consensus::{Members, MembershipChange, Progress, Restored, Role};
 use tidegate_scheduler::controllers::{FileSurvey, Missing};
-use tidegate_scheduler::ids::{ClientToken, ControllerId};
+use tidegate_scheduler::ids::{ClientToken, ContentId, ControllerId};
+use tidegate_scheduler::machine::{Admits, JoinToken};
 use tidegate_scheduler::plan::membership::{LeaderView, MembershipStep, delays, is_settled, next};
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Refusal, State};
@@ -196,6 +197,24 @@ fn a_dead_controller_is_swapped_for_its_successor_in_one_change() {
     membership.connected.insert(4, 500);
     let steps = membership.surveyed(&[(1, 0), (2, 0), (4, 0)]);
     assert_eq!(steps, ["[(4, Voter), (3, Gone)]", "[]", "forget c3"]);
+}
+
+#[test]
+fn a_token_carries_its_replacement() {
+    let mut membership = TestMembership::of(&[1, 2, 3]);
+    membership.connected.remove(&3);
+    let id = ContentId([1; 32]);
+    let add_token = |old| {
+        let admits = Admits::Successor { of: ControllerId(old) };
+        ClientCommand::AddJoinToken { id, token: JoinToken { admits, expires: WallMicros(1), uses: 1 } }
+    };
+    assert_eq!(membership.execute(add_token(9)), Err(Refusal::UnknownController(ControllerId(9))));
+    membership.execute(add_token(3)).unwrap();
+    assert!(membership.take_all_steps().is_empty(), "a token that is not used removes nobody");
+    membership.execute(ClientCommand::JoinController { token: id }).unwrap();
+    membership.connected.insert(4, 500);
+    membership.take_all_steps();
+    assert_eq!(membership.members.voters, [1, 2, 4]);
 }
 
 #[test]

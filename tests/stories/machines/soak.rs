@@ -73,7 +73,7 @@ fn controllers_are_installed_found_by_clients_and_replaced_by_one_command() -> R
     says(laptop, "tidegate token create --for controller --replaces 9", 2, &["has no c9"])?;
     let replace = laptop.run("tidegate token create --for controller --replaces c1")?;
     says(b, &replace.replace("--replaces 1", "--replaces 2"), 2, &["c2 runs here"])?;
-    says(a, &replace, 0, &["controller c4", "replaced-", "c1 is being removed"])?;
+    says(a, &replace, 0, &["controller c4", "replaced-", "c1 is "])?;
     wait_for_voters(laptop, &[2, 3, 4])?;
     machines.finish();
     Ok(())

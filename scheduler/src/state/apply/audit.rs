@@ -38,6 +38,7 @@ impl Description {
                 self.within(Some(workspace)).with(&format!("pool {pool}"))
             }
             Some(Admits::Controllers { .. }) => self.with("controllers"),
+            Some(Admits::Successor { of }) => self.with(&format!("successor of {of}")),
             None => self,
         }
     }

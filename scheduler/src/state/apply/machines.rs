@@ -73,6 +73,11 @@ impl State {
                 return Err(stated_size(pool));
             }
         }
+        if let Admits::Successor { of } = token.admits
+            && !self.controllers.contains(&of)
+        {
+            return Err(Refusal::UnknownController(of));
+        }
         self.machines.drop_expired_tokens(self.wall);
         let count = self.machines.tokens().count() as u64 + 1;
         check_limit("the number of join tokens", count, agreed::JOIN_TOKENS as u64)?;
@@ -101,16 +106,18 @@ impl State {
         token: &ContentId,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        match self.usable_token(token)? {
-            Admits::Controllers { voter } => {
-                let outcome = self.add_controller(voter, None, context)?;
-                self.use_token(token);
-                Ok(outcome)
+        let outcome = match self.usable_token(token)? {
+            Admits::Controllers { voter } => self.add_controller(voter, None, context),
+            // The old controller may have been removed since the token was created.
+            Admits::Successor { of } => {
+                self.add_controller(true, self.controllers.contains(&of).then_some(of), context)
             }
             Admits::Workers { .. } => {
                 Err(Refusal::OtherJoinToken { admits: "workers".into(), wanted: "controller".into() })
             }
-        }
+        }?;
+        self.use_token(token);
+        Ok(outcome)
     }
 
     pub(super) fn join_machine(

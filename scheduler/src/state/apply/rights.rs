@@ -171,6 +171,10 @@ impl State {
         let cluster = |role| Right { role, workspace: None, own_run: None };
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
+        let on_token = |admits: Option<&'a Admits>| match admits {
+            Some(Admits::Workers { workspace, .. }) => within(AccessRole::Operator, workspace),
+            Some(Admits::Controllers { .. } | Admits::Successor { .. }) | None => cluster(AccessRole::Owner),
+        };
         let on_node = |node: &NodeId| operator(self.workspace_of_node(*node));
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
@@ -207,15 +211,10 @@ impl State {
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => on_node(node),
-            ClientCommand::AddJoinToken { token, .. } => match &token.admits {
-                Admits::Workers { workspace, .. } => within(AccessRole::Operator, workspace),
-                Admits::Controllers { .. } => cluster(AccessRole::Owner),
-            },
-            ClientCommand::RemoveJoinToken { id } => match self.machines.token(id).map(|token| &token.admits)
-            {
-                Some(Admits::Workers { workspace, .. }) => within(AccessRole::Operator, workspace),
-                Some(Admits::Controllers { .. }) | None => cluster(AccessRole::Owner),
-            },
+            ClientCommand::AddJoinToken { token, .. } => on_token(Some(&token.admits)),
+            ClientCommand::RemoveJoinToken { id } => {
+                on_token(self.machines.token(id).map(|token| &token.admits))
+            }
             ClientCommand::SetWorkspace { .. }
             | ClientCommand::SetQuota { .. }
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),

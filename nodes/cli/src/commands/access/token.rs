@@ -9,6 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
 use tidegate_api::{CreatedToken, Joins, NodeOffer, TokenCreate, TokenView};
 use tidegate_client::Client;
+use tidegate_scheduler::version;
 use tidegate_server::machine_pool::amounts;
 use tidegate_spec::MemorySize;
 
@@ -69,7 +70,7 @@ pub(crate) struct TokenCreateArgs {
     /// Print a command that also installs and starts the systemd unit
     #[arg(long)]
     install: bool,
-    /// Print a command that installs a controller to replace this one
+    /// Controller that the new one replaces; it is removed once the new one votes
     #[arg(long, value_name = "ID", value_parser = controller_number, conflicts_with_all = ["pool", "learner"])]
     replaces: Option<u64>,
     /// URL at which machines reach a controller, such as https://HOST:PORT; can be repeated [default: those of
@@ -91,6 +92,10 @@ impl TokenCreateArgs {
                 self.url = heard.map(|known| known.http).filter(|url| url.starts_with("https://")).collect();
             }
         }
+        // Otherwise only the option in the printed command removes the old controller.
+        let carries_replacement = self.replaces.is_some()
+            && self.uses == 1
+            && client.status()?.machine_version >= version::SUCCESSOR_TOKENS;
         let gpus = f64::from(self.gpus.unwrap_or(0));
         let node = self.cpus.zip(self.memory);
         let wanted = TokenCreate {
@@ -101,6 +106,7 @@ impl TokenCreateArgs {
             pool: self.pool,
             node: node.map(|(vcpu, memory)| NodeOffer { vcpu, memory_mib: memory.mib(), gpus }),
             voter: !self.learner,
+            replaces: self.replaces.filter(|_| carries_replacement),
             ttl_s: self.ttl.as_secs(),
             uses: self.uses,
             servers: self.url,
@@ -129,6 +135,9 @@ impl TokenCreateArgs {
                 "on a machine without `tidegate`, instead:\n{} && /usr/local/bin/{line}",
                 download_command(&created)
             ));
+            if self.replaces.is_some() {
+                note("on a machine without systemd, give `--data DIR` in place of `--install`");
+            }
         }
         Ok(())
     }

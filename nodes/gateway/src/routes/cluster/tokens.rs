@@ -17,7 +17,7 @@ use tidegate_api::{
 use tidegate_controller::wall;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::ids::{ContentId, ControllerId};
 use tidegate_scheduler::machine::{Admits, JoinToken};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::Digest;
@@ -116,11 +116,17 @@ pub(crate) async fn delete(
 }
 
 fn admits(wanted: &TokenCreate, scope: &WorkspaceQuery) -> Result<Admits, ApiError> {
+    if wanted.replaces.is_some() && (wanted.joins != Joins::Controller || !wanted.voter || wanted.uses != 1) {
+        return Err(wrong("replaces", "such a token is for a controller that votes, and has one use"));
+    }
     match wanted.joins {
         Joins::Controller if wanted.pool.is_some() || wanted.node.is_some() => {
             Err(wrong("for", "a controller joins no pool; leave out `pool` and `node`"))
         }
-        Joins::Controller => Ok(Admits::Controllers { voter: wanted.voter }),
+        Joins::Controller => Ok(match wanted.replaces {
+            Some(old) => Admits::Successor { of: ControllerId(old) },
+            None => Admits::Controllers { voter: wanted.voter },
+        }),
         Joins::Worker => {
             let pool =
                 wanted.pool.clone().ok_or_else(|| wrong("pool", "name the pool that machines join"))?;
@@ -174,11 +180,13 @@ fn view(id: &ContentId, token: &JoinToken) -> TokenView {
         workspace: None,
         pool: None,
         node: None,
+        replaces: None,
         expires_at: Timestamp::of(token.expires),
         uses: token.uses,
     };
     match &token.admits {
         Admits::Controllers { .. } => view,
+        Admits::Successor { of } => TokenView { replaces: Some(of.0), ..view },
         Admits::Workers { workspace, pool, node } => TokenView {
             joins: Joins::Worker,
             workspace: Some(workspace.clone()),

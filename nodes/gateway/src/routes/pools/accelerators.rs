@@ -52,7 +52,7 @@ pub(crate) async fn of_joining(
             Some(node) => state.node(node)?.pool,
             None => match &token?.admits {
                 Admits::Workers { workspace, pool, .. } => find_pool(state, workspace, pool)?,
-                Admits::Controllers { .. } => return None,
+                Admits::Controllers { .. } | Admits::Successor { .. } => return None,
             },
         };
         Some(ProviderSettings::of(state, pool))

@@ -97,6 +97,7 @@ impl ControllerInstallArgs {
                 pool,
                 node: None,
                 voter: true,
+                replaces: None,
                 ttl_s: TOKEN_SECONDS,
                 uses,
                 servers: Vec::new(),

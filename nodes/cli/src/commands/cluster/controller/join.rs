@@ -35,8 +35,8 @@ pub(crate) struct ControllerJoinArgs {
     /// Use /var/lib/tidegate/controller, and set up and start the systemd unit `tidegate-controller`; needs root
     #[arg(long)]
     install: bool,
-    /// Remove this controller after joining; if its files are on this machine, they are moved aside
-    #[arg(long, value_name = "ID", value_parser = number, requires = "install")]
+    /// Controller to replace; with `--install`, its files on this machine are moved aside [default: the one that the token names]
+    #[arg(long, value_name = "ID", value_parser = number)]
     replaces: Option<u64>,
 }
 
@@ -60,11 +60,24 @@ impl ControllerJoinArgs {
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
             return Err(taken(data, &known, "use another directory"));
         }
-        let (bundle, clients_token) = ask(&join_token::read(&self.join_token)?)?;
+        let token = join_token::read(&self.join_token)?;
+        let (bundle, clients_token) = ask(&token)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
         let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
+        if let Some(old) = self.replaces {
+            // The controller has joined, so the command does not fail any more.
+            match cluster_client(&token, &clients_token).and_then(|cluster| is_leaving(&cluster, old)) {
+                Ok(true) => note(format_args!("c{old} is removed once c{} votes", bundle.id)),
+                Ok(false) => note(format_args!(
+                    "warning: the token does not replace c{old}; run `tidegate controller remove {old}`"
+                )),
+                Err(error) => {
+                    note(format_args!("warning: cannot check that the token replaces c{old}: {error}"))
+                }
+            }
+        }
         // A member that has not started yet is no peer.
-        if bundle.peers.len() == 1 && bundle.id == 2 {
+        if bundle.peers.len() == 1 && bundle.id == 2 && self.replaces.is_none() {
             note("warning: two controllers that vote tolerate no loss; add a third");
         }
         note(format_args!(
@@ -84,9 +97,8 @@ impl ControllerJoinArgs {
             return Err(CliError::Usage(text));
         }
         let token = join_token::read(&self.join_token)?;
-        let service = ControllerService::prepare(
-            "Without a unit: give `--data FOLDER` in place of --install and --replaces",
-        )?;
+        let service =
+            ControllerService::prepare("Without a unit: give `--data FOLDER` in place of --install")?;
         // The files of a controller that is replaced may be damaged.
         let known = service.member().or_else(|error| self.replaces.map(|_| None).ok_or(error))?;
         if known.is_none_or(|known| Some(known.id) == self.replaces) {
@@ -95,8 +107,7 @@ impl ControllerJoinArgs {
         let installed = service.installed()?;
         let member = &installed.member;
         installed.check_same(self.listen, self.http)?;
-        let cluster = Client::of(Servers::new(token.servers)?, Some(installed.token.clone()));
-        let cluster = cluster.trusting(ServerTrust::Fingerprint(token.authority))?.notifying(note);
+        let cluster = cluster_client(&token, &installed.token)?;
         let is_listed =
             || Ok::<_, CliError>(cluster.controllers()?.items.iter().any(|it| it.id == member.id));
         if installed.fingerprint.0 != token.authority || !is_listed()? {
@@ -142,6 +153,17 @@ impl ControllerJoinArgs {
     }
 }
 
+fn cluster_client(token: &JoinTokenText, clients_token: &str) -> Result<Client, CliError> {
+    let cluster = Client::of(Servers::new(token.servers.clone())?, Some(clients_token.to_owned()));
+    Ok(cluster.trusting(ServerTrust::Fingerprint(token.authority))?.notifying(note))
+}
+
+/// Whether a controller is being removed, or has been.
+fn is_leaving(cluster: &Client, id: u64) -> Result<bool, CliError> {
+    let all = cluster.controllers()?.items;
+    Ok(all.iter().all(|known| known.id != id || known.role == ControllerRole::Leaving))
+}
+
 fn taken(data: &Path, known: &Membership, advice: &str) -> CliError {
     let Membership { id, cluster, .. } = known;
     CliError::Usage(format!(
@@ -163,12 +185,15 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
     loop {
         let all = client.controllers()?.items;
         let Some(former) = all.iter().find(|it| it.id == old) else {
-            note(format_args!("the cluster has no controller c{old}, so none is removed"));
+            note(format_args!("c{old} is no longer a member of the cluster"));
             return Ok(());
         };
         let is_joining = all.iter().any(|it| it.id == new && it.role == ControllerRole::Joining);
         if former.heard != Some(true) || !is_joining {
-            client.remove_controller(old)?;
+            // The token may have begun the removal, which could end before this request.
+            if former.role != ControllerRole::Leaving {
+                client.remove_controller(old)?;
+            }
             note(format_args!(
                 "c{old} is being removed; `tidegate controller list` says what that waits for"
             ));
