@@ -1,7 +1,7 @@
 //! Takes output from the Raft library, and holds back what must not leave before the disk has it.
 
 use super::durable::{EntryKind, HardState, LogEntry, Persist, SnapshotPoint};
-use super::peer_message::{self, PeerMessage};
+use super::peer_message::{self, PeerMessage, PeerMessageKind};
 use super::pending_writes::PendingBatch;
 use super::raft_entries;
 use super::raft_node::Consensus;
@@ -65,7 +65,7 @@ impl Consensus {
         let must_sync = ready.must_sync() || changes_members;
         let reads = ready.take_read_states().into_iter();
         output.reads.extend(reads.map(|read| (read.index, read.request_ctx)));
-        output.messages.extend(ready.take_messages().into_iter().filter_map(peer_message::to_ours));
+        let prompt = ready.take_messages().into_iter().filter_map(peer_message::to_ours).collect();
         let mut held: Vec<PeerMessage> =
             ready.take_persisted_messages().into_iter().filter_map(peer_message::to_ours).collect();
         if mutants::is(Mutant::AcknowledgeBeforeSync) {
@@ -74,6 +74,7 @@ impl Consensus {
         if mutants::is(Mutant::MuteFollower) {
             held.clear();
         }
+        held.extend(self.send_or_hold(prompt, &committed, output));
         self.update_log(&entries, hard_state, snapshot.as_ref(), changes_members);
         let hard_state = hard_state.or_else(|| changes_members.then(|| self.node.store().hard_state()));
         let number = ready.number();
@@ -105,6 +106,30 @@ impl Consensus {
         }
         self.pending.push_back(batch);
         self.advance(ready);
+    }
+
+    /// Sends a leader's messages, and returns those that must wait because they would announce a change of members whose commit
+    /// is not durable here. A removed voter stops for good when it hears of that commit, so a leader that then restarted with the
+    /// former voters could wait for their majority for ever.
+    fn send_or_hold(
+        &self,
+        messages: Vec<PeerMessage>,
+        committed: &[LogEntry],
+        output: &mut ConsensusOutput,
+    ) -> Vec<PeerMessage> {
+        let mut unsynced = self.pending.iter().flat_map(|batch| &batch.committed).chain(committed);
+        let Some(change) = unsynced.find(|entry| entry.kind == EntryKind::Membership) else {
+            output.messages.extend(messages);
+            return Vec::new();
+        };
+        // Heartbeats go on without the news, or a slow disk would cause an election.
+        let heartbeats = messages.iter().filter(|message| message.kind == PeerMessageKind::Heartbeat);
+        let before_change = |message: &PeerMessage| PeerMessage {
+            commit: message.commit.min(change.index - 1),
+            ..message.clone()
+        };
+        output.messages.extend(heartbeats.map(before_change));
+        messages
     }
 
     fn update_log(

@@ -89,8 +89,7 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
         }
     }
     let mut gone = None;
-    let leaving = |(_, controller): &(ControllerId, &Controller)| controller.wish == DesiredRole::Leaving;
-    for (id, _) in state.controllers().filter(leaving) {
+    for id in leaving(state, view) {
         if !members.contains(id.0) {
             gone = Some(id);
         } else if delays_removal(state, view, id, &steps).is_none() {
@@ -119,6 +118,15 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
     } else {
         Some(MembershipStep::Change(MembershipChange { steps }))
     }
+}
+
+/// The controllers that are to be removed. Unreachable ones come first, because each live voter that goes before them brings the
+/// cluster closer to losing its majority.
+fn leaving(state: &State, view: &LeaderView<'_>) -> Vec<ControllerId> {
+    let leaving = state.controllers().filter(|(_, controller)| controller.wish == DesiredRole::Leaving);
+    let (connected, unreachable): (Vec<_>, Vec<_>) =
+        leaving.map(|(id, _)| id).partition(|id| view.is_connected(id.0));
+    [unreachable, connected].concat()
 }
 
 /// Why controllers do not vote yet, or are not removed yet, as text for people.

@@ -218,6 +218,16 @@ fn a_token_carries_its_replacement() {
 }
 
 #[test]
+fn of_two_leaving_voters_the_dead_one_goes_first() {
+    let mut membership = TestMembership::of(&[1, 2, 3, 4, 5]);
+    membership.connected.remove(&5);
+    for id in [4, 5].map(ControllerId) {
+        membership.execute(ClientCommand::RemoveController { id }).unwrap();
+    }
+    assert_eq!(membership.surveyed(&[(1, 0), (2, 0), (3, 0), (4, 0)]), ["[(5, Gone)]", "forget c5"]);
+}
+
+#[test]
 fn each_change_of_the_voters_needs_a_survey_of_its_own() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     for old in [2, 3] {

@@ -1,5 +1,7 @@
 //! Regression tests for bugs that the simulator has found in replication: snapshots that arrive while other work is in progress.
 
+mod restarts;
+
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_scheduler::command::{ClientCommand, Entry};
 use tidegate_scheduler::consensus::{
