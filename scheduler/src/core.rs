@@ -88,6 +88,7 @@ pub struct Core {
     replan_at: Option<Millis>,
     /// Pools that the next pass must include, as the last plan says.
     holds: BTreeSet<PoolId>,
+    /// The drain of this process alone, which is about to stop.
     drain: DrainMode,
     pressure: Option<String>,
     disk_space: DiskSpaceReports,
@@ -259,9 +260,13 @@ impl Core {
         }
     }
 
-    /// Whether the core has received [`Input::Drain`], and no [`Input::Resume`] since.
+    /// Whether the state has a drain, or the core has received [`Input::Drain`] and no [`Input::Resume`] since.
     pub fn is_draining(&self) -> bool {
-        self.drain > DrainMode::No
+        self.drain_mode() > DrainMode::No
+    }
+
+    fn drain_mode(&self) -> DrainMode {
+        self.drain.max(self.state.drain.map_or(DrainMode::No, |drain| DrainMode::of(drain.force)))
     }
 
     /// Whether a drain is complete: the only nodes left are idle machines that joined.
@@ -271,7 +276,7 @@ impl Core {
     }
 
     pub(crate) fn drain(&mut self, force: bool) {
-        self.drain = self.drain.max(if force { DrainMode::Force } else { DrainMode::Wait });
+        self.drain = self.drain.max(DrainMode::of(force));
         self.mark_all_pools();
     }
 

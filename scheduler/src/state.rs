@@ -33,6 +33,7 @@ pub mod users;
 pub mod webhooks;
 pub mod workspaces;
 
+use crate::command::ClusterDrain;
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
 pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, WorkspaceId};
@@ -109,6 +110,8 @@ pub struct State {
     pub(crate) trees: trees::Trees,
     #[serde(default)]
     pub(crate) locality: locality::Locality,
+    #[serde(default)]
+    pub(crate) drain: Option<ClusterDrain>,
 }
 
 impl State {

@@ -113,6 +113,8 @@ pub const BILLED_TIME: u32 = 4;
 pub const SPENDING_CAPS: u32 = 4;
 /// From this version on a join token can name a controller that the new one replaces.
 pub const SUCCESSOR_TOKENS: u32 = 4;
+/// From this version on a drain of the cluster can outlast its leader.
+pub const STORED_DRAINS: u32 = 4;
 /// From this version on, in a new machine pool without a node size, each machine becomes one node with its full capacity.
 pub const UNEQUAL_MACHINES: u32 = 3;
 /// From this version on the drain of a node can have a deadline.

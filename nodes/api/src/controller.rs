@@ -116,6 +116,19 @@ pub struct Drain {
     /// `true`: stop running attempts now; they are queued again. `false` (default): wait until they end.
     #[serde(default)]
     pub force: bool,
+    /// How long the drain lasts. If absent, it ends when the leader changes or restarts, which suits a shutdown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<DrainEnd>,
+}
+
+/// What ends a drain that outlasts its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainEnd {
+    /// `POST /api/v1/resume`, or a restart of the whole cluster.
+    Restart,
+    /// Only `POST /api/v1/resume`.
+    Resume,
 }
 
 /// Progress of a drain.

@@ -50,7 +50,7 @@ pub use asset::schedule::{
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
 pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{
-    CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData,
+    CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainEnd, DrainView, Invite, MissingData,
     RESTORED_HEADER,
 };
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};

@@ -206,6 +206,17 @@ pub enum ClientCommand {
         pool: String,
         origin: String,
     },
+    /// Drains the cluster under this leader and later ones, or ends that drain. A second drain never weakens the first.
+    SetDrain(Option<ClusterDrain>),
+}
+
+/// A drain that is part of the state, unlike that of a server that is stopping.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterDrain {
+    /// Active runs are stopped and queued again.
+    pub force: bool,
+    /// It also outlasts a restart of the whole cluster.
+    pub persists: bool,
 }
 
 /// A command with the user who sent it.
@@ -250,6 +261,7 @@ impl ClientCommand {
             | ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
             | ClientCommand::TakeOver
+            | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }

@@ -48,6 +48,7 @@ impl ClientCommand {
             ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
             ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
             ClientCommand::SetPoolOrigin { .. } => version::POOL_ORIGINS,
+            ClientCommand::SetDrain(_) => version::STORED_DRAINS,
             ClientCommand::Configure(_) => version::CONFIGURATION,
             ClientCommand::Webhook(_) => version::WEBHOOKS,
             ClientCommand::Track(_) => version::TRACKING,

@@ -3,7 +3,7 @@
 use super::Core;
 use super::disk_space::DiskSpaceReports;
 use super::leader_clock::LeaderClock;
-use crate::command::{Command, Observation};
+use crate::command::{ClientCommand, Command, Observation};
 use crate::effect::{Effect, Outcome};
 use crate::ids::{NodeId, PoolId};
 use crate::message::ToWorker;
@@ -57,6 +57,10 @@ impl Core {
             }
         }
         self.report_outage();
+        let has_restarted = self.leaderless_for().is_none();
+        if has_restarted && self.state.drain.is_some_and(|drain| !drain.persists) {
+            self.enqueue_once(Command::Client { key: None, command: ClientCommand::SetDrain(None) });
+        }
         self.propose_cards();
     }
 

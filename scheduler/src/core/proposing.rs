@@ -148,7 +148,7 @@ impl Core {
         let silent = self.watch.silent();
         let state = &self.state;
         let wall = self.moment.wall;
-        let drain = self.drain;
+        let drain = self.drain_mode();
         let limits = &self.limits;
         let situation = Situation { state, now, wall, silent, drain, limits };
         let (plan, taken) = plan::plan_ahead(&situation, &mut self.index, &dirty);

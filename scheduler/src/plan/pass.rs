@@ -42,6 +42,12 @@ pub enum DrainMode {
     Force,
 }
 
+impl DrainMode {
+    pub(crate) fn of(force: bool) -> DrainMode {
+        if force { DrainMode::Force } else { DrainMode::Wait }
+    }
+}
+
 /// The decisions of a planning pass.
 #[derive(Debug, Default)]
 pub struct Plan {

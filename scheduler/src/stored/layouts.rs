@@ -55,6 +55,7 @@ layout!(State always {
     skipped if skipped.1 > 0,
     trees if !trees.is_empty(),
     locality if !locality.is_empty(),
+    drain if drain.is_some(),
 });
 
 layout!(Pool always {

@@ -38,7 +38,7 @@ async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), Cl
 }
 
 async fn start_drain(supervisor: &Supervisor, force: bool) -> Result<Option<u64>, CliError> {
-    let wanted = Drain { force };
+    let wanted = Drain { force, until: None };
     let started = ask(supervisor.client(), move |client| client.drain(&wanted));
     started.await.map(|view| Some(view.nodes))
 }

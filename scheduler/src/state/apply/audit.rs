@@ -126,6 +126,7 @@ impl State {
             | ClientCommand::JoinController { .. }
             | ClientCommand::RemoveController { .. }
             | ClientCommand::TakeOver
+            | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::JoinMachine(_)
             | ClientCommand::RenewAuthority(_)
@@ -255,6 +256,8 @@ fn summary(command: &ClientCommand) -> Description {
             cluster("provider.delete-vms", format!("{provider}: {of}"))
         }
         ClientCommand::Act(Act::CreateBackup) => cluster("backup.create", String::new()),
+        ClientCommand::SetDrain(Some(_)) => cluster("cluster.drain", String::new()),
+        ClientCommand::SetDrain(None) => cluster("cluster.resume", String::new()),
         ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),

@@ -66,9 +66,7 @@ impl State {
             ClientCommand::SetSecret { workspace, name, key, value } => {
                 self.set_secret(workspace, name, key, value, context.user())
             }
-            ClientCommand::DeleteSecret { workspace, name } => {
-                self.secrets.delete(workspace, name).map(|()| Outcome::Done)
-            }
+            ClientCommand::DeleteSecret { workspace, name } => self.delete_secret(workspace, name),
             ClientCommand::Asset(command) => self.change_asset(command, self.applied, context.user()),
             ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
                 command.asset().map_or(Ok(Outcome::Done), |asset| self.change_environment(&asset, context))
@@ -88,6 +86,7 @@ impl State {
             ClientCommand::ChangeUser(change) => self.change_user(change, context),
             ClientCommand::Act(act) => self.permit(act),
             ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
+            ClientCommand::SetDrain(drain) => Ok(self.set_drain(*drain, context)),
             ClientCommand::TakeOver => Ok(self.take_over()),
             ClientCommand::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
         }
@@ -115,6 +114,10 @@ impl State {
         }
         self.workspace_or_new(workspace);
         Ok(Outcome::Done)
+    }
+
+    fn delete_secret(&mut self, workspace: &str, name: &str) -> CommandReply {
+        self.secrets.delete(workspace, name).map(|()| Outcome::Done)
     }
 
     fn change_asset(&mut self, command: &AssetCommand, revision: u64, user: Option<&str>) -> CommandReply {

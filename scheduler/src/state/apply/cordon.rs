@@ -1,8 +1,8 @@
-//! Applies drains of nodes and pools by clients. No node is released, and runs are stopped only at a deadline.
+//! Applies drains by clients. That of a node or a pool releases no node, and stops runs only at a deadline.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
-use crate::command::Outcome;
+use crate::command::{ClusterDrain, Outcome};
 use crate::event::NodeChange;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::limits::agreed;
@@ -174,6 +174,22 @@ impl State {
         }
         context.touch(IndexUpdate::Pool(id));
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn set_drain(
+        &mut self,
+        drain: Option<ClusterDrain>,
+        context: &mut ApplyContext<'_>,
+    ) -> Outcome {
+        let before = self.drain.unwrap_or_default();
+        self.drain = drain.map(|drain| ClusterDrain {
+            force: drain.force || before.force,
+            persists: drain.persists || before.persists,
+        });
+        for (pool, _) in self.pools.iter() {
+            context.touch(IndexUpdate::Pool(pool));
+        }
+        Outcome::Done
     }
 
     fn nodes_of(&self, pool: PoolId, is_wanted: impl Fn(&Node) -> bool) -> Vec<NodeId> {

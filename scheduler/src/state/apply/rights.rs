@@ -217,6 +217,7 @@ impl State {
             }
             ClientCommand::SetWorkspace { .. }
             | ClientCommand::SetQuota { .. }
+            | ClientCommand::SetDrain(_)
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),
             ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }

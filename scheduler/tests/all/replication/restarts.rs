@@ -1,6 +1,7 @@
 //! Several controllers, some of which restart.
 
 use super::*;
+use tidegate_scheduler::command::ClusterDrain;
 use tidegate_scheduler::consensus::Persist;
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::version;
@@ -118,5 +119,41 @@ fn two_removals_leave_a_leader_whenever_the_remaining_controller_crashes() {
             let has_leader = group.running.values().any(|controller| controller.core.is_leading());
             assert!(has_leader, "c{stays} has crashed after {crash_after} ticks");
         }
+    }
+}
+
+#[test]
+fn a_drain_survives_a_rolling_restart_and_on_request_that_of_all_controllers() {
+    for persists in [false, true] {
+        let mut group = RestartingGroup::of(&[1, 2, 3]);
+        group.ask(ClientCommand::SetDrain(Some(ClusterDrain { force: false, persists })));
+        group.advance(10);
+        // Only the voters can tell this leader that they have kept running.
+        let first = group.leader().id().0;
+        let term = group.leader().term();
+        group.restart(first);
+        let elect = PeerMessage {
+            to: first,
+            from: first % 3 + 1,
+            term,
+            ..leader_message(PeerMessageKind::TimeoutNow)
+        };
+        group.step(first, Input::Peer { message: Box::new(elect) });
+        group.advance(20);
+        assert!(group.leader().id().0 == first && group.leader().is_draining());
+        for id in 1..=3 {
+            group.restart(id);
+            group.advance(200);
+            assert!(group.leader().is_draining(), "after the restart of c{id}");
+        }
+        group.step(group.leader().id().0, Input::Drain { force: true });
+        for id in 1..=3 {
+            group.restart(id);
+        }
+        group.advance(200);
+        assert_eq!(group.leader().is_draining(), persists);
+        group.ask(ClientCommand::SetDrain(None));
+        group.advance(10);
+        assert!(!group.leader().is_draining());
     }
 }

@@ -71,6 +71,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => {

@@ -83,6 +83,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),

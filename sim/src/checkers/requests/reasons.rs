@@ -47,11 +47,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
             !can_be_drained(*node, state)
         }
-        ClientCommand::ResumeNode { node } => {
-            let pool = state.node(*node).filter(|node| node.is_up()).map(|node| node.pool);
-            let with_pool = pool.is_some_and(|pool| state.pool_drain(pool).is_some());
-            with_pool || !can_be_drained(*node, state)
-        }
+        ClientCommand::ResumeNode { node } => may_refuse_resume(*node, state),
         ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
             find_pool(state, workspace, pool).is_none_or(|(_, pool)| pool.deleting)
         }
@@ -82,10 +78,17 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::TakeOver
+        | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }
+}
+
+fn may_refuse_resume(node: NodeId, state: &State) -> bool {
+    let pool = state.node(node).filter(|node| node.is_up()).map(|node| node.pool);
+    let with_pool = pool.is_some_and(|pool| state.pool_drain(pool).is_some());
+    with_pool || !can_be_drained(node, state)
 }
 
 fn may_refuse_cancel(which: &RunSelector, state: &State) -> bool {

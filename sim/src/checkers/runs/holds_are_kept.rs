@@ -87,6 +87,7 @@ impl HoldsAreKept {
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
             | ClientCommand::TakeOver
+            | ClientCommand::SetDrain(_)
             | ClientCommand::SetPoolOrigin { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}

@@ -37,7 +37,7 @@ impl DownArgs {
             return Ok(());
         };
         // The signal comes last: during a drain, the server would take that of a second `down` as the order to stop the runs.
-        client.drain(&Drain { force: self.force })?;
+        client.drain(&Drain { force: self.force, until: None })?;
         interrupt::detach_with(
             "the server keeps running, but starts no runs until `tidegate resume`".to_owned(),
         )?;

@@ -4,19 +4,23 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
-use tidegate_api::Drain;
+use tidegate_api::{Drain, DrainEnd};
 use tidegate_client::Client;
+use tidegate_scheduler::version;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
     /// Stop active runs now, and requeue them
     #[arg(long)]
     force: bool,
+    /// Stay drained after a restart of the server, or of all controllers
+    #[arg(long)]
+    persist: bool,
 }
 
 impl DrainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let drain = client.drain(&Drain { force: self.force })?;
+        let drain = client.drain(&Drain { force: self.force, until: self.until(client)? })?;
         let status = client.status()?;
         let runs = count(status.running_elements as usize, "run");
         let (nodes, machines) = (count(drain.nodes as usize, "node"), status.idle_machines);
@@ -25,10 +29,24 @@ impl DrainArgs {
         } else {
             String::new()
         };
+        let or_restart = if self.persist { "" } else { " or a restart" };
         note(format_args!(
-            "the server is drained: no run starts until `tidegate resume`; {runs} and {nodes} still have to end{kept}"
+            "the server is drained: no run starts until `tidegate resume`{or_restart}; {runs} and {nodes} still have to end{kept}"
         ));
         format.print(&drain, |_| String::new())
+    }
+
+    fn until(&self, client: &Client) -> Result<Option<DrainEnd>, CliError> {
+        if client.status()?.machine_version >= version::STORED_DRAINS {
+            return Ok(Some(if self.persist { DrainEnd::Resume } else { DrainEnd::Restart }));
+        }
+        if self.persist {
+            return Err(CliError::Usage(
+                "--persist: a controller runs an older release; upgrade it first".to_owned(),
+            ));
+        }
+        note("warning: a controller runs an older release, so a change of leader ends the drain too");
+        Ok(None)
     }
 }
 

@@ -101,7 +101,7 @@ pub(super) fn warn_about_keys(client: &Client, job: &CommandJob, keys: Vec<SpecE
 
 fn warnings(status: &StatusView, environment: &EnvironmentRef) -> Vec<String> {
     let draining = status.draining.then(|| {
-        "warning: the server is draining and starts no runs now; the run waits until `tidegate resume`, or a restart"
+        "warning: the server is draining and starts no runs now; the run waits until `tidegate resume`"
             .to_owned()
     });
     let made = status.preparation.clone().unwrap_or_default();

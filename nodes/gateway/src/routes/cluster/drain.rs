@@ -6,21 +6,29 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use crate::vocabulary;
 use actix_web::{HttpResponse, post, web};
-use tidegate_api::{Drain, DrainView};
+use tidegate_api::{Drain, DrainEnd, DrainView};
 use tidegate_scheduler::access::Act;
+use tidegate_scheduler::command::{ClientCommand, ClusterDrain};
+use tidegate_scheduler::version;
 use tidegate_wire::peer::LeaderOrder;
 
 /// Starts no new runs, and releases each node when its runs have ended. With `force`, running attempts are stopped.
 ///
-/// The response does not wait for that: `nodes` in `GET /api/v1/status` shows the remaining nodes. A drain ends when
-/// the leader changes or restarts: if `draining` is `false` again, send the request again. `POST /api/v1/resume` ends it.
+/// The response does not wait for that: `nodes` in `GET /api/v1/status` shows the remaining nodes. `POST /api/v1/resume`
+/// ends the drain. Without `until` it also ends when the leader changes or restarts.
 #[utoipa::path(tag = "server", request_body = Drain, responses(
     (status = 202, description = "The drain has started", body = DrainView),
 ))]
 #[post("/api/v1/drain")]
 pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody<Drain>) -> ApiResult {
-    app.authorise(&caller, Act::DrainCluster { ends: false }).await?;
-    app.controller.order(LeaderOrder::Drain { force: options.force }).await?;
+    if let Some(until) = options.until {
+        let stored = ClusterDrain { force: options.force, persists: until == DrainEnd::Resume };
+        let command = ClientCommand::SetDrain(Some(stored)).requested_by(caller.requester());
+        app.controller.ask_leader(None, command).await?;
+    } else {
+        app.authorise(&caller, Act::DrainCluster { ends: false }).await?;
+        app.controller.order(LeaderOrder::Drain { force: options.force }).await?;
+    }
     Ok(HttpResponse::Accepted().json(view(&app).await?))
 }
 
@@ -35,6 +43,9 @@ pub(crate) async fn resume(app: web::Data<App>, caller: Caller) -> ApiResult {
         let detail = "the server was told to stop, and ends when its runs have ended; start it again with `tidegate up`, and \
                       queued runs start";
         return Err(ApiError::new(409, "ending", "The server is being stopped", detail));
+    }
+    if app.read(|core| core.state().version()).await? >= version::STORED_DRAINS {
+        app.controller.ask_leader(None, ClientCommand::SetDrain(None)).await?;
     }
     Ok(HttpResponse::Ok().json(view(&app).await?))
 }
