@@ -1,5 +1,7 @@
 //! Asks a run for a checkpoint, freezes it and thaws it. `lease.rs` says when.
 
+pub(crate) mod list;
+
 use std::{
     fs, io,
     path::{Path, PathBuf},

@@ -22,7 +22,9 @@ use rustix::time::{
 use tidegate_os::clock::boot_us;
 
 use super::{
-    KeeperState, orders,
+    KeeperState,
+    freezes::list::FrozenList,
+    orders,
     protocol::{Cause, Lease},
     run::RunProcess,
     slot,
@@ -80,17 +82,25 @@ impl LeaseWatch {
 }
 
 /// Freezes or ends each leased run in time; never returns.
-pub(super) fn watch(keeper: &KeeperState) -> ! {
+pub(super) fn watch(keeper: &KeeperState, mut frozen: FrozenList) -> ! {
     let LeaseWatch { timer, .. } = &keeper.lease;
     loop {
         let held = keeper.lease.lock();
         keeper.lease.wake_at(held.as_ref().and_then(|(lease, named)| enforce(keeper, *lease, named)));
         drop(held);
+        if let Err(error) = frozen.set(frozen_commands(keeper)) {
+            tracing::warn!(%error, "cannot record which runs are frozen");
+        }
         if let Err(error) = rustix::io::retry_on_intr(|| rustix::io::read(timer, &mut [0; 8])) {
             tracing::error!(%error, "cannot wait for the end of the lease");
             thread::sleep(Duration::from_millis(AGAIN_MS));
         }
     }
+}
+
+fn frozen_commands(keeper: &KeeperState) -> Vec<i32> {
+    let runs: Vec<Arc<RunProcess>> = keeper.live().values().cloned().collect();
+    runs.iter().filter(|run| run.is_frozen()).filter_map(|run| run.control().pid).collect()
 }
 
 /// Does what is due for each run. Returns when the next step is due.

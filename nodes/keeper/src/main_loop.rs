@@ -21,6 +21,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use super::{
     KeeperConfig, KeeperError, KeeperState, accept, cgroup, deadlines, descriptors,
     folder::KeeperFolder,
+    freezes::list::FrozenList,
     journal::{Journal, JournalRecord},
     lease::{self, LeaseWatch},
     ledger::AttemptLedger,
@@ -63,9 +64,10 @@ pub fn run(config: KeeperConfig) -> Result<(), KeeperError> {
         .spawn(move || orders::watch_deadlines(&watcher))
         .map_err(KeeperError::cannot("start its thread for deadlines"))?;
     let watcher = keeper.clone();
+    let frozen = FrozenList::new(folder.path());
     thread::Builder::new()
         .name("lease".to_owned())
-        .spawn(move || lease::watch(&watcher))
+        .spawn(move || lease::watch(&watcher, frozen))
         .map_err(KeeperError::cannot("start its thread for the lease"))?;
     tracing::info!(folder = %folder.path().display(), confinement = ?keeper.confinement, "the keeper is running");
     let served = serve(&config, &keeper, &listener, &signals);

@@ -58,8 +58,11 @@ fn runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again(
     }
     controller.lose_power()?;
     WORKERS.iter().try_for_each(|name| wait_for_keeper(&lab, name, "is frozen"))?;
+    let status = || lab.machines().get(places[0])?.run("tidegate worker status");
+    wait::until_value("the status to show the freeze", status, |status| status.contains("1 run for"))?;
     controller.boot()?;
     WORKERS.iter().try_for_each(|name| wait_for_keeper(&lab, name, "thawing"))?;
+    wait::until_value("the status to show no freeze", status, |status| !status.contains("frozen"))?;
     ensure!(writers(&lab, "a")? == ["1"] && writers(&lab, "b")? == ["1"]);
 
     client.run("tidegate run cancel b")?;

@@ -2,10 +2,12 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::table::{pairs, span};
+use crate::table::{count, pairs, span};
+use anyhow::Context as _;
 use serde::Serialize;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+use tidegate_keeper::frozen_runs;
 use tidegate_machine::MachineFolder;
 
 #[derive(Debug, Serialize)]
@@ -20,6 +22,10 @@ struct MachineStatus<'a> {
     /// Why the agents can connect to no controller. Absent if one answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     unreachable: Option<String>,
+    /// The number of runs that are frozen because no leader is heard.
+    frozen_runs: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen_for_s: Option<u64>,
     /// Negative if a certificate has expired. Absent if one cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates_end_in_s: Option<i64>,
@@ -33,6 +39,13 @@ pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), Cl
         Ok(left) => left.as_secs().cast_signed(),
         Err(expired) => -expired.duration().as_secs().cast_signed(),
     });
+    let mut frozen = Vec::new();
+    for node in &member.nodes {
+        frozen.extend(
+            frozen_runs(&folder.node(*node))
+                .with_context(|| format!("cannot read which runs of n{node} are frozen"))?,
+        );
+    }
     let status = MachineStatus {
         name: &member.name,
         cluster: &member.cluster,
@@ -41,6 +54,8 @@ pub(super) fn run(format: OutputFormat, folder: &MachineFolder) -> Result<(), Cl
         nodes: member.nodes.iter().map(|node| format!("n{node}")).collect(),
         running: folder.is_running()?,
         unreachable: folder.why_unreachable(&member).unwrap_or_else(|error| Some(format!("{error:#}"))),
+        frozen_runs: frozen.len(),
+        frozen_for_s: frozen.iter().map(Duration::as_secs).max(),
         certificates_end_in_s: left,
         servers: &member.servers,
         data: folder.path(),
@@ -62,6 +77,13 @@ fn page(status: &MachineStatus<'_>) -> String {
             "not connected: {why}\nif their URL has changed, run `tidegate worker join TOKEN` with a new token"
         ),
     };
+    let frozen = status.frozen_for_s.map(|seconds| {
+        format!(
+            "{} for {}, until a leader is heard again",
+            count(status.frozen_runs, "run"),
+            span(seconds as f64)
+        )
+    });
     pairs([
         ("name", Some(status.name.to_owned())),
         ("cluster", Some(status.cluster.to_owned())),
@@ -69,6 +91,7 @@ fn page(status: &MachineStatus<'_>) -> String {
         ("nodes", Some(status.nodes.join(", "))),
         ("agents", Some(agents.to_owned())),
         ("controllers", Some(controllers)),
+        ("frozen", frozen),
         ("certificates", Some(certificates)),
         ("servers", Some(status.servers.join("\n"))),
         ("data", Some(status.data.display().to_string())),
@@ -90,6 +113,8 @@ mod tests {
                 nodes: vec!["n5".into(), "n6".into()],
                 running: true,
                 unreachable: None,
+                frozen_runs: 0,
+                frozen_for_s: None,
                 certificates_end_in_s: left,
                 servers: &["https://h:1".to_owned()],
                 data: Path::new("/d"),
