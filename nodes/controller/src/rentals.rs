@@ -67,6 +67,8 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     let (answers, mut answered) = mpsc::unbounded_channel();
     let mut first = None;
     loop {
+        // A single controller without nodes has no timer, but VMs and leftovers can outlast their nodes.
+        controller.0.handles.core.input(Input::Wake);
         let look = move |core: &Core| {
             (core.is_leading() && core.term() == term).then(|| (core.state().fork(), core.cluster_now()))
         };
