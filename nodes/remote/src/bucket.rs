@@ -73,11 +73,11 @@ impl Rclone {
             let mut listing = RemoteListing::default();
             for line in lines_of(printed).filter(|line| line.starts_with('{')) {
                 let entry = serde_json::from_str::<RcloneEntry>(line.trim_end_matches([',', '\n']));
-                listing.add(entry.map_err(RemoteFault::failed)?.into())?;
+                listing.add(entry.map_err(RemoteFault::failed)?.into(), depth)?;
             }
             Ok(listing)
         };
-        let how: &[&str] = if depth == ListDepth::All { &["--recursive", "--fast-list"] } else { &[] };
+        let how: &[&str] = if depth == ListDepth::One { &[] } else { &["--recursive", "--fast-list"] };
         let listing = self.run(self.lsjson(how, &self.folder)?, &mut report, on_moved, read)?;
         // rclone skips what it cannot name, and succeeds.
         report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))

@@ -216,7 +216,7 @@ pub(crate) fn scan(
     if !found.is_dir() {
         let name = root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if found.is_file() {
-            listing.add(described(name, &found, None))?
+            listing.add(described(name, &found, None), depth)?
         } else {
             on_special(name)?
         }
@@ -236,11 +236,11 @@ pub(crate) fn scan(
                 on_special(path)?;
                 continue;
             }
-            if found.is_dir() && depth == ListDepth::All {
+            if found.is_dir() && depth != ListDepth::One {
                 folders.push(format!("{path}/"));
             }
             let link = found.is_symlink().then(|| fs::read_link(entry.path())).transpose().map_err(&at)?;
-            listing.add(described(path, &found, link))?;
+            listing.add(described(path, &found, link), depth)?;
             on_moved(Moved::default());
         }
     }

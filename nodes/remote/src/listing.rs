@@ -1,6 +1,6 @@
 //! What a file or folder in a store has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
@@ -11,11 +11,13 @@ use crate::error::RemoteFault;
 /// The most entries of a listing. A larger folder can still be mounted.
 const ENTRIES_MAX: usize = 10_000_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListDepth {
     /// The entries of the folder itself.
     One,
     All,
+    /// All entries, but the listing fails if there are more than so many.
+    AllUpTo(usize),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,16 @@ pub struct ListedFile {
     pub stamp: String,
 }
 
+impl ListedFile {
+    /// Whether it is a link whose target may not be in the listing.
+    fn links_outside(&self) -> bool {
+        self.link.as_ref().is_some_and(|target| {
+            let steps_up = target.split('/').filter(|name| *name == "..").count();
+            target.starts_with('/') || steps_up > self.path.matches('/').count()
+        })
+    }
+}
+
 impl RemoteListing {
     pub fn files(&self) -> impl Iterator<Item = &ListedFile> {
         self.entries.iter().filter(|entry| !entry.is_folder)
@@ -64,7 +76,35 @@ impl RemoteListing {
         Digest::of(text.as_bytes()).to_string()
     }
 
-    pub(crate) fn add(&mut self, entry: ListedFile) -> Result<(), RemoteFault> {
+    /// Stricter than [`digest`](Self::digest): it also changes with a file that keeps its size and time, and with empty
+    /// directories. Fails if the content could change while the listing stays the same.
+    pub fn fingerprint(&self) -> Result<String, RemoteFault> {
+        let mut text = self.digest();
+        for entry in &self.entries {
+            let path = entry.path.escape_debug();
+            if entry.links_outside() {
+                return Err(RemoteFault::Invalid(format!("the link `{path}` leads out of its directory")));
+            }
+            if !entry.is_folder && entry.modified.is_empty() && entry.hash.is_empty() {
+                return Err(RemoteFault::Invalid(format!("`{path}` has neither a time nor a checksum")));
+            }
+            let _infallible = writeln!(text, "{path} {}", entry.stamp);
+        }
+        Ok(Digest::of(text.as_bytes()).to_string())
+    }
+
+    /// The paths that were added, removed or changed since an earlier listing.
+    pub fn changes_since(&self, earlier: &RemoteListing) -> Vec<String> {
+        let now: HashSet<&ListedFile> = self.entries.iter().collect();
+        let before: HashSet<&ListedFile> = earlier.entries.iter().collect();
+        let paths: BTreeSet<&String> = now.symmetric_difference(&before).map(|entry| &entry.path).collect();
+        paths.into_iter().cloned().collect()
+    }
+
+    pub(crate) fn add(&mut self, entry: ListedFile, depth: ListDepth) -> Result<(), RemoteFault> {
+        if depth == ListDepth::AllUpTo(self.entries.len()) {
+            return Err(RemoteFault::Invalid(format!("it has more than {} entries", self.entries.len())));
+        }
         if self.entries.len() == ENTRIES_MAX {
             return Err(RemoteFault::Invalid(format!(
                 "it has more than {ENTRIES_MAX} entries; use `ro_mount`"
@@ -98,6 +138,21 @@ pub(crate) fn is_plain(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listing_that_could_hide_a_change_has_no_fingerprint() {
+        let has_one = |modified: &str, link: Option<&str>| {
+            let file = ListedFile {
+                path: "a/b".to_owned(),
+                modified: modified.to_owned(),
+                link: link.map(str::to_owned),
+                ..ListedFile::default()
+            };
+            RemoteListing { entries: vec![file], ..RemoteListing::default() }.fingerprint().is_ok()
+        };
+        assert!(has_one("today", None) && has_one("today", Some("../c")));
+        assert!(!has_one("", None) && !has_one("today", Some("../../c")) && !has_one("today", Some("/c")));
+    }
 
     #[test]
     fn names_that_cannot_be_files_are_refused_by_name() {

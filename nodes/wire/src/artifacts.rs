@@ -31,6 +31,26 @@ pub struct Artifacts {
     /// The node's disk was full while the attempt ran. Encoded as a third value.
     #[serde(skip)]
     pub disk_was_full: bool,
+    /// The inputs that the node has read from datastores. Encoded as a fourth value.
+    #[serde(skip)]
+    pub inputs: Vec<ObservedInput>,
+}
+
+/// What a node has found at the address of an input. A result is reused only while the same is there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedInput {
+    pub name: String,
+    /// Identifies its files before the command. Only a version of a data asset has one.
+    pub fingerprint: Option<String>,
+    pub check: InputCheck,
+}
+
+/// Whether the files of an input stayed the same while the attempt used them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InputCheck {
+    Unchecked,
+    Unchanged,
+    Changed,
 }
 
 /// A stored log.
@@ -47,11 +67,16 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        if self.order.is_some() || self.usage.is_some() || self.disk_was_full {
+        let has_fourth = !self.inputs.is_empty();
+        let has_third = self.disk_was_full || has_fourth;
+        if self.order.is_some() || self.usage.is_some() || has_third {
             stored::append(&(&self.order, &self.usage), &mut bytes);
         }
-        if self.disk_was_full {
-            stored::append(&true, &mut bytes);
+        if has_third {
+            stored::append(&self.disk_was_full, &mut bytes);
+        }
+        if has_fourth {
+            stored::append(&self.inputs, &mut bytes);
         }
         bytes
     }
@@ -63,7 +88,8 @@ impl Artifacts {
         if !bytes.is_empty() {
             ((artifacts.order, artifacts.usage), bytes) =
                 stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?;
-            artifacts.disk_was_full = stored::read_first(bytes).is_ok_and(|(was_full, _)| was_full);
+            (artifacts.disk_was_full, bytes) = stored::read_first(bytes).unwrap_or_default();
+            (artifacts.inputs, _) = stored::read_first(bytes).unwrap_or_default();
         }
         Ok(artifacts)
     }
@@ -86,5 +112,13 @@ mod tests {
         let now = Artifacts { order: log, disk_was_full: true, ..earlier.clone() };
         assert_eq!(Artifacts::decode(&now.encode()).unwrap(), now);
         assert_eq!(rmp_serde::from_slice::<Artifacts>(&now.encode()).unwrap(), earlier);
+    }
+
+    #[test]
+    fn observed_inputs_come_after_the_values_that_earlier_releases_read() {
+        let input = ObservedInput { name: "rows".to_owned(), fingerprint: None, check: InputCheck::Changed };
+        let artifacts = Artifacts { inputs: vec![input], ..Artifacts::default() };
+        assert_eq!(Artifacts::decode(&artifacts.encode()).unwrap(), artifacts);
+        assert!(artifacts.encode().starts_with(&Artifacts::default().encode()));
     }
 }

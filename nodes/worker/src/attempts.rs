@@ -494,6 +494,7 @@ impl Attempts {
             disk_was_full: attempt.disk_full,
             notes: attempt.notes(&ending),
             unsent: Vec::new(),
+            inputs: Vec::new(),
             ending,
         };
         self.actions.push(Action::Finish(Box::new(finish)));

@@ -15,6 +15,7 @@ mod files;
 mod mounts;
 mod process;
 mod staging;
+mod stamps;
 mod unsent;
 
 pub(crate) use client::{UNSENT, finish, is_staged, rclone, release, stage, watch};

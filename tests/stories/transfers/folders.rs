@@ -7,7 +7,7 @@ use tidegate_tests::{CommandResult, TestCluster, has_programs, wait};
 
 use super::{DataLab, input, output, wait_until_unmounted};
 
-fn lab(config: &str) -> Result<DataLab> {
+pub(super) fn lab(config: &str) -> Result<DataLab> {
     let lab = DataLab::up(TestCluster::options(), config)?;
     lab.home.write("allowed/set/a", "first\n")?;
     lab.cluster.apply_datastore(&format!(
@@ -76,6 +76,37 @@ fn a_folder_is_read_and_written_but_no_link_leads_out_of_it() -> Result<()> {
     lab.fails("writes", &output("share/paths/link/new", ""), &["/closed is in no directory that"])?;
     ensure!(!closed.with_file_name("new").exists());
     lab.fails("typo", &input("share/paths/sett", ""), &["share/paths/sett", "nothing is there"])?;
+    Ok(())
+}
+
+#[test]
+fn a_file_that_was_changed_in_the_cache_is_fetched_again() -> Result<()> {
+    let lab = lab("")?;
+    let download = input("share/paths/set", "mode: download");
+    let damage_cache = || {
+        let mut find = Command::new("find");
+        find.arg(lab.cluster.data()).args(["-ignore_readdir_race", "-path", "*/data-*/files/a", "-print"]);
+        find.args(["-exec", "sh", "-c", "chmod u+w $0; echo wrong > $0; chmod u-w $0", "{}", ";"]);
+        ensure!(!CommandResult::run(&mut find)?.stdout.is_empty(), "the cache has no such file");
+        Ok(())
+    };
+    lab.run("fills", "true", &download, &[])?;
+    damage_cache()?;
+    lab.run("same", "grep first <in>/a", &download, &["changed in the cache: `a`"])?;
+    damage_cache()?;
+    lab.home.write("allowed/set/b", "another listing")?;
+    lab.run("grown", "grep first <in>/a", &download, &[]).map(drop)
+}
+
+#[test]
+fn a_run_names_the_files_that_changed_below_its_mount() -> Result<()> {
+    let lab = lab("")?;
+    lab.home.write("allowed/set/deep/b", "old\n")?;
+    let change = "echo new > HOME/allowed/set/deep/b";
+    let says = "input `in` changed while the command ran, so the result may mix old and new data: `deep/b`";
+    lab.run("mounted", change, &input("share/paths/set", ""), &[says])?;
+    let told = lab.run("copied", change, &input("share/paths/set", "mode: download"), &[])?;
+    ensure!(!told.contains("changed while"), "{told}");
     Ok(())
 }
 

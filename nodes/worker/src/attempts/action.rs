@@ -120,6 +120,8 @@ pub(crate) struct Finish {
     pub(crate) notes: Vec<String>,
     /// The outputs that could not be uploaded to their datastores. Filled in while the attempt is finished.
     pub(crate) unsent: Vec<crate::data::UnsentOutput>,
+    /// What it has read from datastores. Also filled in while the attempt is finished.
+    pub(crate) inputs: Vec<tidegate_wire::artifacts::ObservedInput>,
 }
 
 /// A report on its way to the controller, with the small contents that it refers to.

@@ -1,6 +1,7 @@
 //! Downloads, which the nodes of a machine share. They lie beside the environments, and count against the same limit.
 //!
-//! An entry is named `data-SOURCE-LISTING` by two digests, and has `files/` and the `listing`. No run sees it: each gets a view.
+//! An entry is named `data-SOURCE-LISTING` by two digests, and has `files/`, their `stamps` and the `listing`. No run sees it: each
+//! gets a view. A run of the agent's own user can write through the links of its view, so an entry is checked before each use.
 
 use std::{
     collections::HashSet,
@@ -14,7 +15,7 @@ use std::{
 
 use rustix::mount::{MountFlags, mount};
 use tidegate_os::closed_folders::remove_folder;
-use tidegate_remote::{ListedFile, Moved, Remote, RemoteListing};
+use tidegate_remote::{ListedFile, Moved, Remote, RemoteListing, some_names};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::RemoteStore;
 use tidegate_store::Digest;
@@ -22,6 +23,7 @@ use tidegate_store::Digest;
 use super::{
     activity::TransferActivity,
     files::{self, TransferFailure, TransferItem},
+    stamps::DownloadStamps,
 };
 use crate::{
     environments::once::{is_ready, made_folders, note_use, open_lock, remove_unused, try_lock, write_mark},
@@ -29,6 +31,8 @@ use crate::{
 };
 
 const PREFIX: &str = "data-";
+/// Part of the name of an entry. Entries of earlier releases have no stamps, and may still be in use.
+const LAYOUT: u8 = 2;
 /// An interrupted download is deleted after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -36,14 +40,21 @@ fn short_digest(value: &impl serde::Serialize) -> io::Result<String> {
     Ok(data_encoding::HEXLOWER.encode(&Digest::of(&serde_json::to_vec(value)?).as_bytes()[..12]))
 }
 
-/// Downloads the listed files unless they are cached, and returns their folder. It is kept as long as the attempt's transfer
-/// folder exists.
+/// A complete entry whose files are intact.
+pub(super) struct CachedDownload {
+    pub(super) files: PathBuf,
+    pub(super) stamps: DownloadStamps,
+    /// Whether files came from the store just now.
+    pub(super) is_new: bool,
+}
+
+/// Downloads the listed files unless they are cached. They are kept as long as the attempt's transfer folder exists.
 pub(super) fn fetch(
     activity: &TransferActivity,
     item: &TransferItem,
     remote: &Remote,
     listing: &RemoteListing,
-) -> Result<PathBuf, TransferFailure> {
+) -> Result<CachedDownload, TransferFailure> {
     let plan = &activity.plan;
     let source = &item.source;
     // Permission to list does not imply permission to read. So runs share an entry only if they have the same credentials or,
@@ -53,7 +64,7 @@ pub(super) fn fetch(
     let workspace = Some(&plan.workspace).filter(|_| !source.store.secrets().is_empty());
     let family = format!(
         "{PREFIX}{}-",
-        short_digest(&(&source.store, source.path.trim_matches('/'), user, workspace))?
+        short_digest(&(&source.store, source.path.trim_matches('/'), user, workspace, LAYOUT))?
     );
     let entry = plan.cache.join(format!("{family}{}", short_digest(listing)?));
     let files = listing.files().count();
@@ -66,11 +77,19 @@ pub(super) fn fetch(
             waiting(Moved::default());
             thread::sleep(Duration::from_millis(100));
         }
-        if is_ready(&entry) {
+        activity.end_step();
+        let mut stamps = DownloadStamps::read(&entry);
+        let damaged = stamps.remove_damaged(&entry.join("files"), listing, is_ready(&entry))?;
+        if !damaged.is_empty() {
+            let names = some_names(&damaged);
+            activity.log(&format!("{}: fetching again what was changed in the cache: {names}", item.title()));
+        }
+        let is_cached = is_ready(&entry) && damaged.is_empty();
+        if is_cached {
             activity.log(&format!("{}: {all}, from the cache of this machine", item.title()));
         } else {
             let began = Instant::now();
-            let fetched = fill(activity, item, remote, listing, &entry, &family)?;
+            let fetched = fill(activity, item, remote, listing, &entry, &family, &mut stamps)?;
             let seconds = began.elapsed().as_secs();
             activity.log(&format!(
                 "{}: {all}; {} fetched from {} in {seconds} s",
@@ -81,7 +100,7 @@ pub(super) fn fetch(
         }
         drop(lock);
         if note_use(&entry, &activity.folder.0)? {
-            return Ok(entry.join("files"));
+            return Ok(CachedDownload { files: entry.join("files"), stamps, is_new: !is_cached });
         }
     }
 }
@@ -94,9 +113,9 @@ fn fill(
     listing: &RemoteListing,
     entry: &Path,
     family: &str,
+    stamps: &mut DownloadStamps,
 ) -> Result<u64, TransferFailure> {
     let place = entry.join("files");
-    activity.end_step();
     DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
     files::write(&entry.join("listing"), listing)?;
     let lacks = |file: &&ListedFile| place.join(&file.path).symlink_metadata().is_err();
@@ -104,13 +123,18 @@ fn fill(
         // Reuse unchanged files of other versions of this source. Such an entry may be incomplete, or be deleted meanwhile.
         let Ok(theirs) = files::read::<RemoteListing>(&other.join("listing")) else { continue };
         let theirs: HashSet<&ListedFile> = theirs.files().collect();
+        let their_files = other.join("files");
+        let their_stamps = DownloadStamps::read(other);
         for file in listing.files().filter(|file| theirs.contains(file) && file.link.is_none()).filter(lacks)
         {
             let to = place.join(&file.path);
             fs::create_dir_all(to.parent().unwrap_or(&place))?;
-            let _else_it_is_fetched = fs::hard_link(other.join("files").join(&file.path), to);
+            if their_stamps.is_intact(&their_files, &file.path) && fs::hard_link(their_files.join(&file.path), to).is_ok() {
+                stamps.inherit(&their_stamps, &file.path);
+            }
         }
     }
+    stamps.write(entry)?;
     let sum = |sum: Moved, file: &ListedFile| Moved {
         bytes: sum.bytes.saturating_add(file.size),
         files: sum.files + 1,
@@ -125,7 +149,10 @@ fn fill(
         .iter()
         .flat_map(|listed| Path::new(&listed.path).ancestors().map(|up| place.join(up)))
         .collect();
-    write_mark(entry, seal(&place, &listed)?)?;
+    let bytes = seal(&place, &listed)?;
+    stamps.add_new(&place, listing)?;
+    stamps.write(entry)?;
+    write_mark(entry, bytes)?;
     Ok(lacking.bytes)
 }
 

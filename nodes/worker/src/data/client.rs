@@ -380,6 +380,7 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     }
     finish.notes.splice(..0, status.unsent);
     finish.notes.extend(status.notes);
+    finish.inputs = status.inputs;
 }
 
 /// Lets the process of an attempt, if it has one, detach its mounts, delete its files and end. Blocks.

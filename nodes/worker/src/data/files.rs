@@ -20,6 +20,7 @@ use tidegate_os::{
 };
 use tidegate_remote::RemoteError;
 use tidegate_spec::{AllowedPlaces, RemotePath};
+use tidegate_wire::artifacts::ObservedInput;
 
 /// In [`TransferStatus::paths`], the folder with the mounts of the pool and the job. No input has this name.
 pub(crate) const MOUNTS: &str = "mounts.";
@@ -122,6 +123,9 @@ pub(crate) struct TransferStatus {
     pub(super) cached_below: BTreeMap<String, PathBuf>,
     /// Whether cleaning up must keep the outputs: true from the command's end until all of them are uploaded.
     pub(super) keeps_outputs: bool,
+    pub(super) inputs: Vec<ObservedInput>,
+    /// Only the last check of the inputs is left, so a store that hangs no longer fails the attempt.
+    pub(super) is_checking_inputs: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -192,6 +196,11 @@ impl TransferFolder {
     pub(super) fn cache(&self, item: &TransferItem) -> PathBuf {
         // The name of a mount may contain dots.
         self.place(item).with_added_extension("cache")
+    }
+
+    /// What an input is compared with after the command.
+    pub(super) fn baseline(&self, item: &TransferItem) -> PathBuf {
+        self.place(item).with_added_extension("baseline")
     }
 
     pub(super) fn plan(&self) -> io::Result<TransferPlan> {

@@ -100,7 +100,9 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
         if let Some(step) = activity.hanging_step() {
             let reason = format!("{step}: it does not answer");
             activity.change(|status| {
-                if status.keeps_outputs {
+                if status.is_checking_inputs {
+                    status.notes.push(reason);
+                } else if status.keeps_outputs {
                     status.unsent.push(reason);
                 } else {
                     status.failure.get_or_insert(TransferFailure::transient(reason));

@@ -1,6 +1,7 @@
 //! Downloads or mounts each input, output and mount of an attempt before its command, and uploads what it has written
 //! afterwards.
 
+mod changes;
 mod finishing;
 mod tables;
 
@@ -16,7 +17,7 @@ use std::{
 
 use rustix::process::geteuid;
 use tidegate_remote::{
-    ListDepth, MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault, RemoteListing,
+    MountPlaces, RcloneMount, Remote, RemoteAccess, RemoteError, RemoteFault, RemoteListing,
     checked_addresses, unsent_files,
 };
 use tidegate_spec::{RemotePath, RemoteStore};
@@ -150,8 +151,15 @@ impl<'a> DataStaging<'a> {
         if item.is_written {
             return self.make_output(item);
         }
-        let files = cache::fetch(self.activity, item, &remote, &listing)?;
-        let view = self.show(cache::view(self.activity, &files, &listing, &self.place(item), &point)?);
+        self.download(item, &remote, &listing, &point)
+    }
+
+    fn download(&self, item: &TransferItem, remote: &Remote, listing: &RemoteListing, point: &Path) -> Staged<PathBuf> {
+        let cached = cache::fetch(self.activity, item, remote, listing)?;
+        let view = self.show(cache::view(self.activity, &cached.files, listing, &self.place(item), point)?);
+        if item.role == ItemRole::Input {
+            self.watch_download(item, cached)?;
+        }
         let file = match listing.entries.as_slice() {
             [file] if listing.is_file => file,
             _ => return Ok(view),
@@ -182,15 +190,7 @@ impl<'a> DataStaging<'a> {
     /// A mount of a mistyped prefix, or with a wrong key, would succeed. So each source is listed first.
     fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<RemoteListing> {
         let RemotePath { address, listing: recorded, .. } = &item.source;
-        let depth = if can_mount && recorded.is_none() && !item.is_evaluated {
-            ListDepth::One
-        } else {
-            ListDepth::All
-        };
-        let listing = remote.list_reporting(
-            depth,
-            &mut self.activity.progress(format!("{}: listing {address}", item.title()), None),
-        )?;
+        let listing = self.observe(item, remote, can_mount && recorded.is_none() && !item.is_evaluated)?;
         match (item.is_file, listing.is_file) {
             (Some(true), false) => {
                 return Err(TransferFailure::permanent(format!(

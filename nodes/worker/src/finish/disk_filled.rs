@@ -80,6 +80,7 @@ mod tests {
             disk_was_full: false,
             notes: Vec::new(),
             unsent: Vec::new(),
+            inputs: Vec::new(),
         };
         let mut found = without_results(Box::new(finish), "nothing");
         found.finish.ending.end = End::Succeeded;

@@ -81,6 +81,7 @@ pub(crate) fn collect(
         artifacts: Artifacts {
             environment: record.as_ref().map(|record| record.environment.clone()).unwrap_or_default(),
             confinement: confinement.to_owned(),
+            inputs: finish.inputs.clone(),
             ..Artifacts::default()
         },
         contents: UploadContents::default(),

@@ -72,8 +72,12 @@ impl DataStaging<'_> {
         self.end_mounts();
         activity.change(|status| {
             status.keeps_outputs = !status.unsent.is_empty();
-            status.is_done = true;
+            status.is_checking_inputs = true;
         });
+        if is_wanted && activity.status().failure.is_none() {
+            self.check_inputs();
+        }
+        activity.change(|status| status.is_done = true);
     }
 
     fn replace_input_links(&self) -> Staged<()> {

@@ -1,0 +1,135 @@
+//! Records what each input has before the command, and says if that changes while the attempt uses it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tidegate_remote::{ListDepth, Remote, RemoteError, RemoteFault, RemoteListing, some_names};
+use tidegate_spec::RemoteStore;
+use tidegate_wire::artifacts::{InputCheck, ObservedInput};
+
+use super::{DataStaging, Staged};
+use crate::data::{
+    cache::CachedDownload,
+    files::{self, ItemRole, TransferItem},
+    stamps::DownloadStamps,
+};
+
+/// A larger listing would hold up a run that may read only a few files.
+const QUICK_LISTING: ListDepth = ListDepth::AllUpTo(20_000);
+/// The command has done its work by then, so its end does not wait long for a silent store.
+const CHECK_PATIENCE: Duration = Duration::from_secs(20);
+
+/// What an input is compared with. It is kept in a file, since it can be large and the command may run for days.
+#[derive(Serialize, Deserialize)]
+enum InputBaseline {
+    Store { listing: RemoteListing, depth: ListDepth },
+    /// Once an input is downloaded, only the files that it shares with the cache can change.
+    Download(DownloadStamps),
+}
+
+impl DataStaging<'_> {
+    /// Lists an input or a mount. With `is_top_enough`, the caller needs no subdirectories.
+    pub(super) fn observe(&self, item: &TransferItem, remote: &Remote, is_top_enough: bool) -> Staged<RemoteListing> {
+        let title = item.title();
+        let mut progress = self.activity.progress(format!("{title}: listing {}", item.source.address), None);
+        let mut list = |depth| remote.list_reporting(depth, &mut progress);
+        if item.role != ItemRole::Input {
+            return Ok(list(if is_top_enough { ListDepth::One } else { ListDepth::All })?);
+        }
+        let depth = if is_top_enough { QUICK_LISTING } else { ListDepth::All };
+        let (listing, depth) = match list(depth) {
+            Err(error) if is_top_enough && error.is_lasting() => {
+                let top = list(ListDepth::One)?;
+                self.activity.log(&format!("{title}: changes in its subdirectories will go unnoticed: {}", error.fault));
+                (top, ListDepth::One)
+            }
+            listed => (listed?, depth),
+        };
+        let fingerprint = item.source.listing.as_ref().and_then(|_| listing.fingerprint().ok());
+        let input = ObservedInput { name: item.name.clone(), fingerprint, check: InputCheck::Unchecked };
+        self.activity.change(|status| {
+            status.inputs.retain(|known| known.name != item.name);
+            status.inputs.push(input);
+        });
+        self.keep_baseline(item, &InputBaseline::Store { listing: listing.clone(), depth })?;
+        Ok(listing)
+    }
+
+    fn keep_baseline(&self, item: &TransferItem, baseline: &InputBaseline) -> Staged<()> {
+        Ok(files::write(&self.activity.folder.baseline(item), baseline)?)
+    }
+
+    /// Checks that the store has stayed the same during a download, and watches the downloaded files from now on.
+    pub(super) fn watch_download(&self, item: &TransferItem, cached: CachedDownload) -> Staged<()> {
+        // A download from the web is one file that starts over if it changes, and some servers give each answer a new time.
+        if cached.is_new && !matches!(item.source.store, RemoteStore::Web { .. }) {
+            self.note_changes(item, &self.changed_files(item)?, "while it was downloaded");
+        }
+        self.keep_baseline(item, &InputBaseline::Download(cached.stamps))
+    }
+
+    /// Compares each input with its baseline, after the command.
+    pub(super) fn check_inputs(&mut self) {
+        let activity = self.activity;
+        let is_stopped = activity.is_stopped();
+        // A node that is being evicted needs its last seconds for the checkpoint.
+        if !is_stopped && activity.plan.notice.exists() {
+            return;
+        }
+        activity.limit_patience(CHECK_PATIENCE);
+        self.access.patience = activity.patience();
+        // Of a stopped run, only an early-stopped trial can be reused, and that needs a fingerprint.
+        let is_due = |input: &&ObservedInput| {
+            input.check == InputCheck::Unchecked && (!is_stopped || input.fingerprint.is_some())
+        };
+        let inputs = activity.status().inputs;
+        for item in activity.plan.items.iter().filter(|item| item.role == ItemRole::Input) {
+            if !inputs.iter().filter(is_due).any(|input| input.name == item.name) {
+                continue;
+            }
+            match self.changed_files(item) {
+                Ok(changed) if changed.is_empty() => self.conclude(item, InputCheck::Unchanged),
+                Ok(changed) => self.note_changes(item, &changed, "while the command ran"),
+                Err(failure) => {
+                    activity.note(format!("{} could not be checked for changes: {}", item.title(), failure.reason));
+                }
+            }
+        }
+    }
+
+    fn changed_files(&self, item: &TransferItem) -> Staged<Vec<String>> {
+        self.activity.end_step();
+        let (before, depth) = match files::read(&self.activity.folder.baseline(item))? {
+            InputBaseline::Download(stamps) => return Ok(stamps.written_in(&self.place(item))),
+            // A long listing would delay the stop.
+            InputBaseline::Store { listing, depth: ListDepth::All } if self.activity.is_stopped() => (listing, QUICK_LISTING),
+            InputBaseline::Store { listing, depth } => (listing, depth),
+        };
+        let what = format!("{}: checking {} for changes", item.title(), item.source.address);
+        let mut progress = self.activity.progress(what, None);
+        let now = match self.open(item)?.list_reporting(depth, &mut progress) {
+            Err(RemoteError { fault: RemoteFault::Missing, .. }) => RemoteListing::default(),
+            listed => listed?,
+        };
+        Ok(now.changes_since(&before))
+    }
+
+    fn note_changes(&self, item: &TransferItem, changed: &[String], when: &str) {
+        if !changed.is_empty() {
+            self.activity.note(format!(
+                "{} changed {when}, so the result may mix old and new data: {}",
+                item.title(),
+                some_names(changed)
+            ));
+            self.conclude(item, InputCheck::Changed);
+        }
+    }
+
+    fn conclude(&self, item: &TransferItem, check: InputCheck) {
+        self.activity.change(|status| {
+            for input in status.inputs.iter_mut().filter(|input| input.name == item.name) {
+                input.check = check;
+            }
+        });
+    }
+}

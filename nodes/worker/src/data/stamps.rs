@@ -1,0 +1,118 @@
+//! Notices that a run has written through a hard link to a file of the download cache.
+
+use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path};
+
+use serde::{Deserialize, Serialize};
+use tidegate_remote::RemoteListing;
+
+use super::files;
+
+/// A file as it was after its download. The change time is of no use, since each new link sets it.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct DownloadStamp {
+    inode: u64,
+    size: u64,
+    modified: (i64, i64),
+    mode: u32,
+}
+
+impl DownloadStamp {
+    fn of(path: &Path) -> io::Result<Self> {
+        let found = path.symlink_metadata()?;
+        let modified = (found.mtime(), found.mtime_nsec());
+        Ok(Self { inode: found.ino(), size: found.len(), modified, mode: found.mode() })
+    }
+}
+
+/// The stamps of the files of a cache entry, by path.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct DownloadStamps(BTreeMap<String, DownloadStamp>);
+
+impl DownloadStamps {
+    /// If the record is missing or damaged, no file counts as intact.
+    pub(super) fn read(entry: &Path) -> Self {
+        files::read(&entry.join("stamps")).unwrap_or_default()
+    }
+
+    pub(super) fn write(&self, entry: &Path) -> io::Result<()> {
+        files::write(&entry.join("stamps"), self)
+    }
+
+    pub(super) fn is_intact(&self, directory: &Path, path: &str) -> bool {
+        DownloadStamp::of(&directory.join(path)).is_ok_and(|stamp| self.0.get(path) == Some(&stamp))
+    }
+
+    /// Deletes the files that are no longer as they were downloaded, and returns their paths. In an incomplete entry, a file
+    /// without a stamp is a new download that no run has seen.
+    pub(super) fn remove_damaged(
+        &mut self,
+        directory: &Path,
+        listing: &RemoteListing,
+        is_complete: bool,
+    ) -> io::Result<Vec<String>> {
+        let mut damaged = Vec::new();
+        for path in listing.files().map(|file| &file.path) {
+            if (is_complete || self.0.contains_key(path)) && !self.is_intact(directory, path) {
+                match fs::remove_file(directory.join(path)) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                    _ => self.0.remove(path),
+                };
+                damaged.push(path.clone());
+            }
+        }
+        Ok(damaged)
+    }
+
+    /// Takes over the stamp of a file that was linked from another entry.
+    pub(super) fn inherit(&mut self, other: &Self, path: &str) {
+        self.0.extend(other.0.get(path).map(|stamp| (path.to_owned(), *stamp)));
+    }
+
+    /// Stamps the files that were just downloaded.
+    pub(super) fn add_new(&mut self, directory: &Path, listing: &RemoteListing) -> io::Result<()> {
+        for file in listing.files() {
+            let stamp = DownloadStamp::of(&directory.join(&file.path))?;
+            self.0.entry(file.path.clone()).or_insert(stamp);
+        }
+        Ok(())
+    }
+
+    /// The files of a run's view that are still shared with other runs, and that one of them has written to.
+    pub(super) fn written_in(&self, view: &Path) -> Vec<String> {
+        let is_written = |(path, before): &(&String, &DownloadStamp)| {
+            DownloadStamp::of(&view.join(path)).is_ok_and(|now| {
+                now.inode == before.inode && (now.size != before.size || now.modified != before.modified)
+            })
+        };
+        self.0.iter().filter(is_written).map(|(path, _)| path.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_remote::ListedFile;
+
+    use super::*;
+
+    #[test]
+    fn a_write_through_a_link_is_noticed_and_a_replaced_link_is_not() {
+        let cache = tempfile::tempdir().unwrap();
+        let view = tempfile::tempdir().unwrap();
+        let mut listing = RemoteListing::default();
+        for name in ["read", "replaced", "written"] {
+            fs::write(cache.path().join(name), "original").unwrap();
+            fs::hard_link(cache.path().join(name), view.path().join(name)).unwrap();
+            listing.entries.push(ListedFile { path: name.to_owned(), ..ListedFile::default() });
+        }
+        let mut stamps = DownloadStamps::default();
+        stamps.add_new(cache.path(), &listing).unwrap();
+
+        fs::remove_file(view.path().join("replaced")).unwrap();
+        for name in ["replaced", "written"] {
+            fs::write(view.path().join(name), "new").unwrap();
+        }
+        assert_eq!(stamps.written_in(view.path()), ["written"]);
+        assert_eq!(stamps.remove_damaged(cache.path(), &listing, true).unwrap(), ["written"]);
+        assert!(!cache.path().join("written").exists());
+    }
+}
