@@ -2,6 +2,7 @@
 
 mod clients;
 mod folders;
+mod reuse;
 
 use std::fs;
 

@@ -3,6 +3,7 @@
 //! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
 
 pub mod explain;
+mod freshness;
 mod item_counts;
 mod models;
 pub mod pipeline;

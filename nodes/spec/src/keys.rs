@@ -30,6 +30,15 @@ pub enum KeyEffect {
     Run,
     /// It is the same run. The key is not stored with the job, so nodes never see it. See [`CommandJob::clear_unstored_keys`].
     Nothing,
+    /// As `Nothing`, but the run keeps other files, so no earlier step or trial is reused.
+    KeptFiles,
+}
+
+impl KeyEffect {
+    /// Whether such a key is stored with the job, and so tells two runs apart.
+    pub const fn is_stored(self) -> bool {
+        matches!(self, KeyEffect::Result | KeyEffect::Run)
+    }
 }
 
 /// One key of a map in a job.

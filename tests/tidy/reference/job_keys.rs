@@ -32,10 +32,12 @@ fn table_of_keys(map: &KeyMap) -> String {
 
 fn table_of_effects() -> String {
     let same_run = JOB_KEYS.paths(|key| key.effect == KeyEffect::Nothing).join("`, `");
+    let other_files = JOB_KEYS.paths(|key| key.effect == KeyEffect::KeptFiles).join("`, `");
     let same_result = JOB_KEYS.paths(|key| key.effect == KeyEffect::Run).join("`, `");
     format!(
         "| The jobs differ in | Same job | Result is reused |\n|---|---|---|\n\
          | `{same_run}` | yes | yes |\n\
+         | `{other_files}` | yes | no |\n\
          | `{same_result}` | no | yes |\n\
          | Any other setting | no | no |"
     )

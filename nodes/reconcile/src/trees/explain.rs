@@ -37,6 +37,9 @@ pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResul
         told.notes.extend(words::progress(sweep, &now.counts(), now.elapsed));
         told.notes.extend(now.lack(app, sweep, &now.values(app, sweep).await?).await?);
     }
+    let trials = trees.children(id).filter_map(|child| trees.step(child)).filter(|step| step.trial.is_some());
+    let why_run = trials.filter_map(|trial| trial.why_run.as_ref()).take(1);
+    told.notes.extend(why_run.map(|why| format!("a trial was not reused: {why}")));
     let plan = plan.filter(|plan| !plan.is_sweep);
     let needs = plan.as_ref().map(|plan| graph_of(plan).needs).unwrap_or_default();
     let step_name = |position: u32| Some(plan.as_ref()?.steps.get(position as usize)?.name.as_str());

@@ -1,6 +1,7 @@
 //! Carries out what the core's graph decides for one pipeline.
 
 use super::results::{output_of, required_output, results_of};
+use super::freshness::{self, ComparedRun, FreshnessCheck};
 use super::sweep::{self, SweepMemory};
 use super::{models, step};
 use crate::error::{ReconcileResult, internal};
@@ -115,7 +116,8 @@ async fn advance<'a>(
     match pipeline.graph.next(&children) {
         None => Ok(()),
         Some(TreeAction::Submit(positions)) => {
-            let submitted = stream::iter(positions).map(|position| step::submit(pipeline, position));
+            let check = FreshnessCheck::new(app);
+            let submitted = stream::iter(positions).map(|position| step::submit(pipeline, &check, position));
             submitted.buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
         }
         Some(TreeAction::Cancel(positions)) => {
@@ -254,6 +256,15 @@ impl<'a> OpenPipeline<'a> {
         Ok(refused)
     }
 
+    /// Names a step whose input changed while it ran, since the user may look only at the pipeline.
+    async fn changed_input(&self) -> ReconcileResult<Option<String>> {
+        let id = self.id;
+        let look = move |core: &Core| {
+            Vec::from_iter(core.state().trees().children(id).map(|step| ComparedRun::of(core.state(), step)))
+        };
+        freshness::changed_input(self.app, &self.app.read(look).await?).await
+    }
+
     /// A pipeline that has not completed still has the outputs of the steps that have.
     async fn result(
         &self,
@@ -284,6 +295,7 @@ impl<'a> OpenPipeline<'a> {
             why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
         }
         why.extend(super::item_counts::of(self).await?);
+        why.extend(self.changed_input().await?);
         why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
         why.extend(self.registered.values().cloned());
         Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })

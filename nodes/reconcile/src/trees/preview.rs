@@ -1,5 +1,6 @@
 //! Admits the steps of a pipeline for a dry run, as the leader would.
 
+use super::freshness::FreshnessCheck;
 use super::pipeline::named_steps;
 use super::{reuse, step};
 use crate::error::{ReconcileResult, internal};
@@ -54,6 +55,7 @@ pub async fn admit_steps(
     plan: &PipelinePlan,
 ) -> ReconcileResult<(Vec<StepPreview>, Vec<(Job, Option<RunResult>)>)> {
     let (mut views, mut jobs, mut reused) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let check = FreshnessCheck::new(app);
     for (position, planned) in plan.steps.iter().enumerate() {
         // There may be thousands of steps, and this thread serves other requests too.
         tokio::task::yield_now().await;
@@ -63,7 +65,7 @@ pub async fn admit_steps(
             if unknown.is_empty() { step::fill(plan, planned, &reused)?.0 } else { before_its_turn(planned) };
         let name = step::free_name(app, parent, planned).await?;
         let (mut job, record, result) =
-            step::admit(app, submissions, parent, plan, position as u32, &name, job).await?;
+            step::admit(&check, submissions, parent, plan, position as u32, &name, job).await?;
         let mut view = StepPreview { step: planned.name.clone(), ..StepPreview::default() };
         if let Some(result) = &result {
             reused.insert(position, Artifacts::decode(&result.artifacts).map_err(internal)?);

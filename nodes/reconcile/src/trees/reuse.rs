@@ -1,18 +1,19 @@
 //! Finds an earlier result that can stand for a step, or says why there is none.
 
+use super::freshness::{FreshnessCheck, mapped_environment, why_uncheckable};
 use super::results::{output_of, results_of};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::command::{RunResult, StepRecord, Submit, TrialVerdict};
+use tidegate_scheduler::command::{RunResult, StepRecord, TrialVerdict};
 use tidegate_scheduler::ids::{ContentId, RunId};
-use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::job::{Ending, Job, JobSettings};
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, State};
-use tidegate_spec::{CommandJob, DataKind, JOB_KEYS, KeyEffect, PipelinePlan};
+use tidegate_spec::{CommandJob, DataKind, JOB_KEYS, KeyEffect, PipelinePlan, PlannedStep};
 use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
@@ -34,20 +35,24 @@ pub(super) struct EarlierStep {
     pub(super) ending: Option<Ending>,
     marks: Vec<ContentId>,
     pub(super) has_children: bool,
+    settings: JobSettings,
 }
 
 /// The record of a step with this admitted job, and the result that stands for it if there is one.
-pub(crate) async fn look_up(
-    app: &Services,
+pub(super) async fn look_up(
+    check: &FreshnessCheck<'_>,
     plan: &PipelinePlan,
     position: u32,
-    submit: &Submit,
-    job: &CommandJob,
+    job: &Job,
+    pinned: &CommandJob,
 ) -> ReconcileResult<(StepRecord, Option<RunResult>)> {
-    let (step, workspace) = (&plan.steps[position as usize], submit.workspace.clone());
-    let (parts, secrets) = (content(&submit.body)?, job.secrets());
-    let mut table = app.controller.settings().environments();
-    let provided = job.environment.lookup_keys().iter().find_map(|key| table.remove(key));
+    let app = check.app;
+    let Job { submit, settings, .. } = job;
+    let step = &plan.steps[position as usize];
+    let workspace = submit.workspace.clone();
+    let parts = content(&submit.body, settings)?;
+    let secrets = pinned.secrets();
+    let provided = mapped_environment(app, &pinned.environment);
     // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
     let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
     let (names, experiment) = (Digest::of(names.join(" ").as_bytes()).to_string(), &submit.experiment);
@@ -72,25 +77,17 @@ pub(crate) async fn look_up(
     let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
-    } else if !step.is_deterministic {
-        "it has `is_deterministic: false`".to_owned()
-    } else if let Some(why) = step.why_it_differs() {
-        why.to_owned()
-    } else if let Some(why) = outside_data(job) {
+    } else if let Some(why) = why_never(app, step, job, pinned).await? {
         why
-    } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, job).await? {
-        format!("the digest of the image {image} is not known, so it may have changed")
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
         format!("run {} has submitted children, which a reused step would not", earlier.name)
-    } else if let Some((earlier, artifacts)) = first_with_outputs(app, job, &completed).await? {
-        let result = RunResult {
-            artifacts: Artifacts { usage: None, ..artifacts }.encode(),
-            reused: Some(earlier.id),
-            ..RunResult::new(Ending::Completed, format!("reused from run {}", earlier.original))
-        };
-        return Ok((StepRecord { reused_from: Some(earlier.original.clone()), ..record }, Some(result)));
-    } else if let Some(earlier) = completed.first() {
-        format!("the outputs of run {} are incomplete or no longer stored", earlier.name)
+    } else if let Some(verdict) = choose(check, job, pinned, completed).await? {
+        match verdict {
+            ReuseVerdict::Reused { original, result } => {
+                return Ok((StepRecord { reused_from: Some(original), ..record }, Some(result)));
+            }
+            ReuseVerdict::Refused(why) => why,
+        }
     } else if let Some(last) = last.as_ref().filter(|last| last.marks.contains(&once)) {
         format!("run {} was not deterministic", last.name)
     } else {
@@ -112,21 +109,57 @@ impl EarlierStep {
             ending: run.ending(),
             marks: step.marks.clone(),
             has_children,
+            settings: state.settings(id).cloned().unwrap_or_default(),
         })
     }
 }
 
-/// Files in a datastore can change while their address stays. A version of a data asset counts as unchanged.
-pub(super) fn outside_data(job: &CommandJob) -> Option<String> {
-    let data = job.tidegate.data.as_ref()?;
-    let unpinned = data.inputs.iter().find(|(_, path)| path.listing.is_none());
-    let input =
-        unpinned.map(|(name, _)| format!("its input `{name}` is in a datastore, so it may have changed"));
-    let output =
-        || data.outputs.keys().next().map(|name| format!("it writes its output `{name}` to a datastore"));
-    input
-        .or_else(output)
-        .or_else(|| job.tidegate.mounts.keys().next().map(|name| format!("it has the mount `{name}`")))
+/// Why no result of this step or trial is ever reused.
+pub(super) async fn why_never(
+    app: &Services,
+    step: &PlannedStep,
+    job: &Job,
+    pinned: &CommandJob,
+) -> ReconcileResult<Option<String>> {
+    if !step.is_deterministic {
+        return Ok(Some("it has `is_deterministic: false`".to_owned()));
+    }
+    match step.why_it_differs() {
+        Some(why) => Ok(Some(why.to_owned())),
+        None => why_uncheckable(app, job, pinned).await,
+    }
+}
+
+/// Whether an earlier run of the same job stands for a step or a trial.
+pub(super) enum ReuseVerdict {
+    Reused { original: String, result: RunResult },
+    /// Why the newest one does not.
+    Refused(String),
+}
+
+/// Takes the first of these runs of the same job that is fresh and still has its outputs. `None` if there are no runs.
+pub(super) async fn choose(
+    check: &FreshnessCheck<'_>,
+    job: &Job,
+    pinned: &CommandJob,
+    runs: Vec<EarlierStep>,
+) -> ReconcileResult<Option<ReuseVerdict>> {
+    let Some(newest) = runs.first().map(|run| run.name.clone()) else { return Ok(None) };
+    let ids = runs.iter().map(|run| run.id).collect();
+    let stale = Box::pin(check.why_stale(job, pinned, ids)).await?;
+    let fresh: Vec<EarlierStep> =
+        runs.into_iter().zip(&stale).filter_map(|(run, why)| why.is_none().then_some(run)).collect();
+    let Some((earlier, artifacts)) = first_with_outputs(check.app, pinned, &fresh).await? else {
+        let gone = || format!("the outputs of run {newest} are incomplete or no longer stored");
+        return Ok(Some(ReuseVerdict::Refused(stale.into_iter().next().flatten().unwrap_or_else(gone))));
+    };
+    let ending = if earlier.ending == Some(Ending::Completed) { Ending::Completed } else { Ending::Canceled };
+    let result = RunResult {
+        artifacts: Artifacts { usage: None, ..artifacts }.encode(),
+        reused: Some(earlier.id),
+        ..RunResult::new(ending, format!("reused from run {}", earlier.original))
+    };
+    Ok(Some(ReuseVerdict::Reused { original: earlier.original.clone(), result }))
 }
 
 pub(super) fn mark(described: Value) -> ContentId {
@@ -134,7 +167,7 @@ pub(super) fn mark(described: Value) -> ContentId {
 }
 
 /// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
-pub(super) fn content(body: &[u8]) -> ReconcileResult<BTreeMap<String, Value>> {
+pub(super) fn content(body: &[u8], settings: &JobSettings) -> ReconcileResult<BTreeMap<String, Value>> {
     let mut job: Value = serde_json::from_slice(body).map_err(internal)?;
     JOB_KEYS.remove_from(&mut job, |key| key.effect != KeyEffect::Result);
     let job: BTreeMap<String, Value> = serde_json::from_value(job).map_err(internal)?;
@@ -147,6 +180,8 @@ pub(super) fn content(body: &[u8]) -> ReconcileResult<BTreeMap<String, Value>> {
             value => parts.extend([(key, value)]),
         }
     }
+    // The core keeps this key in place of the body.
+    parts.extend(settings.attempts.keep_bytes.map(|bytes| ("tidegate.keep_files".to_owned(), bytes.into())));
     Ok(parts)
 }
 
@@ -190,7 +225,7 @@ async fn difference(
     same: ContentId,
     last: Option<EarlierStep>,
 ) -> ReconcileResult<String> {
-    let Some(EarlierStep { id, name, ending, marks, .. }) = last else {
+    let Some(EarlierStep { id, name, ending, marks, settings, .. }) = last else {
         return Ok("no earlier run of this step is known".to_owned());
     };
     if marks.contains(&same) {
@@ -202,7 +237,7 @@ async fn difference(
     let Some(body) = history::query(app, move |history| Ok(history.body(id)?)).await? else {
         return Ok(format!("it differs from run {name}, which is deleted"));
     };
-    let former = content(&body)?;
+    let former = content(&body, &settings)?;
     let keys: BTreeSet<&String> = parts.keys().chain(former.keys()).collect();
     let differing: Vec<&String> =
         keys.into_iter().filter(|key| parts.get(*key) != former.get(*key)).collect();

@@ -1,5 +1,6 @@
 //! Submits one step: fills its inputs, admits it as the pipeline's owner, and looks for an earlier result.
 
+use super::freshness::FreshnessCheck;
 use super::pipeline::{OpenPipeline, send};
 use super::results::required_output;
 use super::reuse;
@@ -18,10 +19,10 @@ use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A step that is refused becomes a failed run, which says why.
-pub(super) async fn submit(pipeline: &OpenPipeline<'_>, position: u32) -> ReconcileResult<()> {
+pub(super) async fn submit(pipeline: &OpenPipeline<'_>, check: &FreshnessCheck<'_>, position: u32) -> ReconcileResult<()> {
     let step = &pipeline.plan.steps[position as usize];
     let name = free_name(pipeline.app, &pipeline.submit, step).await?;
-    let problem = match admit_and_send(pipeline, position, &name).await {
+    let problem = match admit_and_send(pipeline, check, position, &name).await {
         Err(problem) if !problem.is_transient() => problem,
         done => return done,
     };
@@ -55,7 +56,7 @@ pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String 
     name
 }
 
-async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) -> ReconcileResult<()> {
+async fn admit_and_send(pipeline: &OpenPipeline<'_>, check: &FreshnessCheck<'_>, position: u32, name: &str) -> ReconcileResult<()> {
     let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
     let job = filled(pipeline, step).await?;
     if step.sweep.is_some() {
@@ -65,13 +66,13 @@ async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) 
     }
     let submissions = Submissions::new(&app.admission, &pipeline.owner, SubmitPurpose::Run);
     let (job, record, result) =
-        admit(app, &submissions, &pipeline.submit, &pipeline.plan, position, name, job).await?;
+        admit(check, &submissions, &pipeline.submit, &pipeline.plan, position, name, job).await?;
     send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
 }
 
 /// The step as the core gets it, and the earlier result that stands for it if there is one.
 pub(super) async fn admit(
-    app: &Services,
+    check: &FreshnessCheck<'_>,
     submissions: &Submissions<'_>,
     parent: &Submit,
     plan: &PipelinePlan,
@@ -86,7 +87,7 @@ pub(super) async fn admit(
         let why_run = Some("it is a sweep, whose trials are reused one by one".to_owned());
         return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
     }
-    let (record, result) = reuse::look_up(app, plan, position, &job.submit, &pinned).await?;
+    let (record, result) = reuse::look_up(check, plan, position, &job, &pinned).await?;
     if result.is_some() {
         take_off_queue(&mut job.submit);
     }

@@ -118,7 +118,7 @@ job_keys! {
         pub prepare_timeout: Option<u64>,
 
         /// Also stores files written [outside the output directories](#outputs), up to a size such as `10Gi`.
-        #[key(SIZE, changes = Nothing, added_by_clients)]
+        #[key(SIZE, changes = KeptFiles, added_by_clients)]
         pub keep_files: Option<MemorySize>,
 
         /// Set by [`submit --from-checkpoint`](checkpoints.md#after-a-run-ends): the checkpoint from which each element
@@ -141,7 +141,7 @@ job_keys! {
         pub checkpoint_store: Option<String>,
 
         /// How long to wait for an [unresponsive datastore](mounts.md#failures).
-        #[key(DURATION, changes = Result, default = "2 minutes")]
+        #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,
 
         /// Where the inputs, outputs and mounts in datastores are. Admission fills it in.

@@ -76,7 +76,7 @@ macro_rules! job_keys {
 
             fn clear_unstored(&mut self) {
                 use $crate::keys::{KeyEffect, KeySlot};
-                $(if matches!(KeyEffect::$effect, KeyEffect::Nothing) {
+                $(if !KeyEffect::$effect.is_stored() {
                     KeySlot::reset(&mut self.$field);
                 })+
             }

@@ -58,8 +58,7 @@ fn released_keys_and_unknown_ones_count_for_reuse_as_they_did() {
     );
     assert_eq!(
         names(&job["tidegate"]),
-        "own_mpirun array slurm max_concurrent require prepare checkpoints mounts checkpoint_store data_timeout \
-         of_a_later_release"
+        "own_mpirun array slurm max_concurrent require prepare checkpoints mounts checkpoint_store of_a_later_release"
     );
     assert_eq!(names(&job["environment"]), "image");
     // A name that the user has chosen may be that of a key.
@@ -73,11 +72,11 @@ fn exactly_the_keys_that_change_nothing_are_left_out_of_the_stored_job() {
     let mut job = CommandJob::from_json(&full_job()).unwrap();
     job.clear_unstored_keys();
     let mut expected = full_job();
-    JOB_KEYS.remove_from(&mut expected, |key| key.effect == KeyEffect::Nothing);
+    JOB_KEYS.remove_from(&mut expected, |key| !key.effect.is_stored());
     assert_eq!(json!(job), expected);
     assert_eq!(expected["tidegate"].get("hold"), None);
 
-    let mut deeper = JOB_KEYS.paths(|key| key.effect == KeyEffect::Nothing);
+    let mut deeper = JOB_KEYS.paths(|key| !key.effect.is_stored());
     deeper.retain(|path| path.trim_start_matches("tidegate.").contains('.'));
     assert_eq!(deeper, ["services.NAME.ssh_public_keys"], "`clear_unstored_keys` must reach each of these");
 }

@@ -1,7 +1,9 @@
-//! Finds runs by the data that they use and publish. Admission names both in a job's properties, which get rows among the tags.
+//! Finds runs by the data that they use and publish, and those that rebuild an environment. A job's properties say so, and get
+//! rows among the tags.
 
 use rusqlite::{OptionalExtension, params};
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::time::WallMicros;
 
 use super::{HistoryError, RunHistory};
 
@@ -10,6 +12,9 @@ use super::{HistoryError, RunHistory};
 pub const DATA_PROPERTY: &str = "tidegate.data.";
 /// The same for each output that becomes an asset, or goes to the workspace's own datastore.
 pub const PUBLISHES_PROPERTY: &str = "tidegate.publishes.";
+/// The property that `tidegate environment build --again` gives its job.
+const REBUILD_PROPERTY: &str = "tidegate_build_again";
+const REBUILD_TAG: &str = "tidegate.rebuilds";
 
 /// The tag by which lists find the runs that have used `NAME:VERSION`.
 pub fn tag_of_use(version: &str) -> String {
@@ -21,10 +26,28 @@ pub(super) fn tag_of(key: &str, value: &str) -> Option<String> {
     if key.starts_with(DATA_PROPERTY) {
         return Some(tag_of_use(value));
     }
+    if key == REBUILD_PROPERTY {
+        return Some(REBUILD_TAG.to_owned());
+    }
     key.starts_with(PUBLISHES_PROPERTY).then(|| PUBLISHES_PROPERTY.to_owned())
 }
 
 impl RunHistory {
+    /// The runs that were to rebuild an environment and have ended since a moment, each with its end, the latest first.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn rebuilds_since(&self, moment: WallMicros) -> Result<Vec<(RunId, WallMicros)>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(
+                "SELECT r.run, r.ended FROM tags t CROSS JOIN runs r ON r.run = t.run
+                 WHERE t.key = ?1 AND r.ended >= ?2 ORDER BY r.ended DESC",
+            )?
+            .query_map(params![REBUILD_TAG, moment.0], |row| Ok((RunId(row.get(0)?), WallMicros(row.get(1)?))))?
+            .collect()
+        })?)
+    }
+
     /// The workspaces with runs that publish outputs, each with the log entry that changed one of them last.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use tidegate_api::{RunDetails, SubmitRequest};
 use tidegate_client::{BlobDownload, Client, ClientError};
-use tidegate_spec::{CommandJob, JOB_KEYS, KeyEffect, PipelineDocument};
+use tidegate_spec::{CommandJob, JOB_KEYS, PipelineDocument};
 use tidegate_store::{FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
@@ -60,7 +60,7 @@ fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut
     }
     let mut known_job = known.job.clone();
     for job in [&mut known_job, &mut job] {
-        JOB_KEYS.remove_from(job, |key| key.effect == KeyEffect::Nothing);
+        JOB_KEYS.remove_from(job, |key| !key.effect.is_stored());
     }
     let mut keys = Vec::new();
     different_keys(&known_job, &job, "", &mut keys);

@@ -154,7 +154,7 @@ async fn remote_step(app: &Services, id: RunId, output: &str) -> ReconcileResult
 }
 
 /// Why this controller does not open a store for the caller.
-pub(super) fn only_for_nodes(
+pub(crate) fn only_for_nodes(
     app: &Services,
     caller: &Requester,
     store: &RemoteStore,

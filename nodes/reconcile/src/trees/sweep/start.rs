@@ -2,9 +2,10 @@
 
 use super::facts::SweepSnapshot;
 use crate::error::{ReconcileResult, internal};
-use crate::services::{Services, blocking};
+use crate::services::blocking;
+use crate::trees::freshness::{FreshnessCheck, mapped_environment};
 use crate::trees::pipeline::{OpenPipeline, send};
-use crate::trees::reuse::{self, EarlierStep};
+use crate::trees::reuse::{self, EarlierStep, ReuseVerdict};
 use crate::trees::step;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -20,7 +21,6 @@ use tidegate_scheduler::tree::stopping::Curve;
 use tidegate_scheduler::tree::sweep::TrialPhase;
 use tidegate_spec::{CommandJob, JobInput, PlannedStep, SweepSettings, TRIAL_LIMIT};
 use tidegate_store::Digest;
-use tidegate_wire::artifacts::Artifacts;
 
 /// One decision starts at most so many trials, which share entries of the log. A Bayesian proposal takes longer.
 const AT_ONCE: usize = 256;
@@ -38,8 +38,10 @@ struct AdmittedTrial {
     at: Instant,
     job: Box<Job>,
     pinned: Box<CommandJob>,
-    /// What decides a result beside the job. `None` if no earlier trial may stand for one.
-    circumstances: Option<Value>,
+    /// What decides a result beside the job.
+    circumstances: Value,
+    /// Why no trial of this job is ever reused.
+    why_never: Option<String>,
     /// Sweeps with this mark differ only in their limits and policies.
     family: ContentId,
     /// Sweeps with this mark stop the same trials.
@@ -65,11 +67,12 @@ impl TrialStarter {
             None => AdmittedTrial::of(parent, (sweep, planned), &now.state).await?,
         };
         let admitted = &*self.admitted.insert(admitted);
+        let check = &FreshnessCheck::new(parent.app);
         let mut sampler = self.sampler.take().unwrap_or_else(|| sweep.sampler());
         let points: Vec<Value> = if sweep.sampling == Sampling::Bayesian {
             new.truncate(BAYESIAN_AT_ONCE);
             let mut trials = outcomes(sweep, now, curves);
-            let mut earlier = admitted.earlier_points(&now.state, &trials).into_iter();
+            let mut earlier = admitted.earlier_points(parent, check, &now.state, &trials).await?.into_iter();
             let positions = new.clone();
             let propose = move || {
                 let point = |at| {
@@ -86,7 +89,7 @@ impl TrialStarter {
             new.iter().map(|at| sampler.propose(*at, &[])).collect()
         };
         let submit = |(at, point)| async move {
-            send(parent.app, admitted.trial(parent, sweep, &now.state, (at, point)).await?).await
+            send(parent.app, admitted.trial(parent, check, sweep, &now.state, (at, point)).await?).await
         };
         join_all(new.into_iter().zip(points).map(submit)).await.into_iter().collect()
     }
@@ -115,23 +118,17 @@ impl AdmittedTrial {
         let name = step::unused_name(state, &parent.submit, &planned.name);
         let AdmittedCommand { job, pinned, .. } =
             step::admit_below(&submissions, &parent.submit, &name, job).await?;
-        let is_reusable = planned.is_deterministic
-            && !parent.plan.force_rerun
-            && planned.why_it_differs().is_none()
-            && reuse::outside_data(&pinned).is_none()
-            && app.admission.unpinned_image(workspace, &pinned).await?.is_none();
+        let why_never = reuse::why_never(app, planned, &job, &pinned).await?;
         let secrets = Vec::from_iter(
             pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
         );
-        let mut table = app.controller.settings().environments();
-        let provided = pinned.environment.lookup_keys().iter().find_map(|key| table.remove(key));
-        let circumstances = is_reusable.then(|| json!([workspace, provided, secrets]));
+        let circumstances = json!([workspace, mapped_environment(app, &pinned.environment), secrets]);
         let objective = json!([sweep.metric, sweep.rules.goal]);
         Ok(AdmittedTrial {
             at: Instant::now(),
             family: reuse::mark(json!([
                 circumstances,
-                reuse::content(&job.submit.body)?,
+                reuse::content(&job.submit.body, &job.settings)?,
                 sweep.space,
                 sweep.seed,
                 objective
@@ -140,6 +137,7 @@ impl AdmittedTrial {
             job,
             pinned,
             circumstances,
+            why_never,
         })
     }
 
@@ -153,24 +151,35 @@ impl AdmittedTrial {
         })
     }
 
-    /// The finished points of the same search with other limits, oldest first. A Bayesian sweep begins with these.
-    fn earlier_points(&self, state: &State, own: &[TrialOutcome]) -> Vec<Value> {
-        let runs = state
+    /// The points of the same search with other limits whose results are fresh, oldest first. A Bayesian sweep begins with these.
+    async fn earlier_points(
+        &self,
+        parent: &OpenPipeline<'_>,
+        check: &FreshnessCheck<'_>,
+        state: &State,
+        own: &[TrialOutcome],
+    ) -> ReconcileResult<Vec<Value>> {
+        if parent.plan.force_rerun || self.why_never.is_some() {
+            return Ok(Vec::new());
+        }
+        let mut seen: HashSet<Value> = own.iter().map(|(point, _)| point.clone()).collect();
+        let (runs, points): (Vec<RunId>, Vec<Value>) = state
             .trees()
             .marked(self.family)
             .take(TRIAL_LIMIT as usize)
-            .filter(|run| self.is_finished(state, *run));
-        let mut points: Vec<Value> =
-            runs.filter_map(|run| state.trees().trial(run)?.values.parse().ok()).collect();
-        let mut seen: HashSet<Value> = own.iter().map(|(point, _)| point.clone()).collect();
-        points.reverse();
-        points.retain(|point| seen.insert(point.clone()));
-        points
+            .filter(|run| self.is_finished(state, *run))
+            .filter_map(|run| Some((run, state.trees().trial(run)?.values.parse::<Value>().ok()?)))
+            .filter(|(_, point)| !seen.contains(point))
+            .unzip();
+        let stale = Box::pin(check.why_stale(&self.job, &self.pinned, runs)).await?;
+        let fresh = points.into_iter().zip(stale).filter_map(|(point, why)| why.is_none().then_some(point));
+        Ok(fresh.rev().filter(|point| seen.insert(point.clone())).collect())
     }
 
     async fn trial(
         &self,
         parent: &OpenPipeline<'_>,
+        check: &FreshnessCheck<'_>,
         sweep: &SweepSettings,
         state: &State,
         (position, point): (u32, Value),
@@ -186,12 +195,15 @@ impl AdmittedTrial {
         job.submit.digest = Digest::of(&job.submit.body).into();
         let trial = Some(TrialRecord { values: point.to_string(), verdict: None });
         let (mut record, mut result) = (StepRecord { position, trial, ..StepRecord::default() }, None);
-        if let Some(circumstances) = &self.circumstances {
-            let same = reuse::mark(json!([circumstances, reuse::content(&job.submit.body)?]));
+        record.why_run.clone_from(&self.why_never);
+        if self.why_never.is_none() {
+            let same = reuse::mark(json!([self.circumstances, reuse::content(&job.submit.body, &job.settings)?]));
             record.marks.push(same);
             record.marks.extend(sweep.rules.policy.map(|_| self.policy));
             record.marks.extend((sweep.sampling == Sampling::Bayesian).then_some(self.family));
-            result = self.earlier_result(parent.app, state, same, &mut record).await?;
+            if !parent.plan.force_rerun {
+                result = self.earlier_result(check, state, same, &mut record).await?;
+            }
         }
         if result.is_some() {
             step::take_off_queue(&mut job.submit);
@@ -201,7 +213,7 @@ impl AdmittedTrial {
 
     async fn earlier_result(
         &self,
-        app: &Services,
+        check: &FreshnessCheck<'_>,
         state: &State,
         same: ContentId,
         record: &mut StepRecord,
@@ -213,19 +225,19 @@ impl AdmittedTrial {
             .filter_map(|run| EarlierStep::of(state, run))
             .filter(|it| !it.has_children)
             .collect();
-        let Some((earlier, artifacts)) = reuse::first_with_outputs(app, &self.pinned, &earlier).await? else {
-            return Ok(None);
-        };
-        let is_completed = earlier.ending == Some(Ending::Completed);
-        record.reused_from = Some(earlier.original.clone());
-        if let Some(trial) = record.trial.as_mut().filter(|_| !is_completed) {
-            trial.verdict = state.trees().trial(earlier.id).and_then(|it| it.verdict.clone());
+        match reuse::choose(check, &self.job, &self.pinned, earlier).await? {
+            Some(ReuseVerdict::Reused { original, result }) => {
+                record.reused_from = Some(original);
+                if let Some(trial) = record.trial.as_mut().filter(|_| result.ending != Ending::Completed) {
+                    trial.verdict = result.reused.and_then(|run| state.trees().trial(run)?.verdict.clone());
+                }
+                Ok(Some(result))
+            }
+            Some(ReuseVerdict::Refused(why)) => {
+                record.why_run = Some(why);
+                Ok(None)
+            }
+            None => Ok(None),
         }
-        let ending = if is_completed { Ending::Completed } else { Ending::Canceled };
-        Ok(Some(RunResult {
-            artifacts: Artifacts { usage: None, ..artifacts }.encode(),
-            reused: Some(earlier.id),
-            ..RunResult::new(ending, format!("reused from run {}", earlier.original))
-        }))
     }
 }

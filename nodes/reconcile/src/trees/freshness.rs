@@ -1,0 +1,274 @@
+//! Compares what an earlier run was given with what a new run of the same job would get.
+//!
+//! A job names its data in datastores and its environment, and both can change under their names. So an equal job is not enough
+//! for reuse: the datastore must still have what the run's nodes found there, and the environment must not have been rebuilt.
+
+use crate::assets::data::source::{only_for_nodes, with_remote};
+use crate::error::ReconcileResult;
+use crate::runs::history::{self, HistoryAttempt};
+use crate::services::Services;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_os::locked;
+use tidegate_remote::{ListDepth, Remote};
+use tidegate_scheduler::State;
+use tidegate_scheduler::access::{Requester, SERVER_USER};
+use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::{CommandJob, EnvironmentRef, InputMode, RemotePath};
+use tidegate_wire::artifacts::{InputCheck, ObservedInput};
+use tokio::sync::OnceCell;
+
+/// A shared directory that hangs has no timeout of its own.
+const LISTING_LIMIT: Duration = Duration::from_secs(600);
+
+/// Serves the steps or trials that start together, so that they share one listing of each input.
+pub(super) struct FreshnessCheck<'a> {
+    pub(super) app: &'a Services,
+    listed: Mutex<BTreeMap<String, Arc<OnceCell<PresentFiles>>>>,
+}
+
+/// What a datastore has now.
+#[derive(Clone)]
+enum PresentFiles {
+    Fingerprint(String),
+    Unknown { why: String },
+}
+
+/// What the nodes of a run have found in datastores.
+#[derive(Default)]
+struct RunObservations {
+    /// For each element, those of its last attempt.
+    last: Vec<Vec<ObservedInput>>,
+    /// Those of earlier attempts, which may have left a checkpoint.
+    earlier: Vec<ObservedInput>,
+}
+
+/// Why no run of this job can be checked, so that none is reused.
+pub(super) async fn why_uncheckable(app: &Services, job: &Job, pinned: &CommandJob) -> ReconcileResult<Option<String>> {
+    if let Some(why) = uncheckable_data(pinned) {
+        return Ok(Some(why));
+    }
+    let image = app.admission.unpinned_image(&job.submit.workspace, pinned).await?;
+    Ok(image.map(|image| format!("the digest of the image {image} is not known, so it may have changed")))
+}
+
+fn uncheckable_data(job: &CommandJob) -> Option<String> {
+    let data = job.tidegate.data.as_ref()?;
+    for (name, path) in &data.inputs {
+        if path.listing.is_none() {
+            return Some(format!("its input `{name}` is in a datastore, so it may have changed"));
+        }
+        if job.data_input(name).is_some_and(|input| input.mode == Some(InputMode::Direct)) {
+            return Some(format!("its input `{name}` has `mode: direct`, so its node cannot check it"));
+        }
+    }
+    if let Some(name) = data.outputs.keys().next() {
+        return Some(format!("it writes its output `{name}` to a datastore"));
+    }
+    let name = data.mounts.keys().next()?;
+    let holder = if job.tidegate.mounts.contains_key(name) { "it" } else { "its pool" };
+    Some(format!("{holder} has the mount `{name}`, whose files may have changed"))
+}
+
+impl<'a> FreshnessCheck<'a> {
+    pub(super) fn new(app: &'a Services) -> Self {
+        Self { app, listed: Mutex::default() }
+    }
+
+    /// For each of these runs of the same job, why its result is stale, if it is.
+    pub(super) async fn why_stale(
+        &self,
+        job: &Job,
+        pinned: &CommandJob,
+        runs: Vec<RunId>,
+    ) -> ReconcileResult<Vec<Option<String>>> {
+        let inputs = pinned.tidegate.data.as_ref().map(|data| &data.inputs).filter(|inputs| !inputs.is_empty());
+        if runs.is_empty() || inputs.is_none() && pinned.environment.is_host() {
+            return Ok(vec![None; runs.len()]);
+        }
+        let runs: Vec<ComparedRun> =
+            self.app.read(move |core| runs.iter().map(|id| ComparedRun::of(core.state(), *id)).collect()).await?;
+        let rebuilt = last_rebuild(self.app, &pinned.environment, &runs).await?;
+        let outdated = |run: &ComparedRun| {
+            (rebuilt >= Some(run.submitted)).then(|| format!("its environment was rebuilt after run {}", run.name))
+        };
+        let mut reasons: Vec<Option<String>> = runs.iter().map(outdated).collect();
+        let Some(inputs) = inputs else { return Ok(reasons) };
+        let observed = observations(self.app, &runs).await?;
+        for (name, path) in inputs {
+            if reasons.contains(&None) {
+                let present = self.present_files(job, path).await?;
+                for ((reason, run), observed) in reasons.iter_mut().zip(&runs).zip(&observed) {
+                    *reason = reason.take().or_else(|| observed.difference(&run.name, name, &present));
+                }
+            }
+        }
+        Ok(reasons)
+    }
+
+    async fn present_files(&self, job: &Job, path: &RemotePath) -> ReconcileResult<PresentFiles> {
+        let once = locked(&self.listed).entry(path.address.clone()).or_default().clone();
+        once.get_or_try_init(|| Box::pin(list(self.app, job, path))).await.cloned()
+    }
+}
+
+/// Lists an input with the rights of the job's owner.
+async fn list(app: &Services, job: &Job, path: &RemotePath) -> ReconcileResult<PresentFiles> {
+    let user = job.settings.owner.as_deref().unwrap_or(SERVER_USER).to_owned();
+    let caller = Requester { user, from: format!("run {}", job.submit.name) };
+    if let Some(why) = only_for_nodes(app, &caller, &path.store) {
+        return Ok(PresentFiles::Unknown { why: why.to_owned() });
+    }
+    let fingerprint = |remote: &Remote| remote.list(ListDepth::All)?.fingerprint().map_err(|fault| remote.error(fault));
+    let listed = with_remote(app, &caller, &job.submit.workspace, path.clone(), fingerprint);
+    let why = match tokio::time::timeout(LISTING_LIMIT, listed).await {
+        Ok(Ok(Ok(fingerprint))) => return Ok(PresentFiles::Fingerprint(fingerprint)),
+        Ok(Ok(Err(error))) => error.fault.to_string(),
+        Ok(Err(problem)) if problem.is_transient() => return Err(problem),
+        Ok(Err(problem)) => problem.to_string(),
+        Err(_) => format!("listing it takes more than {} s", LISTING_LIMIT.as_secs()),
+    };
+    Ok(PresentFiles::Unknown { why: tidegate_spec::hide_passwords(&why).into_owned() })
+}
+
+/// A run that has ended. One that was deleted meanwhile has no name, and nothing to compare.
+pub(super) struct ComparedRun {
+    id: RunId,
+    name: String,
+    submitted: WallMicros,
+    elements: u32,
+}
+
+impl ComparedRun {
+    pub(super) fn of(state: &State, id: RunId) -> Self {
+        let run = state.run(id);
+        Self {
+            id,
+            name: run.map(|run| run.name.to_string()).unwrap_or_default(),
+            submitted: run.map_or(WallMicros(0), |run| run.submitted),
+            elements: run.map_or(1, |run| run.elements.count()),
+        }
+    }
+}
+
+impl RunObservations {
+    fn all(&self) -> impl Iterator<Item = &ObservedInput> {
+        self.last.iter().flatten().chain(&self.earlier)
+    }
+
+    /// Why the run's result may not be that of the files that an input has now.
+    fn difference(&self, run: &str, name: &str, present: &PresentFiles) -> Option<String> {
+        let fingerprint = match present {
+            PresentFiles::Fingerprint(fingerprint) => fingerprint,
+            PresentFiles::Unknown { why } => {
+                return Some(format!("the server cannot check its input `{name}` for changes: {why:.300}"));
+            }
+        };
+        let seen = || self.all().filter(|input| input.name == name);
+        let is_confirmed = |input: &ObservedInput| input.name == name && input.check == InputCheck::Unchanged;
+        if seen().any(|input| input.check == InputCheck::Changed) {
+            Some(format!("its input `{name}` changed during run {run}"))
+        } else if seen().any(|input| input.fingerprint.as_ref() != Some(fingerprint)) {
+            Some(format!("the files of its input `{name}` have changed since run {run}"))
+        } else if !self.last.iter().all(|inputs| inputs.iter().any(is_confirmed)) {
+            Some(format!("run {run} did not check its input `{name}` for changes"))
+        } else {
+            None
+        }
+    }
+}
+
+async fn observations(app: &Services, runs: &[ComparedRun]) -> ReconcileResult<Vec<RunObservations>> {
+    let runs: Vec<(RunId, u32)> = runs.iter().map(|run| (run.id, run.elements)).collect();
+    history::query(app, move |history| {
+        let mut all = Vec::new();
+        for (run, elements) in runs {
+            let mut observed = RunObservations::default();
+            for element in 0..elements {
+                let mut attempts = Vec::new();
+                for row in history.attempts(Slot { run, element })? {
+                    attempts.push(HistoryAttempt::read(row)?.artifacts.unwrap_or_default().inputs);
+                }
+                observed.last.push(attempts.pop().unwrap_or_default());
+                observed.earlier.extend(attempts.into_iter().flatten());
+            }
+            all.push(observed);
+        }
+        Ok(all)
+    })
+    .await
+}
+
+/// A sentence for the result of a parent, if an input of one of these children changed while it was in use.
+pub(super) async fn changed_input(app: &Services, children: &[ComparedRun]) -> ReconcileResult<Option<String>> {
+    if children.is_empty() {
+        return Ok(None);
+    }
+    let observed = observations(app, children).await?;
+    Ok(children.iter().zip(&observed).find_map(|(run, observed)| {
+        let input = observed.all().find(|input| input.check == InputCheck::Changed)?;
+        Some(format!("the input `{}` changed during run {}", input.name, run.name))
+    }))
+}
+
+/// When the environment was last rebuilt, if that was after the first of these runs. All workspaces and pools of a machine share
+/// its builds, and a rebuild that failed may have succeeded on some nodes, so each one counts.
+async fn last_rebuild(
+    app: &Services,
+    environment: &EnvironmentRef,
+    runs: &[ComparedRun],
+) -> ReconcileResult<Option<WallMicros>> {
+    let Some(first) = runs.iter().map(|run| run.submitted).min() else { return Ok(None) };
+    let rebuilds = history::query(app, move |history| {
+        let mut rebuilds = Vec::new();
+        for (run, ended) in history.rebuilds_since(first)? {
+            // The body of a pipeline is no command job, and builds nothing.
+            let job = history.body(run)?.and_then(|body| CommandJob::from_json_bytes(&body).ok());
+            rebuilds.extend(job.map(|job| (job.environment, ended)));
+        }
+        Ok(rebuilds)
+    });
+    let mut rebuilds = rebuilds.await?.into_iter();
+    Ok(rebuilds.find(|(built, _)| packages(app, built) == packages(app, environment)).map(|(_, ended)| ended))
+}
+
+/// What the server's configuration maps the environment to, or null.
+pub(super) fn mapped_environment(app: &Services, environment: &EnvironmentRef) -> Value {
+    let mut table = app.controller.settings().environments();
+    json!(environment.lookup_keys().iter().find_map(|key| table.remove(key)))
+}
+
+/// Environments with the same packages may share a build, whatever their names and images are.
+fn packages(app: &Services, environment: &EnvironmentRef) -> Value {
+    match (mapped_environment(app, environment), environment.definition()) {
+        (Value::Null, Some(inline)) if inline.conda_file.is_some() || inline.project.is_some() => {
+            json!([json!(inline.conda_file).get("dependencies"), inline.project, inline.files])
+        }
+        (Value::Null, _) => json!(environment.lookup_keys().last()),
+        (mapped, _) => mapped,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_instance_and_attempt_must_have_seen_the_present_files() {
+        let seen = |files: &str, check| ObservedInput { name: "rows".to_owned(), fingerprint: Some(files.to_owned()), check };
+        let confirmed = || vec![seen("new", InputCheck::Unchanged)];
+        let is_fresh = |second_instance, earlier| {
+            let observed = RunObservations { last: vec![confirmed(), second_instance], earlier };
+            observed.difference("run", "rows", &PresentFiles::Fingerprint("new".to_owned())).is_none()
+        };
+        assert!(is_fresh(confirmed(), vec![seen("new", InputCheck::Unchecked)]));
+        assert!(!is_fresh(confirmed(), vec![seen("old", InputCheck::Unchecked)]));
+        assert!(!is_fresh(confirmed(), vec![seen("new", InputCheck::Changed)]));
+        assert!(!is_fresh(vec![seen("new", InputCheck::Unchecked)], Vec::new()));
+        assert!(!is_fresh(Vec::new(), Vec::new()), "an agent of an earlier release reports nothing");
+    }
+}
