@@ -111,6 +111,24 @@ fn a_run_names_the_files_that_changed_below_its_mount() -> Result<()> {
 }
 
 #[test]
+fn a_run_that_would_overwrite_a_version_is_told() -> Result<()> {
+    let lab = lab("")?;
+    let warning = "the output `out` can change the files of data nightly:1";
+    let is_warned = |name: &str, path: &str| {
+        let job = "command: date > ${{outputs.out}}/day\ncompute: two\n".to_owned() + &output(path, "name: nightly");
+        let said = lab.cluster.tidegate(["submit", &lab.cluster.job(&job)?, "--name", name])?.succeeded()?;
+        let told = lab.expect(name, "Completed", &[])?;
+        assert_eq!(said.stderr.contains(warning), told.contains(warning), "{said}{told}");
+        anyhow::Ok(told.contains(warning))
+    };
+    assert!(!is_warned("monday", "share/paths/night")?);
+    assert!(!is_warned("monday", "share/paths/night")?, "the same request is the same run");
+    assert!(!is_warned("tuesday", "share/paths/nights/${{name}}")?);
+    assert!(is_warned("wednesday", "share/paths/night")?);
+    Ok(())
+}
+
+#[test]
 fn pools_and_jobs_have_mounts_and_no_clean_up_crosses_one() -> Result<()> {
     if !has_programs("pools_and_jobs_have_mounts_and_no_clean_up_crosses_one", &["mount"], "mount")? {
         return Ok(());

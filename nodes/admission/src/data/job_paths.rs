@@ -8,6 +8,7 @@ use crate::local_inputs;
 use crate::request::CommandRequest;
 use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -70,7 +71,7 @@ pub(crate) async fn pin(
             || DataAddress::own_path(path).is_some()
     };
     if job.inputs.values().filter_map(|input| input.data()).any(|input| may_be_an_output(input.path.as_str()))
-        || job.outputs.values().any(|output| output.version.is_some())
+        || job.outputs.values().any(|output| output.version.is_some() || output.name.is_some() && output.path.is_some())
     {
         admission.await_published(workspace).await?;
     }
@@ -162,6 +163,7 @@ impl DataPinner<'_> {
         };
         job.properties.retain(|key, pinned| {
             !key.starts_with(PUBLISHES_PROPERTY)
+                && !key.starts_with(RemoteData::OVERWRITES_PROPERTY)
                 && key.strip_prefix(DATA_PROPERTY).is_none_or(|input| holds(input, pinned.as_deref()))
         });
     }
@@ -248,6 +250,29 @@ impl DataPinner<'_> {
         Ok(())
     }
 
+    /// The job keeps the warning for its node, since nobody reads the answer to a schedule's submission.
+    fn warn_of_overwrites(&mut self, job: &mut CommandJob, output: &str, path: &RemotePath) {
+        let property = format!("{}{output}", RemoteData::OVERWRITES_PROPERTY);
+        let versions = match self.earlier {
+            Some(earlier) => earlier.property(&property).map(str::to_owned),
+            None => self.versions_at(path),
+        };
+        if let Some(versions) = versions {
+            job.set_property(&property, &versions);
+            self.warnings.extend(RemoteData::overwrite_warning(job, output));
+        }
+    }
+
+    /// Names the versions of data assets that contain this path, or lie below it.
+    fn versions_at(&self, path: &RemotePath) -> Option<String> {
+        let written = PathBuf::from(path.url());
+        let mut versions = self.places.remote_versions();
+        // A step may be a sweep, whose trials get new directories below the path. It is admitted again with its final path.
+        versions.retain(|(_, files)| written.starts_with(files) || !self.is_step && files.starts_with(&written));
+        let (last, _) = versions.pop()?;
+        Some(if versions.is_empty() { last } else { format!("{last} and {} more", versions.len()) })
+    }
+
     async fn output(
         &mut self,
         job: &mut CommandJob,
@@ -279,6 +304,7 @@ impl DataPinner<'_> {
                              other; put $TIDEGATE_ARRAY_INDEX into the names of their files"
                         ));
                     }
+                    self.warn_of_overwrites(job, name, &path);
                     self.remote.outputs.insert(name.to_owned(), *path);
                 }
                 DataPlace::Own(_) if output.mode == Some(OutputMode::Direct) => {

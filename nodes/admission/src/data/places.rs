@@ -5,6 +5,8 @@ use crate::admission::Admission;
 use crate::assets::data::read_datastore;
 use crate::error::{AdmissionError, AdmissionFault};
 use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use tidegate_api::DataDefinition;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -58,6 +60,28 @@ impl DataPlaces {
             found.version.clone(),
             serde_json::from_slice(&found.definition).map_err(AdmissionError::internal)?,
         ))
+    }
+
+    /// The versions of data assets whose files are in a datastore or bucket, each as `NAME:VERSION` with the URL of its files.
+    pub(crate) fn remote_versions(&self) -> Vec<(String, PathBuf)> {
+        let url = |store, path| PathBuf::from(RemotePath { address: String::new(), store, path, listing: None }.url());
+        let roots: BTreeMap<&str, PathBuf> =
+            self.datastores().map(|(name, spec)| (name, url(spec.store, spec.prefix))).collect();
+        let location = |definition: &[u8]| {
+            let address = serde_json::from_slice::<DataDefinition>(definition).ok()?.path;
+            match DataAddress::bucket(&address).or_else(|| DataAddress::parse(&address))? {
+                DataAddress::Datastore { name, path } => Some(roots.get(name.as_str())?.join(path)),
+                DataAddress::Bucket { store, path } => Some(url(store, path)),
+                DataAddress::Web | DataAddress::Asset { .. } => None,
+            }
+        };
+        let mut found = Vec::new();
+        for (name, asset) in self.assets.of_kind(&self.workspace, AssetKind::DATA) {
+            for version in asset.versions() {
+                found.extend(location(&version.definition).map(|url| (format!("{name}:{}", version.version), url)));
+            }
+        }
+        found
     }
 
     /// Checks the definition of a datastore against the controller's file. Returns the names of its secrets.

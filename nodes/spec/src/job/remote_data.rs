@@ -131,6 +131,19 @@ pub struct AzureStorage {
 }
 
 impl RemoteData {
+    /// Admission gives a job a property of this name for each output that can change versions of data assets. The output's name
+    /// follows, and the value names the versions.
+    pub const OVERWRITES_PROPERTY: &str = "tidegate.overwrites.";
+
+    /// What the submission and the run say about such an output.
+    pub fn overwrite_warning(job: &super::CommandJob, output: &str) -> Option<String> {
+        let versions = job.property(&format!("{}{output}", Self::OVERWRITES_PROPERTY))?;
+        Some(format!(
+            "the output `{output}` can change the files of data {versions}, since a version in a datastore has no copy of \
+             them; to keep them, give each run a `path` of its own with `${{{{name}}}}`, outside their directory"
+        ))
+    }
+
     pub(crate) fn read(field: &Field<'_>) -> Result<Box<RemoteData>, SpecError> {
         serde_json::from_value(field.node.to_json()).map_err(|error| field.contradiction(error.to_string()))
     }

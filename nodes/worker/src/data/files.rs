@@ -33,6 +33,9 @@ pub(crate) fn output_key(name: &str) -> String {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct TransferPlan {
     pub(super) items: Vec<TransferItem>,
+    /// What the run is told before its command starts.
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
     pub(super) allowed: AllowedPlaces,
     pub(super) run: String,
     pub(super) workspace: String,

@@ -82,6 +82,9 @@ impl<'a> DataStaging<'a> {
             DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
             mounts::open_to_user(folder, &activity.plan)?;
         }
+        for warning in &activity.plan.warnings {
+            activity.note(warning.clone());
+        }
         for item in &activity.plan.items {
             activity.begin(format!("{}: {}", item.title(), item.source.address), 2);
             let path = self.stage(item, &mounts).map_err(|failure| failure.of(item))?;
