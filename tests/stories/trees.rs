@@ -47,6 +47,20 @@ fn exists(cluster: &TestCluster, run: &str) -> Result<bool> {
 }
 
 #[test]
+fn a_pipeline_fails_at_its_time_limit_and_stops_its_steps() -> Result<()> {
+    let cluster = server()?;
+    let jobs = json!({"slow": step("sleep 600", &[]), "last": step("true", &["slow"])});
+    submit(&cluster, "p", json!({"jobs": jobs, "limits": {"timeout": "1s"}}))?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
+    assert_eq!(cluster.state("p-slow")?, "Canceled");
+    let result = cluster.run("p")?["result"].to_string();
+    for part in ["reached its time limit of 1", "step slow had to be stopped; step last did not start"] {
+        assert!(result.contains(part), "{result}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_model() -> Result<()> {
     let cluster = server()?;
     let mended = cluster.home().path().join("mended");

@@ -44,7 +44,7 @@ impl Submissions<'_> {
             return Err(AdmissionError::new(AdmissionFault::Definition(why), "name"));
         }
         settings.tree.has_steps = true;
-        let DocumentSummary { shown, submitted } = DocumentSummary::of(&head, &document)?;
+        let DocumentSummary { mut shown, submitted } = DocumentSummary::of(&head, &document)?;
 
         let state = self.admission.controller.read(|core| core.state().fork()).await?;
         let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
@@ -67,6 +67,8 @@ impl Submissions<'_> {
                     Ok((plan, Digest::of(&text), text))
                 };
                 let (plan, digest, text) = blocking(encode).await?;
+                // Clients expect seconds, where the document may have `6h`.
+                shown.extend(plan.timeout.map(|seconds| ("limits".to_owned(), json!({"timeout": seconds}))));
                 let body = PipelineBody {
                     shown,
                     submitted: Some(submitted),

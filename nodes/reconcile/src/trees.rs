@@ -15,6 +15,7 @@ mod results;
 pub mod reuse;
 mod step;
 pub mod sweep;
+mod time_limit;
 
 use crate::services::Services;
 use crate::supervision::health::LoopMonitor;

@@ -52,6 +52,7 @@ impl DocumentSummary {
         } else if is_sweep {
             json!(search)
         } else {
+            shown.extend(written.get("limits").map(|limits| ("limits".to_owned(), limits.clone())));
             json!(written.get("jobs"))
         };
         let mut request = json!([without_commit(&shown), work, written.get("component")]);

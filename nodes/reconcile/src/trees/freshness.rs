@@ -28,6 +28,7 @@ const LISTING_LIMIT: Duration = Duration::from_secs(600);
 /// Serves the steps or trials that start together, so that they share one listing of each input.
 pub(super) struct FreshnessCheck<'a> {
     pub(super) app: &'a Services,
+    listing_limit: Duration,
     listed: Mutex<BTreeMap<String, Arc<OnceCell<PresentFiles>>>>,
 }
 
@@ -76,7 +77,12 @@ fn uncheckable_data(job: &CommandJob) -> Option<String> {
 
 impl<'a> FreshnessCheck<'a> {
     pub(super) fn new(app: &'a Services) -> Self {
-        Self { app, listed: Mutex::default() }
+        Self { app, listing_limit: LISTING_LIMIT, listed: Mutex::default() }
+    }
+
+    /// Gives up a listing after this time, at the latest.
+    pub(super) fn within(self, time: Duration) -> Self {
+        Self { listing_limit: self.listing_limit.min(time), ..self }
     }
 
     /// For each of these runs of the same job, why its result is stale, if it is.
@@ -112,12 +118,12 @@ impl<'a> FreshnessCheck<'a> {
 
     async fn present_files(&self, job: &Job, path: &RemotePath) -> ReconcileResult<PresentFiles> {
         let once = locked(&self.listed).entry(path.address.clone()).or_default().clone();
-        once.get_or_try_init(|| Box::pin(list(self.app, job, path))).await.cloned()
+        once.get_or_try_init(|| Box::pin(list(self.app, job, path, self.listing_limit))).await.cloned()
     }
 }
 
 /// Lists an input with the rights of the job's owner.
-async fn list(app: &Services, job: &Job, path: &RemotePath) -> ReconcileResult<PresentFiles> {
+async fn list(app: &Services, job: &Job, path: &RemotePath, limit: Duration) -> ReconcileResult<PresentFiles> {
     let user = job.settings.owner.as_deref().unwrap_or(SERVER_USER).to_owned();
     let caller = Requester { user, from: format!("run {}", job.submit.name) };
     if let Some(why) = only_for_nodes(app, &caller, &path.store) {
@@ -125,12 +131,12 @@ async fn list(app: &Services, job: &Job, path: &RemotePath) -> ReconcileResult<P
     }
     let fingerprint = |remote: &Remote| remote.list(ListDepth::All)?.fingerprint().map_err(|fault| remote.error(fault));
     let listed = with_remote(app, &caller, &job.submit.workspace, path.clone(), fingerprint);
-    let why = match tokio::time::timeout(LISTING_LIMIT, listed).await {
+    let why = match tokio::time::timeout(limit, listed).await {
         Ok(Ok(Ok(fingerprint))) => return Ok(PresentFiles::Fingerprint(fingerprint)),
         Ok(Ok(Err(error))) => error.fault.to_string(),
         Ok(Err(problem)) if problem.is_transient() => return Err(problem),
         Ok(Err(problem)) => problem.to_string(),
-        Err(_) => format!("listing it takes more than {} s", LISTING_LIMIT.as_secs()),
+        Err(_) => format!("listing it takes more than {} s", limit.as_secs()),
     };
     Ok(PresentFiles::Unknown { why: tidegate_spec::hide_passwords(&why).into_owned() })
 }

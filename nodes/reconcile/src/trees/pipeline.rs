@@ -3,7 +3,7 @@
 use super::results::{output_of, required_output, results_of};
 use super::freshness::{self, ComparedRun, FreshnessCheck};
 use super::sweep::{self, SweepMemory};
-use super::{models, step};
+use super::{models, step, time_limit};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
@@ -16,6 +16,7 @@ use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
 use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::{ModelToRegister, PipelineBody, PipelinePlan};
@@ -66,7 +67,8 @@ pub(super) async fn follow(
             continue;
         }
         let sweep = memory.pipeline.as_ref().and_then(|pipeline| pipeline.plan.sweep());
-        let ticks = sweep.is_some_and(|(settings, _)| sweep::ticks(settings));
+        let ticks = sweep.is_some_and(|(settings, _)| sweep::ticks(settings))
+            || memory.pipeline.as_ref().is_some_and(|pipeline| pipeline.plan.timeout.is_some());
         tokio::select! {
             _ = changes.changed() => {}
             () = tokio::time::sleep(sweep::TICK), if ticks => {}
@@ -109,14 +111,24 @@ async fn advance<'a>(
         return sweep::advance(pipeline, memory).await;
     }
     let steps = pipeline.plan.steps.len();
-    let look =
-        move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
-    let Some((revision, children)) = app.read(look).await? else { return Ok(()) };
+    let limit = pipeline.plan.timeout.map(Millis::seconds);
+    let look = move |core: &Core| {
+        let state = core.state();
+        let left = limit.map_or(Duration::MAX, |limit| time_limit::time_left(state, core.cluster_now(), id, limit));
+        Some((state.steered_revision(id)?, state.child_states(id, steps), left))
+    };
+    let Some((revision, children, time_left)) = app.read(look).await? else { return Ok(()) };
     let mut faults = pipeline.register_models(&children, false).await?;
     match pipeline.graph.next(&children) {
+        // The core cancels the steps of a failed parent, and ends it after the last one.
+        None | Some(TreeAction::Submit(_)) if time_left.is_zero() => {
+            let faults = limit.map(time_limit::reached).into_iter().chain(faults).collect();
+            let result = pipeline.result(Ending::Failed, &children, faults).await?;
+            send(app, TreeCommand::End { parent: id, revision, result }).await
+        }
         None => Ok(()),
         Some(TreeAction::Submit(positions)) => {
-            let check = FreshnessCheck::new(app);
+            let check = FreshnessCheck::new(app).within(time_left);
             let submitted = stream::iter(positions).map(|position| step::submit(pipeline, &check, position));
             submitted.buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
         }
@@ -288,6 +300,7 @@ impl<'a> OpenPipeline<'a> {
         let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();
         why.extend(faults);
         why.extend(those(ChildState::Ended(Ending::Canceled), "ended as Canceled"));
+        why.extend(those(ChildState::Open, "had to be stopped"));
         why.extend(those(ChildState::Absent, "did not start"));
         let id = self.id;
         let (is_reused, failed_below) = self.app.read(move |core| below(core.state(), id)).await?;

@@ -126,7 +126,7 @@ async fn sweep_run(
     let (holes, depends_on, models, outputs) = Default::default();
     let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
     let force_rerun = pipeline.plan.force_rerun;
-    let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true };
+    let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true, timeout: None };
     let plan = serde_json::to_vec(&plan).map_err(internal)?;
     let body = PipelineBody { shown, submitted: None, document: None, plan: Digest::of(&plan).to_string() };
     pipeline.app.controller.blobs().put_many(vec![plan]).await?;

@@ -15,7 +15,7 @@ job_keys! {
     #[keys(schema = "JobLimits", other_kinds = &[SWEEP_LIMITS])]
     pub struct JobLimits {
         /// The time limit of each attempt in seconds; 0 means no limit. The command receives SIGTERM, and SIGKILL after
-        /// the grace period. In a sweep, it limits all trials together.
+        /// the grace period. In a sweep or a pipeline, it limits all trials or steps together.
         #[key(TIMEOUT, changes = Run)]
         pub timeout: Option<u64>,
     }

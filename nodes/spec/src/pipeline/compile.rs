@@ -19,7 +19,7 @@ use super::{
 use crate::data_address::OWN_DATASTORE;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema, dotted};
-use crate::job::{CommandJob, QueueSettings, TidegateSettings, check_name, compute_name, malformed};
+use crate::job::{CommandJob, JobLimits, QueueSettings, TidegateSettings, check_name, compute_name, malformed};
 use crate::keys::DeclaredKeys;
 use crate::load::FILE_LIMIT;
 use crate::nearest::nearest;
@@ -57,6 +57,7 @@ const SCHEMA: MapSchema = MapSchema {
         "jobs",
         "component",
         "settings",
+        "limits",
         "compute",
         "services",
         "identity",
@@ -294,7 +295,7 @@ impl PlanCompiler<'_> {
     /// The plan without its steps.
     fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         if let Some((key, field)) =
-            root.entries()?.into_iter().find(|(key, _)| *key != "tidegate" && DEFAULTS.contains(key))
+            root.entries()?.into_iter().find(|(key, _)| !SCHEMA.known.contains(key) && DEFAULTS.contains(key))
         {
             return Err(field.contradiction(format!(
                 "only steps have this key; to give it to each of them, write `settings.default_step.{key}`"
@@ -309,6 +310,9 @@ impl PlanCompiler<'_> {
             pipeline.outputs.insert(name.to_owned(), outputs::read(&output)?.kind);
         }
         let mut plan = self.settings(&fields, &mut pipeline)?;
+        if let Some(limits) = present(&fields, "limits") {
+            plan.timeout = JobLimits::read_keys(&limits)?.timeout.filter(|seconds| *seconds > 0);
+        }
         let made = match (present(&fields, "component"), present(&fields, "jobs")) {
             (Some(_), Some(jobs)) => {
                 return Err(jobs.contradiction("a pipeline has `jobs` or a `component`, not both"));
@@ -353,6 +357,7 @@ impl PlanCompiler<'_> {
             continue_on_step_failure: true,
             force_rerun: false,
             is_sweep: true,
+            timeout: None,
         })
     }
 
@@ -405,6 +410,7 @@ impl PlanCompiler<'_> {
             continue_on_step_failure: flag("continue_on_step_failure")?.unwrap_or(true),
             force_rerun: flag("force_rerun")?.unwrap_or(false),
             is_sweep: false,
+            timeout: None,
         })
     }
 

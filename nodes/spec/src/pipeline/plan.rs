@@ -28,6 +28,9 @@ pub struct PipelinePlan {
     /// The run is a sweep, and its children are the trials of its only step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sweep: bool,
+    /// The time limit of the whole pipeline in seconds. A sweep has its own in its rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
 }
 
 /// One command of a pipeline.

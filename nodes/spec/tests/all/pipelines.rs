@@ -195,7 +195,7 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         ("  b: {command: x, depends_on: [c]}".to_owned(), "p.yml:4", "the pipeline has no step `c`"),
         ("  b: {command: x, depends_on: [b]}".to_owned(), "p.yml:4", "b needs b"),
         ("  b: {command: x, tidegate: {after: [a]}}".to_owned(), "p.yml:4", "`depends_on: [STEP]`"),
-        ("limits: {timeout: 1}".to_owned(), "p.yml:4", "write `settings.default_step.limits`"),
+        ("resources: {cpus: 1}".to_owned(), "p.yml:4", "write `settings.default_step.resources`"),
         ("settings:\n  default_step: {limits: {timeot: 1}}".to_owned(), "p.yml:5", "did you mean `timeout`?"),
         (many, "p.yml:2", "at most 2000 steps; let one step do the work of several"),
     ] {

@@ -112,7 +112,7 @@ impl SubmitArgs {
         for (option, key, value) in self.keys.changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
-                "--priority" | "--hold" | "--team" => key,
+                "--priority" | "--hold" | "--team" | "--time" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
                 "--array" | "--each" | "--each-line" => {
                     return Err(CliError::Usage(format!(
