@@ -103,6 +103,31 @@ def test_a_result_is_unpacked_and_a_changed_argument_or_module_is_named(client, 
     assert re.findall("`inputs.(.*?)`", why) == ["arg_label", "arg_lr", "module_knob"] and "(0.1, now 0.2)" in why, why
 
 
+@pytest.mark.parametrize("file", ["late.py", "late/__init__.py", "late/of_namespace.py"])
+def test_a_package_that_only_the_function_imports_is_part_of_its_step(folder, monkeypatch, file):
+    @tidegate.function
+    def work():
+        import late
+
+        return late
+
+    def written(text):
+        (folder / "src/indirect.py").write_text(text)
+        monkeypatch.syspath_prepend(folder / "src")
+        tidegate.pipeline(work_once)().write("late.yml")
+        return yaml.safe_load((folder / "late.yml").read_text())["jobs"]["work"]["inputs"]
+
+    def work_once():
+        work()
+
+    (folder / "src" / file).parent.mkdir(parents=True)
+    (folder / "src" / file).write_text("import indirect, json, yaml")
+    before, after = written("rate = 1"), written("rate = 2")
+    assert {name for name in before if name.startswith("module_")} >= {"module_late", "module_indirect"}
+    assert before["module_indirect"] != after["module_indirect"]
+    assert "module_yaml" not in before and "late" not in sys.modules
+
+
 def test_a_refusal_names_the_line_of_the_call(client, folder):
     (folder / "copy.yml").write_text(COPY)
     inner = tidegate.pipeline(lambda: tidegate.load_component("copy.yml")(file="data"))

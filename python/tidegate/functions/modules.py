@@ -2,6 +2,7 @@
 
 import functools
 import hashlib
+import importlib.util
 import io
 import os
 import re
@@ -126,6 +127,28 @@ def _sources() -> dict[str, Path]:
         found = list(_files(path))
         private = credentials_among(root, found)
         files |= {str(file.relative_to(root)): file for file in found if file not in private}
+    return files
+
+
+def importable_sources(name: str) -> dict[str, Path]:
+    """The files that `import name` would find, if they are the user's own, as after `pip install -e`. Imports nothing."""
+    try:
+        spec = importlib.util.find_spec(name)
+    except (ImportError, ValueError):
+        return {}
+    if spec is None or name in ("tidegate", "cloudpickle"):
+        return {}
+    places = spec.submodule_search_locations or ([spec.origin] if spec.origin and spec.has_location else [])
+    files = dict[str, Path]()
+    for path in (Path(place).absolute() for place in places):
+        if _is_installed(path.parent):
+            continue
+        # A directory next to the script, or without `__init__.py`, may hold any amount of data.
+        takes_data = spec.has_location and path.parent != _own_folder()
+        found = [file for file in _files(path) if takes_data or file.suffix == ".py"]
+        private = credentials_among(path.parent, found)
+        top = name if path.is_dir() else path.name
+        files |= {str(top / file.relative_to(path)): file for file in found if file not in private}
     return files
 
 

@@ -111,20 +111,30 @@ def _identify(kind: type) -> None:
         delattr(kind, "__slotnames__")
 
 
+def _imports(source: bytes) -> Iterator[str]:
+    """The top-level modules that a file imports. One that Python cannot read imports nothing."""
+    with suppress(SyntaxError, ValueError):
+        for item in ast.walk(ast.parse(source)):
+            if isinstance(item, ast.Import):
+                yield from (alias.name.partition(".")[0] for alias in item.names)
+            elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
+                yield item.module.partition(".")[0]
+
+
 def _own_modules(needs: set[str]) -> dict[str, Part]:
     """An input for each of these modules and packages of the user, and all that they import. Others must not spoil the reuse."""
     modules._warn_of_edits()
-    left, files, names = modules._sources(), dict[str, bytes](), {name.partition(".")[0] for name in needs} - {"__main__"}
-    while found := [file for file in left if file.partition(os.sep)[0].partition(".")[0] in names]:
-        for file in found:
-            files[file] = left.pop(file).read_bytes()
-            # A file that Python cannot read imports nothing.
-            with suppress(SyntaxError, ValueError):
-                for item in ast.walk(ast.parse(files[file] if file.endswith(".py") else "")):
-                    if isinstance(item, ast.Import):
-                        names.update(alias.name.partition(".")[0] for alias in item.names)
-                    elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
-                        names.add(item.module.partition(".")[0])
+    known, files = modules._sources(), dict[str, bytes]()
+    names, searched = {name.partition(".")[0] for name in needs}, {"", "__main__"}
+    while names := names - searched:
+        searched.add(name := names.pop())
+        # A function may import a package only when it is called, so this process need not have loaded it.
+        found = modules.importable_sources(name)
+        found |= {file: path for file, path in known.items() if file.partition(os.sep)[0].partition(".")[0] == name}
+        for file, path in found.items():
+            files[file] = path.read_bytes()
+            if file.endswith(".py"):
+                names.update(_imports(files[file]))
     inputs: dict[str, dict[str, bytes]] = {}
     for file in sorted(files):
         inputs.setdefault("module_" + re.sub("[^a-z0-9]", "_", re.split("[./]", file.lower())[0]), {})[file] = files[file]
