@@ -6,6 +6,7 @@ import contextlib
 import importlib
 import os
 import pickle
+import random
 import select
 import signal
 import socket
@@ -112,6 +113,18 @@ def test_a_memmap_is_read_but_never_written_in_vain(client, caplog):
         with pytest.raises(ValueError, match="read-only"):
             executor.submit(numpy.memmap.__setitem__, array, 0, 1).result()
     assert caplog.text.count("copy of the memmap") == 1
+
+
+def test_calls_draw_different_numbers_and_a_copied_generator_is_named(client, caplog):
+    draws = [random.random, random.gauss, numpy.random.rand]
+    seeded = numpy.random.default_rng(1)
+    with tidegate.Executor(1, pool="functions") as executor:
+        drawn = executor.map(lambda _: [draws[0](), draws[1](0, 1), draws[2]()], range(5))
+        assert len({number for numbers in drawn for number in numbers}) == 15
+        assert executor.submit(random.Random.random, random.Random(1)).result() == random.Random(1).random()
+        assert "random generator" not in caplog.text
+        assert len({executor.submit(lambda: seeded.random()).result() for _ in range(2)}) == 1
+    assert caplog.text.count("random generator in the variable `seeded`") == 1
 
 
 def test_calls_that_were_taken_ahead_can_be_cancelled(client, folder):

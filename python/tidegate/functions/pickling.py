@@ -5,6 +5,7 @@ import hashlib
 import inspect
 import io
 import pickle
+import pkgutil
 import sys
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -32,6 +33,11 @@ _LARGE: dict[type, int] = {
     dict: LARGE_ITEMS,
 }
 
+#: The generators behind `random.random` and `numpy.random.rand`, by module. Each process seeds its own.
+_GLOBAL_GENERATORS = [("random", "_inst"), ("numpy.random.mtrand", "_rand")]
+#: The modules that have a type of generator, by the type's name.
+_GENERATOR_TYPES = {"Random": ["random"], "RandomState": ["numpy.random"], "Generator": ["numpy.random", "torch"]}
+
 #: A pickle or the digest of one, and the digests of its buffers.
 Pickled = tuple[bytes | str, list[str]]
 #: Gives a private copy of the part with a digest.
@@ -58,6 +64,7 @@ class Packed:
     def __init__(self, value: object, kind: Any = None) -> None:
         self.parts: list[Part] = []
         self.futures: list[Future[Any]] = []
+        self.generators: list[object] = []
         buffers: list[str] = []
 
         def stays_inside(buffer: pickle.PickleBuffer) -> bool:
@@ -96,6 +103,22 @@ def _warn_of_memmap(file: object) -> None:
     )
 
 
+def _loaded(module: str, name: str) -> Any:
+    return getattr(sys.modules.get(module), name, None)
+
+
+@functools.cache
+def _warn_of_generator(function: str, holder: str) -> None:
+    from .._program import log
+
+    log.warning(
+        "each call of %s gets a copy of the random generator in %s, so all draw the same numbers from it; "
+        "create the generator inside the function, from a seed that you pass as an argument",
+        function,
+        holder,
+    )
+
+
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
@@ -105,6 +128,12 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
             _warn_of_memmap(value.filename)
             return _read_only, (sys.modules["numpy"].asarray(value),)
+        kind = type(value).__name__
+        if kind in _GENERATOR_TYPES and any(type(value) is _loaded(module, kind) for module in _GENERATOR_TYPES[kind]):
+            for module, name in _GLOBAL_GENERATORS:
+                if value is _loaded(module, name):
+                    return pkgutil.resolve_name, (f"{module}:{name}",)
+            self.packed.generators.append(value)
         if not isinstance(value, CodeType):
             return super().reducer_override(value)
         # cloudpickle drops the name of the file, which tracebacks need.
@@ -194,6 +223,10 @@ def pack_function(function: object, kind: Any = None) -> Packed:
         raise _refusal(error, function, _variables(function), kind) from error
     if packed.futures:
         raise pickle.PicklingError(f"{name_of(function)} refers to a future; pass it as an argument, and it becomes its result")
+    # A batch of joblib also holds the arguments of its calls, which may each have a generator of their own.
+    if packed.generators and type(function) is not _loaded("joblib.parallel", "BatchedCalls"):
+        holders = (name for name, value in _variables(function) if value is packed.generators[0])
+        _warn_of_generator(name_of(function), next(holders, "its variables"))
     if packed.parts and packed.size > FUNCTION_LIMIT:
         sizes = [(Packed(value, kind).size, name) for name, value in _variables(function)]
         size, name = max(sizes, default=(packed.size, "its state"))

@@ -35,7 +35,10 @@ fn a_step_says_that_its_data_has_changed_or_cannot_be_checked() -> Result<()> {
     let step = json!({"command": command, "compute": "two", "inputs": {"rows": {"path": "azureml:rows:1"}}});
     let job = json!({"type": "pipeline", "jobs": {"s": step}});
     complete(&lab, "a", &job)?;
-    assert_eq!(lab.cluster.run("a")?["result"], "all steps completed; the input `rows` changed during run a-s");
+    assert_eq!(
+        lab.cluster.run("a")?["result"],
+        "all steps completed; the input `rows` changed during run a-s"
+    );
     std::fs::remove_file(set.join("late"))?;
     explains(&lab, "b", &job, "its input `rows` changed during run a-s")?;
     complete(&lab, "c", &job)?;

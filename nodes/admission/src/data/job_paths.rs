@@ -71,7 +71,10 @@ pub(crate) async fn pin(
             || DataAddress::own_path(path).is_some()
     };
     if job.inputs.values().filter_map(|input| input.data()).any(|input| may_be_an_output(input.path.as_str()))
-        || job.outputs.values().any(|output| output.version.is_some() || output.name.is_some() && output.path.is_some())
+        || job
+            .outputs
+            .values()
+            .any(|output| output.version.is_some() || output.name.is_some() && output.path.is_some())
     {
         admission.await_published(workspace).await?;
     }
@@ -268,7 +271,8 @@ impl DataPinner<'_> {
         let written = PathBuf::from(path.url());
         let mut versions = self.places.remote_versions();
         // A step may be a sweep, whose trials get new directories below the path. It is admitted again with its final path.
-        versions.retain(|(_, files)| written.starts_with(files) || !self.is_step && files.starts_with(&written));
+        versions
+            .retain(|(_, files)| written.starts_with(files) || !self.is_step && files.starts_with(&written));
         let (last, _) = versions.pop()?;
         Some(if versions.is_empty() { last } else { format!("{last} and {} more", versions.len()) })
     }

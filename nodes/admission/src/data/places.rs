@@ -64,7 +64,9 @@ impl DataPlaces {
 
     /// The versions of data assets whose files are in a datastore or bucket, each as `NAME:VERSION` with the URL of its files.
     pub(crate) fn remote_versions(&self) -> Vec<(String, PathBuf)> {
-        let url = |store, path| PathBuf::from(RemotePath { address: String::new(), store, path, listing: None }.url());
+        let url = |store, path| {
+            PathBuf::from(RemotePath { address: String::new(), store, path, listing: None }.url())
+        };
         let roots: BTreeMap<&str, PathBuf> =
             self.datastores().map(|(name, spec)| (name, url(spec.store, spec.prefix))).collect();
         let location = |definition: &[u8]| {
@@ -78,7 +80,9 @@ impl DataPlaces {
         let mut found = Vec::new();
         for (name, asset) in self.assets.of_kind(&self.workspace, AssetKind::DATA) {
             for version in asset.versions() {
-                found.extend(location(&version.definition).map(|url| (format!("{name}:{}", version.version), url)));
+                found.extend(
+                    location(&version.definition).map(|url| (format!("{name}:{}", version.version), url)),
+                );
             }
         }
         found

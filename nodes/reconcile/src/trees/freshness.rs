@@ -49,7 +49,11 @@ struct RunObservations {
 }
 
 /// Why no run of this job can be checked, so that none is reused.
-pub(super) async fn why_uncheckable(app: &Services, job: &Job, pinned: &CommandJob) -> ReconcileResult<Option<String>> {
+pub(super) async fn why_uncheckable(
+    app: &Services,
+    job: &Job,
+    pinned: &CommandJob,
+) -> ReconcileResult<Option<String>> {
     if let Some(why) = uncheckable_data(pinned) {
         return Ok(Some(why));
     }
@@ -92,15 +96,19 @@ impl<'a> FreshnessCheck<'a> {
         pinned: &CommandJob,
         runs: Vec<RunId>,
     ) -> ReconcileResult<Vec<Option<String>>> {
-        let inputs = pinned.tidegate.data.as_ref().map(|data| &data.inputs).filter(|inputs| !inputs.is_empty());
+        let inputs =
+            pinned.tidegate.data.as_ref().map(|data| &data.inputs).filter(|inputs| !inputs.is_empty());
         if runs.is_empty() || inputs.is_none() && pinned.environment.is_host() {
             return Ok(vec![None; runs.len()]);
         }
-        let runs: Vec<ComparedRun> =
-            self.app.read(move |core| runs.iter().map(|id| ComparedRun::of(core.state(), *id)).collect()).await?;
+        let runs: Vec<ComparedRun> = self
+            .app
+            .read(move |core| runs.iter().map(|id| ComparedRun::of(core.state(), *id)).collect())
+            .await?;
         let rebuilt = last_rebuild(self.app, &pinned.environment, &runs).await?;
         let outdated = |run: &ComparedRun| {
-            (rebuilt >= Some(run.submitted)).then(|| format!("its environment was rebuilt after run {}", run.name))
+            (rebuilt >= Some(run.submitted))
+                .then(|| format!("its environment was rebuilt after run {}", run.name))
         };
         let mut reasons: Vec<Option<String>> = runs.iter().map(outdated).collect();
         let Some(inputs) = inputs else { return Ok(reasons) };
@@ -123,13 +131,19 @@ impl<'a> FreshnessCheck<'a> {
 }
 
 /// Lists an input with the rights of the job's owner.
-async fn list(app: &Services, job: &Job, path: &RemotePath, limit: Duration) -> ReconcileResult<PresentFiles> {
+async fn list(
+    app: &Services,
+    job: &Job,
+    path: &RemotePath,
+    limit: Duration,
+) -> ReconcileResult<PresentFiles> {
     let user = job.settings.owner.as_deref().unwrap_or(SERVER_USER).to_owned();
     let caller = Requester { user, from: format!("run {}", job.submit.name) };
     if let Some(why) = only_for_nodes(app, &caller, &path.store) {
         return Ok(PresentFiles::Unknown { why: why.to_owned() });
     }
-    let fingerprint = |remote: &Remote| remote.list(ListDepth::All)?.fingerprint().map_err(|fault| remote.error(fault));
+    let fingerprint =
+        |remote: &Remote| remote.list(ListDepth::All)?.fingerprint().map_err(|fault| remote.error(fault));
     let listed = with_remote(app, &caller, &job.submit.workspace, path.clone(), fingerprint);
     let why = match tokio::time::timeout(limit, listed).await {
         Ok(Ok(Ok(fingerprint))) => return Ok(PresentFiles::Fingerprint(fingerprint)),
@@ -210,7 +224,10 @@ async fn observations(app: &Services, runs: &[ComparedRun]) -> ReconcileResult<V
 }
 
 /// A sentence for the result of a parent, if an input of one of these children changed while it was in use.
-pub(super) async fn changed_input(app: &Services, children: &[ComparedRun]) -> ReconcileResult<Option<String>> {
+pub(super) async fn changed_input(
+    app: &Services,
+    children: &[ComparedRun],
+) -> ReconcileResult<Option<String>> {
     if children.is_empty() {
         return Ok(None);
     }
@@ -265,7 +282,11 @@ mod tests {
 
     #[test]
     fn every_instance_and_attempt_must_have_seen_the_present_files() {
-        let seen = |files: &str, check| ObservedInput { name: "rows".to_owned(), fingerprint: Some(files.to_owned()), check };
+        let seen = |files: &str, check| ObservedInput {
+            name: "rows".to_owned(),
+            fingerprint: Some(files.to_owned()),
+            check,
+        };
         let confirmed = || vec![seen("new", InputCheck::Unchanged)];
         let is_fresh = |second_instance, earlier| {
             let observed = RunObservations { last: vec![confirmed(), second_instance], earlier };

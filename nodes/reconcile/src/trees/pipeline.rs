@@ -114,7 +114,8 @@ async fn advance<'a>(
     let limit = pipeline.plan.timeout.map(Millis::seconds);
     let look = move |core: &Core| {
         let state = core.state();
-        let left = limit.map_or(Duration::MAX, |limit| time_limit::time_left(state, core.cluster_now(), id, limit));
+        let left =
+            limit.map_or(Duration::MAX, |limit| time_limit::time_left(state, core.cluster_now(), id, limit));
         Some((state.steered_revision(id)?, state.child_states(id, steps), left))
     };
     let Some((revision, children, time_left)) = app.read(look).await? else { return Ok(()) };

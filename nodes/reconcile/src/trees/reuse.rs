@@ -132,7 +132,10 @@ pub(super) async fn why_never(
 
 /// Whether an earlier run of the same job stands for a step or a trial.
 pub(super) enum ReuseVerdict {
-    Reused { original: String, result: RunResult },
+    Reused {
+        original: String,
+        result: RunResult,
+    },
     /// Why the newest one does not.
     Refused(String),
 }

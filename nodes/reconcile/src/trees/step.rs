@@ -19,7 +19,11 @@ use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A step that is refused becomes a failed run, which says why.
-pub(super) async fn submit(pipeline: &OpenPipeline<'_>, check: &FreshnessCheck<'_>, position: u32) -> ReconcileResult<()> {
+pub(super) async fn submit(
+    pipeline: &OpenPipeline<'_>,
+    check: &FreshnessCheck<'_>,
+    position: u32,
+) -> ReconcileResult<()> {
     let step = &pipeline.plan.steps[position as usize];
     let name = free_name(pipeline.app, &pipeline.submit, step).await?;
     let problem = match admit_and_send(pipeline, check, position, &name).await {
@@ -56,7 +60,12 @@ pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String 
     name
 }
 
-async fn admit_and_send(pipeline: &OpenPipeline<'_>, check: &FreshnessCheck<'_>, position: u32, name: &str) -> ReconcileResult<()> {
+async fn admit_and_send(
+    pipeline: &OpenPipeline<'_>,
+    check: &FreshnessCheck<'_>,
+    position: u32,
+    name: &str,
+) -> ReconcileResult<()> {
     let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
     let job = filled(pipeline, step).await?;
     if step.sweep.is_some() {
@@ -126,7 +135,14 @@ async fn sweep_run(
     let (holes, depends_on, models, outputs) = Default::default();
     let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
     let force_rerun = pipeline.plan.force_rerun;
-    let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true, timeout: None };
+    let plan = PipelinePlan {
+        steps,
+        outputs,
+        continue_on_step_failure: true,
+        force_rerun,
+        is_sweep: true,
+        timeout: None,
+    };
     let plan = serde_json::to_vec(&plan).map_err(internal)?;
     let body = PipelineBody { shown, submitted: None, document: None, plan: Digest::of(&plan).to_string() };
     pipeline.app.controller.blobs().put_many(vec![plan]).await?;

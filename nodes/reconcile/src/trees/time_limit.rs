@@ -17,5 +17,8 @@ pub(super) fn time_left(state: &State, now: Millis, pipeline: RunId, limit: Mill
 }
 
 pub(super) fn reached(limit: Millis) -> String {
-    format!("the pipeline reached its time limit of {} (`limits.timeout`), and `tidegate run retry` resumes it", span(limit.0 as f64 / 1000.0))
+    format!(
+        "the pipeline reached its time limit of {} (`limits.timeout`), and `tidegate run retry` resumes it",
+        span(limit.0 as f64 / 1000.0)
+    )
 }

@@ -19,7 +19,9 @@ use super::{
 use crate::data_address::OWN_DATASTORE;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema, dotted};
-use crate::job::{CommandJob, JobLimits, QueueSettings, TidegateSettings, check_name, compute_name, malformed};
+use crate::job::{
+    CommandJob, JobLimits, QueueSettings, TidegateSettings, check_name, compute_name, malformed,
+};
 use crate::keys::DeclaredKeys;
 use crate::load::FILE_LIMIT;
 use crate::nearest::nearest;

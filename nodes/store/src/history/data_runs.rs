@@ -43,7 +43,9 @@ impl RunHistory {
                 "SELECT r.run, r.ended FROM tags t CROSS JOIN runs r ON r.run = t.run
                  WHERE t.key = ?1 AND r.ended >= ?2 ORDER BY r.ended DESC",
             )?
-            .query_map(params![REBUILD_TAG, moment.0], |row| Ok((RunId(row.get(0)?), WallMicros(row.get(1)?))))?
+            .query_map(params![REBUILD_TAG, moment.0], |row| {
+                Ok((RunId(row.get(0)?), WallMicros(row.get(1)?)))
+            })?
             .collect()
         })?)
     }

@@ -129,7 +129,9 @@ fn fill(
         {
             let to = place.join(&file.path);
             fs::create_dir_all(to.parent().unwrap_or(&place))?;
-            if their_stamps.is_intact(&their_files, &file.path) && fs::hard_link(their_files.join(&file.path), to).is_ok() {
+            if their_stamps.is_intact(&their_files, &file.path)
+                && fs::hard_link(their_files.join(&file.path), to).is_ok()
+            {
                 stamps.inherit(&their_stamps, &file.path);
             }
         }

@@ -86,7 +86,11 @@ pub(crate) async fn stage(
         let plan = TransferPlan {
             rclone: if needs_rclone { Some(rclone(preparer, &log).await?) } else { None },
             items,
-            warnings: data.outputs.keys().filter_map(|name| RemoteData::overwrite_warning(job, name)).collect(),
+            warnings: data
+                .outputs
+                .keys()
+                .filter_map(|name| RemoteData::overwrite_warning(job, name))
+                .collect(),
             allowed: data.allowed.clone(),
             run: assignment.run.clone(),
             workspace: assignment.workspace.clone(),

@@ -157,7 +157,13 @@ impl<'a> DataStaging<'a> {
         self.download(item, &remote, &listing, &point)
     }
 
-    fn download(&self, item: &TransferItem, remote: &Remote, listing: &RemoteListing, point: &Path) -> Staged<PathBuf> {
+    fn download(
+        &self,
+        item: &TransferItem,
+        remote: &Remote,
+        listing: &RemoteListing,
+        point: &Path,
+    ) -> Staged<PathBuf> {
         let cached = cache::fetch(self.activity, item, remote, listing)?;
         let view = self.show(cache::view(self.activity, &cached.files, listing, &self.place(item), point)?);
         if item.role == ItemRole::Input {

@@ -60,7 +60,8 @@ impl RandomProject {
         let tools = TestHome::new()?;
         let uv = tools.write("uv", UV)?;
         fs::set_permissions(&uv, fs::Permissions::from_mode(0o755))?;
-        let lab = folders::lab(&format!("outside = false\nworkers.uv = {uv:?}\nenvironments.tools.packages = []"))?;
+        let lab =
+            folders::lab(&format!("outside = false\nworkers.uv = {uv:?}\nenvironments.tools.packages = []"))?;
         lab.cluster.apply(
             "{name: near, type: amlcompute, size: Standard_D2s_v3, min_instances: 1, max_instances: 1, \
              tidegate: {mounts: {shared: {path: 'azureml://datastores/share/paths/PoolMount'}}}}",
@@ -141,7 +142,8 @@ impl RandomProject {
             KeptFiles => step["tidegate"]["keep_files"] = format!("{number}Ki").into(),
             Secret => {
                 let value = fs::File::open(self.tools.write("secret", text)?)?;
-                CommandResult::run(self.lab.cluster.command().args(["secret", "set", "key"]).stdin(value))?.succeeded()?;
+                CommandResult::run(self.lab.cluster.command().args(["secret", "set", "key"]).stdin(value))?
+                    .succeeded()?;
             }
             Build => {
                 self.tools.write("index", text)?;
@@ -168,7 +170,11 @@ impl RandomProject {
     /// Runs the pipeline, and returns the names and digests of the files of each step.
     fn run(&self, name: &str, force_rerun: bool) -> Result<Vec<Value>> {
         let jobs: BTreeMap<_, _> = (0..).map(|step| format!("s{step}")).zip(&self.steps).collect();
-        complete(&self.lab, name, &json!({"type": "pipeline", "jobs": jobs, "settings": {"force_rerun": force_rerun}}))?;
+        complete(
+            &self.lab,
+            name,
+            &json!({"type": "pipeline", "jobs": jobs, "settings": {"force_rerun": force_rerun}}),
+        )?;
         let caller = self.lab.cluster.caller()?;
         jobs.keys().map(|step| caller.get(&format!("/runs/{name}-{step}/outputs/default"))?.json()).collect()
     }
@@ -180,7 +186,8 @@ impl RandomProject {
 
 #[test]
 fn the_result_with_reuse_always_equals_that_with_force_rerun() -> Result<()> {
-    let mut project = RandomProject::new(chance("the_result_with_reuse_always_equals_that_with_force_rerun")?)?;
+    let mut project =
+        RandomProject::new(chance("the_result_with_reuse_always_equals_that_with_force_rerun")?)?;
     let mut before = project.run("first", false)?;
     let mut order = INGREDIENTS;
     order.shuffle(&mut project.random);

@@ -197,7 +197,8 @@ impl AdmittedTrial {
         let (mut record, mut result) = (StepRecord { position, trial, ..StepRecord::default() }, None);
         record.why_run.clone_from(&self.why_never);
         if self.why_never.is_none() {
-            let same = reuse::mark(json!([self.circumstances, reuse::content(&job.submit.body, &job.settings)?]));
+            let same =
+                reuse::mark(json!([self.circumstances, reuse::content(&job.submit.body, &job.settings)?]));
             record.marks.push(same);
             record.marks.extend(sweep.rules.policy.map(|_| self.policy));
             record.marks.extend((sweep.sampling == Sampling::Bayesian).then_some(self.family));

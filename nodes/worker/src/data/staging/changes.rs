@@ -22,14 +22,22 @@ const CHECK_PATIENCE: Duration = Duration::from_secs(20);
 /// What an input is compared with. It is kept in a file, since it can be large and the command may run for days.
 #[derive(Serialize, Deserialize)]
 enum InputBaseline {
-    Store { listing: RemoteListing, depth: ListDepth },
+    Store {
+        listing: RemoteListing,
+        depth: ListDepth,
+    },
     /// Once an input is downloaded, only the files that it shares with the cache can change.
     Download(DownloadStamps),
 }
 
 impl DataStaging<'_> {
     /// Lists an input or a mount. With `is_top_enough`, the caller needs no subdirectories.
-    pub(super) fn observe(&self, item: &TransferItem, remote: &Remote, is_top_enough: bool) -> Staged<RemoteListing> {
+    pub(super) fn observe(
+        &self,
+        item: &TransferItem,
+        remote: &Remote,
+        is_top_enough: bool,
+    ) -> Staged<RemoteListing> {
         let title = item.title();
         let mut progress = self.activity.progress(format!("{title}: listing {}", item.source.address), None);
         let mut list = |depth| remote.list_reporting(depth, &mut progress);
@@ -40,7 +48,10 @@ impl DataStaging<'_> {
         let (listing, depth) = match list(depth) {
             Err(error) if is_top_enough && error.is_lasting() => {
                 let top = list(ListDepth::One)?;
-                self.activity.log(&format!("{title}: changes in its subdirectories will go unnoticed: {}", error.fault));
+                self.activity.log(&format!(
+                    "{title}: changes in its subdirectories will go unnoticed: {}",
+                    error.fault
+                ));
                 (top, ListDepth::One)
             }
             listed => (listed?, depth),
@@ -91,7 +102,11 @@ impl DataStaging<'_> {
                 Ok(changed) if changed.is_empty() => self.conclude(item, InputCheck::Unchanged),
                 Ok(changed) => self.note_changes(item, &changed, "while the command ran"),
                 Err(failure) => {
-                    activity.note(format!("{} could not be checked for changes: {}", item.title(), failure.reason));
+                    activity.note(format!(
+                        "{} could not be checked for changes: {}",
+                        item.title(),
+                        failure.reason
+                    ));
                 }
             }
         }
@@ -102,7 +117,9 @@ impl DataStaging<'_> {
         let (before, depth) = match files::read(&self.activity.folder.baseline(item))? {
             InputBaseline::Download(stamps) => return Ok(stamps.written_in(&self.place(item))),
             // A long listing would delay the stop.
-            InputBaseline::Store { listing, depth: ListDepth::All } if self.activity.is_stopped() => (listing, QUICK_LISTING),
+            InputBaseline::Store { listing, depth: ListDepth::All } if self.activity.is_stopped() => {
+                (listing, QUICK_LISTING)
+            }
             InputBaseline::Store { listing, depth } => (listing, depth),
         };
         let what = format!("{}: checking {} for changes", item.title(), item.source.address);
