@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::access::{Moved, OnMoved};
 use crate::error::RemoteFault;
 use crate::listing::{ListDepth, ListedFile, RemoteListing};
-use crate::rclone::{Rclone, RcloneReport, in_memory, lines_of};
+use crate::rclone::{Rclone, RcloneReport, escaped_key, in_memory, lines_of};
 
 /// How long to wait before each further try of a transfer.
 pub(crate) const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -90,6 +90,10 @@ impl Rclone {
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
+        let keys: Vec<String> = listing.files().filter_map(|file| escaped_key(&file.path)).collect();
+        if !keys.is_empty() {
+            return Err(RemoteFault::Keys(keys));
+        }
         let (verb, from, to) = match &listing.entries[..] {
             [file] if listing.is_file => ("copyto", &self.target, to.join(&file.path)),
             _ => ("copy", &self.folder, to.to_owned()),

@@ -30,6 +30,8 @@ pub enum RemoteFault {
     Folder(PathBuf),
     #[error("`{0}` cannot be the name of a file; rename it in the store")]
     Name(String),
+    #[error("rclone cannot fetch {}: a key must not have `‛` or a control character; rename it in the store", some_names(.0))]
+    Keys(Vec<String>),
     #[error("{0}")]
     Invalid(String),
     #[error("rclone {} or later is needed, but {found}", crate::RCLONE_VERSION)]

@@ -44,7 +44,7 @@ pub struct RcloneMount {
     transfer_seconds: f64,
     /// How many looks have found the same downloads. A clock would also count a pause of the machine.
     silent_seconds: u64,
-    /// Why a program has first got an I/O error that another attempt might not get.
+    /// Why a program has first got an I/O error that fails its attempt.
     io_error: Option<RemoteFault>,
 }
 
@@ -93,6 +93,9 @@ impl RcloneMount {
     /// The first error since the last call.
     pub fn take_error(&mut self) -> Option<RemoteFault> {
         let errors: Vec<RcloneLine> = self.log.try_iter().filter(RcloneLine::is_error).collect();
+        if let Some(key) = errors.iter().find_map(RcloneLine::unreadable_key) {
+            self.io_error = Some(RemoteFault::Keys(vec![key]));
+        }
         let passed_on = errors.iter().filter(|line| line.is_io_error());
         let mut passing = passed_on.map(|line| self.rclone.fault(line)).filter(|fault| !fault.is_lasting());
         self.io_error = self.io_error.take().or_else(|| passing.next());

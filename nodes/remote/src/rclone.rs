@@ -118,6 +118,13 @@ impl RcloneLine {
         self.msg.starts_with("IO error")
     }
 
+    /// The key of a file that a mount lists but cannot read, because rclone asks the store for its escaped name.
+    pub(crate) fn unreadable_key(&self) -> Option<String> {
+        let said = self.msg.to_lowercase();
+        let is_absent = [" 404", "not found", "not exist"].iter().any(|words| said.contains(words));
+        escaped_key(&self.object).filter(|key| is_absent && key.contains('‛'))
+    }
+
     pub(crate) fn is_error(&self) -> bool {
         self.stats.is_none() && !matches!(self.level.as_str(), "debug" | "info" | "notice" | "warning")
             || self.msg.starts_with("Failed to ")
@@ -307,6 +314,22 @@ impl Rclone {
             None => RemoteFault::Failed(said),
         }
     }
+}
+
+/// The key that a name of rclone stands for, if the two differ. rclone shows a control character as its Unicode picture, and
+/// escapes with `‛`. It downloads such a file under another name than it lists, or does not find it at all.
+pub(crate) fn escaped_key(name: &str) -> Option<String> {
+    let mut key = String::new();
+    let mut letters = name.chars();
+    while let Some(letter) = letters.next() {
+        key.extend(match letter {
+            '‛' => letters.next(),
+            '␁'..='␟' => char::from_u32(u32::from(letter) - u32::from('␀')),
+            '␡' => Some('\x7f'),
+            _ => Some(letter),
+        });
+    }
+    (key != name).then_some(key)
 }
 
 /// Lines of a limited length. They end at an error, which the program's status then explains.

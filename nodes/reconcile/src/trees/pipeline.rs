@@ -1,7 +1,7 @@
 //! Carries out what the core's graph decides for one pipeline.
 
-use super::results::{output_of, required_output, results_of};
 use super::freshness::{self, ComparedRun, FreshnessCheck};
+use super::results::{output_of, required_output, results_of};
 use super::sweep::{self, SweepMemory};
 use super::{models, step, time_limit};
 use crate::error::{ReconcileResult, internal};

@@ -38,7 +38,7 @@ const POLL: Duration = Duration::from_millis(50);
 const WATCH: Duration = Duration::from_millis(500);
 /// How often a running attempt asks whether its secrets were replaced.
 const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
-/// The exit code of a command that has succeeded, but whose files have not arrived: `EX_IOERR`.
+/// The exit code of a command whose files have not arrived, or whose mount can never be read: `EX_IOERR`.
 pub(crate) const UNSENT: i32 = 74;
 const DIED: &str = "the process that moves the run's data has died";
 
@@ -376,7 +376,11 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
         }
     }
     let end = &mut finish.ending.end;
-    if let Some(TransferFailure { reason, .. }) = status.failure {
+    if let Some(failure) = status.failure.take_if(|failure| failure.is_lasting) {
+        // After a system failure the run would be queued again, only to fail in the same way.
+        *end = End::Exited { code: UNSENT };
+        status.unsent.insert(0, failure.reason);
+    } else if let Some(TransferFailure { reason, .. }) = status.failure {
         *end = End::System { reason };
     } else if !status.unsent.is_empty() && *end == End::Succeeded {
         // Not a system failure, since that would rerun a command that has done its work.

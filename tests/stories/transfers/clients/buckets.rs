@@ -89,6 +89,43 @@ fn inputs_and_outputs_have_all_modes_and_content_is_fetched_once() -> Result<()>
 }
 
 #[test]
+fn a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once() -> Result<()> {
+    let Some(store) =
+        Seaweed::start("a_replaced_object_is_named_and_a_key_that_cannot_be_fetched_fails_once")?
+    else {
+        return Ok(());
+    };
+    let lab = DataLab::up(TestCluster::options(), "")?;
+    lab.cluster.apply_datastore(&Seaweed::datastore("s3", store.0.port, "one"))?;
+    store.put("set/deep/a", "old\n")?;
+    lab.submit(
+        "replaced",
+        &format!("cat <in>/deep/a > HOME/read; {}", gate("go")),
+        &input("s3/paths/set", ""),
+    )?;
+    lab.line("read")?;
+    store.put("set/deep/a", "new\n")?;
+    lab.home.write("go", "")?;
+    lab.expect("replaced", "Completed", &["changed while the command ran", "`deep/a`"])?;
+
+    for key in ["s3:lab/odd/a\tb", "s3:lab/odd/c‛d"] {
+        store.rclone(&[
+            "copyto",
+            "--s3-encoding=Raw",
+            &lab.home.path().join("read").display().to_string(),
+            key,
+        ])?;
+    }
+    lab.fails("copied", &input("s3/paths/odd", "mode: download"), &[r"cannot fetch `a\\tb`, `c‛d`"])?;
+    lab.submit("mounted", "cat <in>/*", &input("s3/paths/odd", ""))?;
+    lab.expect("mounted", "Failed", &["cannot fetch `c‛d`"])?;
+    for run in ["copied", "mounted"] {
+        assert_eq!(lab.cluster.caller()?.attempts(run, 0)?.len(), 1);
+    }
+    Ok(())
+}
+
+#[test]
 fn another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies() -> Result<()> {
     const TEST: &str = "another_user_has_its_data_in_a_container_and_a_node_without_fuse_copies";
     let (Some(store), Some(podman), Some(user)) =
