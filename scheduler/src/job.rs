@@ -3,7 +3,7 @@
 //! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings belong
 //! in [`JobSettings`], which is non-exhaustive.
 
-use crate::ids::{ContentId, FNV_OFFSET, fnv1a};
+use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
 use crate::machine::{Labels, requirement_hash};
 use crate::policy::{Gang, Serverless};
 use crate::resources::{Need, Resources};
@@ -70,6 +70,13 @@ pub struct JobSettings {
     /// The run uses only machines that have at least this capacity, although it may need a whole one.
     #[serde(default)]
     pub least_machine: Option<Box<Resources>>,
+    /// The VM sizes of further accounts, beside those of [`Scheduling::serverless`]. The state does not keep them.
+    #[serde(default)]
+    pub other_accounts: Vec<Serverless>,
+    /// The serverless pools to which the run may move, the best first; empty for any. The core chooses them, and ignores
+    /// those of a submission.
+    #[serde(default)]
+    pub suitable_pools: Vec<PoolId>,
 }
 
 impl JobSettings {

@@ -131,6 +131,12 @@ pub const LASTING_RESULTS: u32 = 4;
 /// From this version on a pool `default` that stands for the server's machine is also found by the name `this-machine`.
 pub const MACHINE_ALIAS: u32 = 4;
 
+/// From this version on a serverless run on rented VMs can move to other accounts, and only to sizes that suit it.
+pub const SERVERLESS_ACCOUNTS: u32 = 4;
+
+/// From this version on the provider's settings of a pool of rented VMs can have tags.
+pub const VM_TAGS: u32 = 4;
+
 /// From this version on runs have children.
 pub const TREES: u32 = 3;
 

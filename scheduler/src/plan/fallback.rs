@@ -6,7 +6,8 @@ use super::pass::{Plan, Situation};
 use super::pool_growth::{Growth, PoolsView};
 use super::run_moves::{MoveResult, dedicated, destination, move_run};
 use super::unplaced::Unplaced;
-use crate::ids::PoolId;
+use crate::ids::{PoolId, RunId};
+use crate::state::State;
 use crate::index::Queue;
 use crate::mutants::{self, Mutant};
 use crate::resources::Tier;
@@ -62,6 +63,8 @@ pub(super) fn fall_back(
             let waits = situation.state.run(run).and_then(|run| behind_at(run, &others));
             let in_time = waits.is_some_and(|until| until > situation.now);
             let candidates = if in_time { &cheap } else { &others };
+            let suitable = suitable_for(situation.state, run, candidates);
+            let candidates = suitable.as_ref().unwrap_or(candidates);
             let result = move_run(situation, run, candidates, pools, growth, plan);
             if result == MoveResult::Moved {
                 moves_left -= 1;
@@ -70,12 +73,21 @@ pub(super) fn fall_back(
             if moves_left == 0 {
                 return;
             }
-            // The runs behind it have the same demand.
-            if result == MoveResult::NoPool && !in_time {
+            // The runs behind it have the same demand, and no more candidates.
+            if result == MoveResult::NoPool && !in_time && candidates.len() == others.len() {
                 break;
             }
         }
     }
+}
+
+/// The fallbacks that suit a serverless run, in its own order; `None` if all do. Another run may have added sizes with
+/// another GPU model. The pools that an operator has added come first.
+fn suitable_for<'a>(state: &State, run: RunId, all: &[(PoolId, &'a Pool)]) -> Option<Vec<(PoolId, &'a Pool)>> {
+    let suitable = &state.settings(run)?.suitable_pools;
+    let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));
+    let of_operator = all.iter().filter(|(_, pool)| !pool.is_serverless());
+    (!suitable.is_empty()).then(|| of_operator.chain(own).copied().collect())
 }
 
 /// Whether one of these pools can get the nodes for any demand in the queue.

@@ -121,7 +121,7 @@ impl Reconciler {
                 let letters: Vec<char> =
                     log.trim().replace('\n', " | ").chars().filter(|letter| !letter.is_control()).collect();
                 let end: String = letters[letters.len().saturating_sub(agreed::REASON)..].iter().collect();
-                format!("{reason}; the end of its boot log: {end}")
+                format!("{reason}; from its boot log: {end}")
             }
             Err(failure) => format!("{reason}; its boot log cannot be read: {failure}"),
         };

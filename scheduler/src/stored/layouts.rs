@@ -97,6 +97,8 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     locality if !locality.is_empty(),
     spread if spread.is_some(),
     least_machine if least_machine.is_some(),
+    other_accounts if !other_accounts.is_empty(),
+    suitable_pools if !suitable_pools.is_empty(),
 });
 
 layout!(Assignment always {

@@ -1,9 +1,10 @@
 //! Pools that are created for runs without a pool.
 
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
-use tidegate_scheduler::Limits;
-use tidegate_scheduler::command::{ClientCommand, Scheduling, Submit};
-use tidegate_scheduler::policy::Serverless;
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::{Input, Limits, ProviderEvent};
+use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand, Scheduling, Submit};
+use tidegate_scheduler::policy::{Scarcity, Serverless};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 
@@ -59,5 +60,41 @@ fn a_pool_stays_while_a_run_that_never_started_can_be_retried() {
         cancel(&mut cluster, &name);
     }
     cluster.execute(ClientCommand::Retry(select("first", None))).expect("its pool is still there");
+    cluster.check();
+}
+
+#[test]
+fn a_run_moves_to_another_account_but_not_to_a_size_that_only_suits_other_runs() {
+    let mut cluster = ManualCluster::new();
+    for account in ["east", "west"] {
+        let terms = AccountTerms { max_vms: 4, ..AccountTerms::default() };
+        let set = RentalCommand::SetAccount { account: account.into(), terms, cluster: "c".into(), key: vec![1] };
+        cluster.execute(ClientCommand::Rental(Box::new(set))).unwrap();
+    }
+    cluster.automatic = false;
+    let sizes_of = |account: &str, vcpu| Serverless {
+        tier: Tier::Dedicated,
+        region: account.into(),
+        sizes: vec![pool("", vcpu, 0, 1).size],
+        provider: Vec::new(),
+    };
+    // The first run creates the pool without fallbacks, and stays at the head of its queue.
+    for (name, other_accounts) in [("fixed", vec![]), ("flexible", vec![sizes_of("west", 4)])] {
+        let mut job = Job::from(run(name, 1, vcpu(1)));
+        job.submit.scheduling.serverless = Some(Box::new(sizes_of("east", 2)));
+        job.settings.other_accounts = other_accounts;
+        cluster.send(ClientCommand::SubmitJob(Box::new(job)));
+        cluster.sync_all();
+    }
+    let (node, _) = cluster.core.state().nodes().next().unwrap();
+    let event = ProviderEvent::Refused { scarce: Scarcity::Stock, reason: "sold out".into() };
+    cluster.step(Input::Provider { node, event });
+    cluster.sync_all();
+    let state = cluster.core.state();
+    let account_of = |name| {
+        let (_, run) = state.find_run("default", name).unwrap();
+        state.pool(run.pool).unwrap().settings.region.as_str()
+    };
+    assert_eq!(["fixed", "flexible"].map(account_of), ["east", "west"]);
     cluster.check();
 }

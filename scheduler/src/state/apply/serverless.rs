@@ -10,9 +10,11 @@ use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
 use crate::state::pools::{self, Pool, SERVERLESS};
 use crate::state::rentals::RentedPool;
+use crate::sorting::CompactSort;
 use crate::time::Millis;
+use crate::version;
 
-/// How many VM sizes are fallbacks for each other.
+/// How many VM sizes of one account are fallbacks for each other.
 const FALLBACK_GROUP_SIZE: usize = 3;
 /// The maximum number of nodes of a pool that is created for runs.
 const MAX_INSTANCES: u32 = 1000;
@@ -29,60 +31,110 @@ struct SizeObstacles {
 }
 
 impl State {
-    /// The pool for a run that names none; created if it does not exist.
-    pub(super) fn serverless_pool(
+    /// The pool for a run that names none, and its [`suitable_pools`](crate::job::JobSettings::suitable_pools). Creates
+    /// those that do not exist.
+    pub(super) fn serverless_pools(
         &mut self,
         workspace: WorkspaceId,
         submit: &Submit,
         serverless: &Serverless,
+        other_accounts: &[Serverless],
         context: &mut ApplyContext<'_>,
-    ) -> Result<PoolId, Refusal> {
-        let count = serverless.sizes.len() as u64;
-        check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
+    ) -> Result<(PoolId, Vec<PoolId>), Refusal> {
         let is_rented = self.rentals.account(&serverless.region).is_some();
-        let settings = |size: &VmSize| settings(&submit.workspace, serverless, size, is_rented);
-        let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
+        let spans_accounts = is_rented && self.version >= version::SERVERLESS_ACCOUNTS;
+        let mut accounts = vec![serverless];
+        let is_usable = |other: &&Serverless| spans_accounts && self.rentals.account(&other.region).is_some();
+        accounts.extend(other_accounts.iter().filter(is_usable).take(agreed::FALLBACKS - 1));
+        let sizes_each = FALLBACK_GROUP_SIZE.min(agreed::FALLBACKS / accounts.len());
         // Check everything before the first pool is created.
-        choices.retain(|choice| {
-            choice.size.capacity.fits(&submit.need.on(&choice.size.capacity)) && pools::check(choice).is_ok()
-        });
-        // The sort is stable: among equal choices the cheapest stays first.
-        choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
-        let usable = |choice: &PoolSettings| {
-            let known = self.find_pool(workspace, &choice.name);
-            known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
-        };
-        let mut choices: Vec<PoolSettings> =
-            choices.into_iter().filter(usable).take(FALLBACK_GROUP_SIZE).collect();
-        let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();
-        for choice in &mut choices {
-            choice.policy.fallbacks = names.iter().filter(|name| **name != choice.name).cloned().collect();
+        let mut choices = Vec::new();
+        for account in &accounts {
+            choices.extend(self.ranked_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each));
         }
-        let mut first = None;
-        for choice in choices {
-            let id = match self.find_pool(workspace, &choice.name) {
-                Some((id, _)) => id,
-                None => {
-                    let id = self.add_pool(workspace, choice.clone());
-                    if is_rented {
-                        self.rentals.pools.insert(id, RentedPool::default());
-                    }
-                    context.touch(IndexUpdate::Pool(id));
-                    self.record_pool(&choice, context);
-                    id
-                }
+        if accounts.len() > 1 {
+            let rank = |choice: &PoolSettings| {
+                let price = choice.size.hourly_price_micros;
+                (self.obstacles(workspace, choice, submit), price == 0, price)
             };
-            first.get_or_insert(id);
+            choices.compact_sort_by(|one, other| rank(one).cmp(&rank(other)));
+        }
+        let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();
+        let mut pools = Vec::new();
+        for mut choice in choices {
+            choice.policy.fallbacks = names.iter().filter(|name| **name != choice.name).cloned().collect();
+            let known = self.find_pool(workspace, &choice.name).map(|(id, _)| id);
+            let id = known.unwrap_or_else(|| self.add_pool_for_runs(workspace, &choice, is_rented, context));
+            if spans_accounts {
+                self.add_fallbacks(id, choice.policy.fallbacks, context);
+            }
+            pools.push(id);
         }
         let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier: serverless.tier };
-        let first = first.ok_or_else(refusal)?;
+        let first = *pools.first().ok_or_else(refusal)?;
         // The sizes of an account have the prices of one tier, so they say nothing about dedicated VMs.
         if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) && !is_rented {
             // The run may move to this pool later. If no size fits, it stays where it is.
             let dedicated = Serverless { tier: Tier::Dedicated, ..serverless.clone() };
-            self.serverless_pool(workspace, submit, &dedicated, context).ok();
+            self.serverless_pools(workspace, submit, &dedicated, &[], context).ok();
         }
-        Ok(first)
+        Ok((first, if spans_accounts { pools } else { Vec::new() }))
+    }
+
+    /// The pools of one account that could hold the run, the best first.
+    fn ranked_sizes(
+        &self,
+        workspace: WorkspaceId,
+        submit: &Submit,
+        serverless: &Serverless,
+        is_rented: bool,
+    ) -> Result<Vec<PoolSettings>, Refusal> {
+        let count = serverless.sizes.len() as u64;
+        check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
+        let settings = |size: &VmSize| settings(&submit.workspace, serverless, size, is_rented);
+        let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
+        choices.retain(|choice| {
+            let known = self.find_pool(workspace, &choice.name);
+            choice.size.capacity.fits(&submit.need.on(&choice.size.capacity))
+                && pools::check(choice).is_ok()
+                && known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
+        });
+        // The sort is stable: among equal choices the cheapest stays first.
+        choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
+        Ok(choices)
+    }
+
+    fn add_pool_for_runs(
+        &mut self,
+        workspace: WorkspaceId,
+        settings: &PoolSettings,
+        is_rented: bool,
+        context: &mut ApplyContext<'_>,
+    ) -> PoolId {
+        let id = self.add_pool(workspace, settings.clone());
+        if is_rented {
+            self.rentals.pools.insert(id, RentedPool::default());
+        }
+        context.touch(IndexUpdate::Pool(id));
+        self.record_pool(settings, context);
+        id
+    }
+
+    /// Runs with different needs share a pool, so it collects the fallbacks of all of them. At the limit the oldest go. A
+    /// pool that an operator has changed stays as it is.
+    fn add_fallbacks(&mut self, id: PoolId, mut wanted: Vec<String>, context: &mut ApplyContext<'_>) -> Option<()> {
+        let pool = self.pools.get(&id)?;
+        let known = &pool.settings.policy.fallbacks;
+        if wanted.iter().all(|name| known.contains(name)) || !self.is_as_created_for_runs(id, pool) {
+            return None;
+        }
+        let earlier: Vec<String> = known.iter().filter(|name| !wanted.contains(name)).cloned().collect();
+        wanted.extend(earlier);
+        wanted.truncate(agreed::FALLBACKS);
+        self.pools.get_mut(&id)?.settings.policy.fallbacks = wanted;
+        context.touch(IndexUpdate::Pool(id));
+        self.record_pool(&self.pools.get(&id)?.settings, context);
+        Some(())
     }
 
     /// Whether a pool still has the settings of an automatically created one. The name alone proves nothing, since clients

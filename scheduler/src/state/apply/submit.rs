@@ -15,6 +15,7 @@ use crate::state::elements::Elements;
 use crate::state::names::check_name;
 
 use crate::state::runs::{Band, Run, RunExtras};
+use std::borrow::Cow;
 
 /// In which role a run is submitted. Steps were accepted with their parent, so the limit on open runs does not refuse them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,14 +94,16 @@ impl State {
         if require != 0 && has_pool {
             self.check_pool_has_labels(workspace, submit)?;
         }
-        let pool_id = match (&submit.pool, &submit.scheduling.serverless) {
-            _ if !has_pool => PoolId::NONE,
-            (None, Some(serverless)) => self.serverless_pool(workspace, submit, serverless, context)?,
-            _ => self.pool_for(workspace, submit)?,
+        let (pool_id, suitable_pools) = match (&submit.pool, &submit.scheduling.serverless) {
+            _ if !has_pool => (PoolId::NONE, Vec::new()),
+            (None, Some(serverless)) => {
+                self.serverless_pools(workspace, submit, serverless, &settings.other_accounts, context)?
+            }
+            _ => (self.pool_for(workspace, submit)?, Vec::new()),
         };
         let terms = terms(submit, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, terms, self.now, context));
-        self.settings.add(run, settings);
+        self.settings.add(run, &with_pools(settings, suitable_pools));
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
         }
@@ -185,6 +188,14 @@ impl State {
             })
         }
     }
+}
+
+/// The settings that the state keeps: the pools that were chosen replace the sizes from which they were.
+fn with_pools(settings: &JobSettings, suitable_pools: Vec<PoolId>) -> Cow<'_, JobSettings> {
+    if settings.suitable_pools == suitable_pools && settings.other_accounts.is_empty() {
+        return Cow::Borrowed(settings);
+    }
+    Cow::Owned(JobSettings { other_accounts: Vec::new(), suitable_pools, ..settings.clone() })
 }
 
 fn new_run(
