@@ -3,6 +3,7 @@
 import base64
 import json
 import logging
+import os
 import re
 import time
 import urllib.error
@@ -21,14 +22,23 @@ from moto.server import ThreadedMotoServer
 
 KEY, SECRET, REGION = "AKIAMADEUP", "made-up-secret", "us-east-1"
 PRICES = {"m5.large": 0.096, "m5.xlarge": 0.192, "c5.large": 0.085, "c5.xlarge": 0.17, "g4dn.xlarge": 0.526}
-# moto's images are older than the default ones.
-IMAGES = {"099720109477": ("099720109477", "ubuntu/images/*"), "amazon": ("898082745236", "Deep Learning*")}
+# The owner and the name of each image, in place of moto's old ones.
+IMAGES = {
+    "ami-00002404": ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-amd64-server-20260909"),
+    "ami-00001804": ("099720109477", "ubuntu/images/hvm-ssd/ubuntu-bionic-18.04-amd64-server-20230531"),
+    "ami-0000c0da": ("898082745236", "Deep Learning Base OSS Nvidia Driver GPU AMI (Ubuntu 24.04) 20260909"),
+}
 MODELS = botocore.session.get_session()
 
 
 def error(status: int, code: str, message: str = "") -> Answer:
     body = f"<Response><Errors><Error><Code>{code}</Code><Message>{message or code}</Message></Error></Errors></Response>"
     return status, {}, body.encode()
+
+
+def tags_of(parameters: dict[str, str]) -> dict[str, str]:
+    keys = [name for name in parameters if re.fullmatch(r"TagSpecification\.1\.Tag\.\d+\.Key", name)]
+    return {parameters[name]: parameters[name.replace("Key", "Value")] for name in keys}
 
 
 def is_in_model(shape: Any, parts: list[str], value: str) -> bool:
@@ -60,6 +70,10 @@ def is_signed(path: str, headers: dict[str, str], body: bytes) -> bool:
 class Ec2(Cloud):
     def start(self) -> None:
         logging.getLogger("werkzeug").setLevel(logging.ERROR)
+        usual = {"state": "available", "public": True, "architecture": "x86_64", "root_device_name": "/dev/sda1", "description": ""}
+        images = [usual | {"ami_id": image, "owner_id": owner, "name": name} for image, (owner, name) in IMAGES.items()]
+        (self.folder / "images.json").write_text(json.dumps(images))
+        os.environ["MOTO_AMIS_PATH"] = str(self.folder / "images.json")
         moto = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
         moto.start()
         self.moto = "http://{}:{}".format(*moto.get_host_and_port())
@@ -111,6 +125,8 @@ class Ec2(Cloud):
         self.violations += [f"{action} {name}" for name, value in given if not is_in_model(shape, name.split("."), value)]
         if self.take("throttle"):
             return error(503, "RequestLimitExceeded")
+        if action == "RunInstances" and self.is_denied(tags_of(parameters), "InstanceMarketOptions.MarketType" in parameters):
+            return error(403, "UnauthorizedOperation", "You are not authorized, with an explicit deny in a service control policy")
         if action == "RunInstances" and "DryRun" not in parameters:
             answer = self.run(parameters)
             self.hold("create")
@@ -124,8 +140,8 @@ class Ec2(Cloud):
         return self.describe(action, parameters)
 
     def describe(self, action: str, parameters: dict[str, str]) -> Answer:
-        if action == "DescribeImages" and "Owner.1" in parameters:
-            parameters["Owner.1"], parameters["Filter.1.Value.1"] = IMAGES[parameters["Owner.1"]]
+        if parameters.get("Owner.1") == "amazon":
+            parameters["Owner.1"] = "898082745236"
         if action in ("DescribeInstanceTypes", "DescribeSpotPriceHistory"):
             with self.lock:
                 if action not in self.catalogue:
@@ -157,10 +173,10 @@ class Ec2(Cloud):
             answer = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | parameters)
             if made := re.search(r"<instanceId>([^<]+)", answer[2].decode()):
                 self.tokens[parameters["ClientToken"]] = parameters, answer
-                keys = [name for name in parameters if re.fullmatch(r"TagSpecification\.1\.Tag\.\d\.Key", name)]
-                tags = {parameters[name]: parameters[name.replace("Key", "Value")] for name in keys}
                 spot = "InstanceMarketOptions.MarketType" in parameters
-                vm = self.vms[made[1]] = Vm(made[1], tags, zone, size, spot, self.folder / made[1])
+                vm = self.vms[made[1]] = Vm(made[1], tags_of(parameters), zone, size, spot, self.folder / made[1])
+                vm.request = parameters | {"UserData": ""}
+                vm.unpack_image(self, has_driver="Nvidia" in IMAGES[parameters["ImageId"]][1])
                 vm.boot(base64.b64decode(parameters["UserData"]), self.remove)
             return answer
 
@@ -172,6 +188,7 @@ class Ec2(Cloud):
             self.violations.append(f"{target}: {report.generate_report()}")
         if operation == "ListServiceQuotas":
             limits = {"L-1216C47A": self.faults["quota"], "L-34B43A08": self.faults["quota"], "L-DB2E81BA": 0, "L-3819A6DF": 8}
+            limits |= {"L-7212CCBC": 0, "L-C4BD4855": 192}
             quotas = [{"QuotaCode": code, "Value": float(value)} for code, value in limits.items()]
             return 200, {}, json.dumps({"Quotas": quotas}).encode()
         # One product a page.

@@ -14,6 +14,15 @@ from typing import Any
 INIT = """hostname "$1"; mount -t tmpfs cgroup /sys/fs/cgroup; mount -t tmpfs tmp /var/tmp
 mkfifo "$POWER"; ./user-data & read -r _ <"$POWER" """
 
+# What systemd prints after the last line of the user data.
+SHUTDOWN = b"[\x1b[0;32m  OK  \x1b[0m] Stopped a service of the image.\r\n" * 60 + b"[   48.211873] reboot: Power down\r\n"
+NVIDIA_SMI = """#!/bin/sh
+case $1 in
+  -L) echo 'GPU 0: Tesla T4 (UUID: GPU-1)' ;;
+  --query-gpu=*) echo '0, GPU-1, 90, 1000, 15360' ;;
+esac
+"""
+
 Answer = tuple[int, dict[str, str], bytes]
 
 
@@ -31,15 +40,25 @@ class Vm:
     ended: float | None = None
     evicted_at: float | None = None
     host: subprocess.Popen[bytes] | None = None
+    request: dict[str, Any] = field(default_factory=dict)
+
+    def unpack_image(self, cloud: "Cloud", has_driver: bool) -> None:
+        """The image knows the cloud's Python index, and has no uv."""
+        (self.folder / "root/.config/pip").mkdir(parents=True)
+        (self.folder / "root/.config/pip/pip.conf").write_text(f"[global]\nindex-url = {cloud.url}/simple\n")
+        (self.folder / "bin").mkdir()
+        if has_driver:
+            (self.folder / "bin/nvidia-smi").write_text(NVIDIA_SMI)
+            (self.folder / "bin/nvidia-smi").chmod(0o755)
 
     def boot(self, user_data: bytes, powered_off: Callable[["Vm"], None]) -> None:
-        self.folder.mkdir(parents=True)
         (self.folder / "user-data").write_bytes(user_data)
         (self.folder / "user-data").chmod(0o700)
         unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--uts", "--ipc"]
         # The image has rclone if the caller has it.
-        path = f"{os.defpath}:/usr/sbin:{Path(shutil.which('rclone') or '/usr/bin/rclone').parent}"
-        variables = {"PATH": path, "HOME": str(self.folder), "POWER": str(self.folder / "power")}
+        path = f"{self.folder}/bin:{os.defpath}:/usr/sbin:{Path(shutil.which('rclone') or '/usr/bin/rclone').parent}"
+        # cloud-init sets neither HOME nor USER.
+        variables = {"PATH": path, "POWER": str(self.folder / "power")}
         with (self.folder / "console").open("wb") as console:
             command = [*unshare, "sh", "-c", INIT, "init", self.id]
             host = subprocess.Popen(
@@ -59,7 +78,7 @@ class Vm:
         return self.host is not None and self.host.poll() is None
 
     def console(self) -> bytes:
-        return (self.folder / "console").read_bytes() if self.host else b""
+        return (self.folder / "console").read_bytes() + (b"" if self.is_on() else SHUTDOWN) if self.host else b""
 
 
 class Cloud:
@@ -67,7 +86,8 @@ class Cloud:
 
     stock_out: zones and sizes that have no VM;  throttle: so many calls are throttled;  over_quota: creations are refused;
     lose_answers: so many creations take effect and get no answer;  forget_tokens: a repeated creation makes a second VM;
-    empty_lists: listings show nothing;  hold: the answer to `create` or `delete` waits;  quota: the limit of each family.
+    empty_lists: listings show nothing;  hold: the answer to `create` or `delete` waits;  quota: the limit of each family;
+    needs_tag: a policy refuses VMs without this tag;  no_spot: one refuses spot VMs.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -99,6 +119,10 @@ class Cloud:
             left = int(self.faults.get(fault, 0))
             self.faults[fault] = max(left - 1, 0)
             return left > 0
+
+    def is_denied(self, tags: dict[str, str], spot: bool) -> bool:
+        needed = self.faults.get("needs_tag")
+        return bool(needed and needed not in tags) or bool(spot and self.faults.get("no_spot"))
 
     def hold(self, step: str) -> None:
         if self.faults.get("hold") == step:

@@ -16,6 +16,29 @@ from hosts import Answer, Cloud, Vm
 SUBSCRIPTION, GROUP, SECRET = "00000000-0000-0000-0000-000000000000", "tidegate", "made-up-secret"
 VMS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/{GROUP}/providers/Microsoft.Compute/virtualMachines"
 PRICES = {"Standard_D2s_v5": 0.096, "Standard_D4s_v5": 0.192, "Standard_F2s_v2": 0.085, "Standard_NC4as_T4_v3": 0.526}
+# The family, vCPUs, GiB and GPUs of the region's sizes. The built-in catalogue lacks the last one.
+SIZES = {
+    "Standard_D2s_v5": ("standardDSv5Family", 2, 8, 0),
+    "Standard_D4s_v5": ("standardDSv5Family", 4, 16, 0),
+    "Standard_F2s_v2": ("standardFSv2Family", 2, 4, 0),
+    "Standard_NC4as_T4_v3": ("Standard NCASv3_T4 Family", 4, 28, 1),
+    "Standard_NV36ads_A10_v5": ("StandardNVADSA10v5Family", 36, 440, 1),
+    "Standard_ND40rs_v2": ("standardNDSv2Family", 40, 672, 8),
+    "Standard_ND96asr_v4": ("Standard NDASv4_A100 Family", 96, 900, 8),
+    "Standard_ND96isr_H100_v5": ("standardNDSH100v5Family", 96, 1900, 8),
+    "Standard_D2s_v9": ("StandardDsv9Family", 2, 8, 0),
+}
+
+
+def skus() -> list[Any]:
+    def sku(name: str, family: str, *amounts: int) -> dict[str, Any]:
+        named = zip(["vCPUs", "MemoryGB", "GPUs"], amounts, strict=True)
+        capabilities = [{"name": key, "value": str(amount)} for key, amount in named if amount]
+        return {"resourceType": "virtualMachines", "name": name, "family": family, "capabilities": capabilities}
+
+    barred = {"restrictions": [{"type": "Location", "values": ["eastus"], "reasonCode": "NotAvailableForSubscription"}]}
+    others = [sku("Standard_D8s_v5", "standardDSv5Family", 8, 32, 0) | barred, {"resourceType": "disks", "name": "Premium_LRS"}]
+    return [sku(name, *size) for name, size in SIZES.items()] + others
 
 
 def reply(body: object, status: int = 200, **headers: str) -> Answer:
@@ -61,6 +84,8 @@ class Azure(Cloud):
         vms.begin_delete(GROUP, "second").result()
         assert [vm.name for vm in vms.list(GROUP)] == ["stranger"]
         del self.vms["second"]
+        assert next(iter(client.resource_skus.list(filter="location eq 'eastus'"))).capabilities[0].value == "2"
+        assert not any(violations(models.ResourceSku(sku), sku, "") for sku in skus())
         assert violations(models.VirtualMachine({}), {"zone": 1}, "") == [".zone"]
         wrong = {"properties": {"priority": "Cheap"}}
         assert violations(models.VirtualMachine(wrong), wrong, "") == [".properties.priority = Cheap"]
@@ -100,6 +125,8 @@ class Azure(Cloud):
             return error(401, "AuthenticationFailed", "Authentication failed.")
         if self.take("throttle"):
             return error(429, "TooManyRequests", "Too many requests.", Retry_After="1")
+        if path.endswith("/validate"):
+            return self.validate(json.loads(body)["properties"]["template"]["resources"][0])
         if path.startswith(VMS + "/"):
             return self.one_vm(method, *path.removeprefix(VMS + "/").split("/"), body=body)
         if path.endswith("/virtualMachines"):
@@ -108,6 +135,14 @@ class Azure(Cloud):
             more = f"{self.url}{path}?api-version=1&page={at + 2}" if at + 2 < len(names) else None
             return reply({"value": [self.describe(name, path != VMS) for name in names[at : at + 2]], "nextLink": more})
         return self.other_resource(method, path)
+
+    def validate(self, resource: dict[str, Any]) -> Answer:
+        del resource["apiVersion"]
+        if self.is_denied(resource["tags"], resource["properties"].get("priority") == "Spot"):
+            cause = {"code": "RequestDisallowedByPolicy", "message": f"Resource '{resource['name']}' was disallowed by policy."}
+            return reply({"error": {"code": "InvalidTemplateDeployment", "message": "See the details.", "details": [cause]}}, 400)
+        self.violations += violations(models.VirtualMachine(resource), resource, "template")
+        return 202, {"Location": f"{self.url}/operations/POST/{resource['name']}?api-version=1"}, b""
 
     def describe(self, name: str, status_only: bool) -> dict[str, Any]:
         vm = {"id": f"{VMS}/{name}", "name": name, "location": "eastus"}
@@ -153,6 +188,8 @@ class Azure(Cloud):
                 return
             vm = self.vms[name] = Vm(name, body.get("tags", {}), zone, size, given.get("priority") == "Spot", self.folder / name)
             if "osProfile" in given:
+                vm.request = given | {"osProfile": {}}
+                vm.unpack_image(self, has_driver=given["storageProfile"]["imageReference"].get("offer") == "ubuntu-hpc")
                 # A VM that powers off stays, and is billed.
                 vm.boot(base64.b64decode(given["osProfile"]["customData"]), lambda _: None)
 
@@ -164,8 +201,10 @@ class Azure(Cloud):
         if kind == "disks" and method == "DELETE":
             return (202, {}, b"") if self.disks.pop(name, None) else (204, {}, b"")
         limits = {"cores": 100, "lowPriorityCores": self.faults["quota"], "standardDSv5Family": self.faults["quota"]}
+        limits["standardDSv9Family"] = 10
         lists: dict[str, list[object]] = {
             "disks": [{"name": name, "tags": tags} for name, tags in self.disks.items()],
+            "skus": skus(),
             "networkInterfaces": [],
             "publicIPAddresses": [],
             "usages": [{"name": {"value": name}, "limit": limit} for name, limit in (limits | {"availabilitySets": 9}).items()],

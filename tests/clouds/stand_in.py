@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+import package_index
 from hosts import Cloud
 
 
@@ -24,6 +25,7 @@ def control(cloud: Cloud, wanted: dict[str, Any]) -> dict[str, Any]:
     vms = [
         {"id": vm.id, "ours": "tidegate-owner" in vm.tags, "zone": vm.zone, "size": vm.size, "spot": vm.spot}
         | {"on": vm.is_on(), "ended": bool(vm.ended), "seconds": (vm.ended or time.time()) - vm.created}
+        | {"tags": vm.tags, "request": vm.request}
         for vm in list(cloud.vms.values())
     ]
     return {"vms": vms, "held": cloud.held, "violations": cloud.violations, "leftovers": cloud.leftovers()}
@@ -36,6 +38,8 @@ def serve(cloud: Cloud) -> None:
             headers = {name.lower(): value for name, value in self.headers.items()}
             if self.path == "/control":
                 answer = 200, {}, json.dumps(control(cloud, json.loads(body or "{}"))).encode()
+            elif self.path.startswith("/simple/"):
+                answer = package_index.answer(self.path)
             else:
                 answer = cloud.answer(self.command, self.path, headers, body)
             if answer:
@@ -46,9 +50,9 @@ def serve(cloud: Cloud) -> None:
                 # A controller may have been killed meanwhile.
                 with contextlib.suppress(ConnectionError):
                     self.end_headers()
-                    self.wfile.write(body)
+                    self.wfile.write(b"" if self.command == "HEAD" else body)
 
-        do_GET = do_PUT = do_POST = do_DELETE = answer
+        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = answer
 
         def log_message(self, *_: object) -> None:
             pass

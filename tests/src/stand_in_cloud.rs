@@ -46,6 +46,9 @@ pub struct StandInVm {
     pub ended: bool,
     /// For how long it was billed.
     pub seconds: f64,
+    pub tags: Value,
+    /// The parameters of `RunInstances`, or the `properties` of Azure's VM.
+    pub request: Value,
 }
 
 impl StandInReport {

@@ -1,7 +1,7 @@
 //! Meets a required GPU model where nodes have no labels: the model follows from the VM size, or is that of this machine.
 
 use crate::admission::Admission;
-use tidegate_controller::Stopping;
+use tidegate_controller::{Stopping, on_thread};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::JobSettings;
@@ -30,7 +30,11 @@ pub(crate) async fn meet_gpu_model(
             fulfils(&Labels::from([(GPU_LABEL.into(), model.into())]), &settings.require)
         })
     };
+    let accounts = admission.controller.accounts();
+    let is_only_label = settings.require.len() == 1;
     let is_met = match &mut submit.scheduling.serverless {
+        // The sizes of accounts were chosen by their model.
+        Some(serverless) if accounts.contains_key(&serverless.region) => is_only_label,
         Some(serverless) if serverless.sizes.iter().any(|size| has_model(&size.name)) => {
             serverless.sizes.retain(|size| has_model(&size.name));
             true
@@ -43,13 +47,24 @@ pub(crate) async fn meet_gpu_model(
                 let (id, pool) =
                     name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
                 let is_uniform = !state.machines().has_pool(id) && pool.settings.policy.fallbacks.is_empty();
-                is_uniform.then(|| pool.settings.size.name.clone())
+                is_uniform.then(|| (pool.settings.region.clone(), pool.settings.size.name.clone()))
             });
-            size.await?.is_some_and(|size| has_model(&size))
+            let Some((region, size)) = size.await? else { return Ok(()) };
+            has_model(&size)
+                || (is_only_label
+                    && rents_model(admission, &region, &size, &settings.require[GPU_LABEL]).await)
         }
     };
     if is_met {
         settings.require.clear();
     }
     Ok(())
+}
+
+/// Whether an account says that one of its sizes has this GPU model.
+async fn rents_model(admission: &Admission, account: &str, size: &str, model: &str) -> bool {
+    let Some(account) = admission.controller.accounts().get(account).cloned() else { return false };
+    let catalogue = admission.controller.catalogue();
+    let offers = on_thread(move || account.offers(&catalogue)).await;
+    offers.is_ok_and(|all| all.iter().any(|offer| offer.size.name == size && offer.has_gpu_model(model)))
 }

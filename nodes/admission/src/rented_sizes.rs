@@ -1,14 +1,17 @@
-//! Selects the account and its VM sizes for a run that names no pool.
+//! Selects the accounts and their VM sizes for a run that names no pool.
 
 use crate::error::AdmissionError;
 use crate::request::CommandRequest;
 use crate::serverless::suitable_sizes;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
-use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use tidegate_scheduler::sorting::CompactSort;
+use tidegate_scheduler::{State, version};
+use tidegate_spec::CommandJob;
 
 /// The sizes of all accounts on which a workspace may run without a pool.
 pub(crate) struct RentedSizes {
@@ -36,7 +39,8 @@ impl RentedSizes {
         let mut sizes = RentedSizes { state, workspace, accounts: Vec::new(), failures: Vec::new() };
         for (name, account) in open {
             let extras = account.extras(&RentedSettings::default());
-            match on_thread(move || account.offers()).await {
+            let catalogue = controller.catalogue();
+            match on_thread(move || account.offers(&catalogue)).await {
                 // Otherwise the core would make a pool of local nodes.
                 Ok(_) if sizes.state.rentals().account(&name).is_none() => {
                     sizes.failures.push(format!("provider {name} is not set up yet; try again"));
@@ -48,28 +52,30 @@ impl RentedSizes {
         Ok(Some(sizes))
     }
 
-    /// The sizes of the account that has the cheapest one. Sizes that an account's limits never allow are left out.
-    pub(crate) fn cheapest(
-        &self,
-        named: Option<&str>,
-        tier: Tier,
-        capacity: &Resources,
-    ) -> Option<Serverless> {
+    /// The suitable sizes of each account that has some, the account with the cheapest one first. Sizes that an account's
+    /// limits never allow are left out.
+    pub(crate) fn by_account(&self, job: &CommandJob, tier: Tier, capacity: &Resources) -> Vec<Serverless> {
         let of_account = |(name, extras, offers): &(String, u64, Vec<SizeOffer>)| {
-            let is_wanted = |offer: &&SizeOffer| {
-                named.map_or(offer.is_general, |named| offer.size.name.eq_ignore_ascii_case(named))
-            };
-            let mut sizes: Vec<VmSize> =
-                offers.iter().filter(is_wanted).map(|offer| offer.priced(tier, *extras)).collect();
+            let usable = offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, job));
+            let mut sizes: Vec<VmSize> = usable.map(|offer| offer.priced(tier, *extras)).collect();
             sizes.retain(|size| self.is_allowed(name, tier, size));
-            let sizes = if named.is_some() { sizes } else { suitable_sizes(sizes.iter(), capacity) };
-            let price = sizes.first()?.hourly_price_micros;
-            Some((
-                (price == 0, price),
-                Serverless { tier, region: name.clone(), sizes, provider: Vec::new() },
-            ))
+            if job.instance_type().is_none() {
+                sizes = suitable_sizes(sizes.iter(), capacity);
+            }
+            // A run on one GPU falls back to a VM with eight only if there is no other.
+            let gpu_milli = sizes.first()?.capacity.gpu_milli;
+            sizes.compact_sort_by_key(|size| size.capacity.gpu_milli > gpu_milli);
+            Some(Serverless { tier, region: name.clone(), sizes, provider: Vec::new() })
         };
-        self.accounts.iter().filter_map(of_account).min_by_key(|(price, _)| *price).map(|(_, choice)| choice)
+        let mut all: Vec<Serverless> = self.accounts.iter().filter_map(of_account).collect();
+        all.compact_sort_by_key(|account| {
+            let price = account.sizes[0].hourly_price_micros;
+            (price == 0, price)
+        });
+        if self.state.version() < version::SERVERLESS_ACCOUNTS {
+            all.truncate(1);
+        }
+        all
     }
 
     fn is_allowed(&self, account: &str, tier: Tier, size: &VmSize) -> bool {
@@ -83,14 +89,34 @@ impl RentedSizes {
             && self.state.quota().could_ever(&pool.account(), size.capacity.vcpu.into())
     }
 
-    pub(crate) fn why_none(&self, named: Option<&str>, capacity: &Resources) -> String {
-        let size = named.map_or(format!("a size with {capacity}"), |name| {
-            format!("the size {}", name.chars().take(64).collect::<String>())
-        });
+    pub(crate) fn why_none(&self, job: &CommandJob, capacity: &Resources) -> String {
+        let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
+        let wanted: Vec<&SizeOffer> = offers.filter(|offer| is_wanted(offer, job)).collect();
+        if let Some(first) = wanted.first().filter(|_| wanted.iter().all(|offer| !offer.has_default_image)) {
+            return format!(
+                "no default image works on {}; create a pool of this size with a `tidegate.image`, and submit to it",
+                first.size.name
+            );
+        }
+        let mut size = job
+            .instance_type()
+            .map_or(format!("a size with {capacity}"), |name| format!("the size {name:.64}"));
+        size.extend(
+            job.tidegate.require.get(GPU_LABEL).map(|model| format!(", whose GPU model is {model:.64},")),
+        );
         let failures: String = self.failures.iter().map(|failure| format!("; {failure}")).collect();
         format!(
             "no provider has {size} within its quota and its limits in money, under which a size needs a price{failures}; \
              `tidegate size list --provider NAME` lists the sizes"
         )
     }
+}
+
+/// Whether a size has the name and the GPU model that a job asks for.
+fn is_wanted(offer: &SizeOffer, job: &CommandJob) -> bool {
+    let name = job.instance_type();
+    let model = job.tidegate.require.get(GPU_LABEL);
+    (offer.is_general || name.is_some() || model.is_some())
+        && name.is_none_or(|name| offer.size.name.eq_ignore_ascii_case(name))
+        && model.is_none_or(|model| offer.has_gpu_model(model))
 }

@@ -13,22 +13,22 @@ use tidegate_spec::{CommandJob, DEFAULT_SIZE};
 
 const KEY: &str = "job.resources.instance_type";
 
-/// The VM size that the job names, or all suitable ones if it names none.
+/// The VM size that the job names, or all suitable ones if it names none. Also returns those of further accounts.
 pub(crate) fn choices(
     controller: &Controller,
     rented: Option<&RentedSizes>,
     job: &CommandJob,
     tier: tidegate_spec::Tier,
     need: &Need,
-) -> Result<Serverless, AdmissionError> {
+) -> Result<(Serverless, Vec<Serverless>), AdmissionError> {
     let catalogue = controller.catalogue();
     let find = |name: &str| catalogue.find(name).map_err(|error| AdmissionError::new(error, KEY));
     if let Some(rented) = rented {
         let capacity = required_capacity(need, find(DEFAULT_SIZE)?);
         let none = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), KEY);
-        return rented
-            .cheapest(job.instance_type(), tier.into(), &capacity)
-            .ok_or_else(|| none(rented.why_none(job.instance_type(), &capacity)));
+        let mut accounts = rented.by_account(job, tier.into(), &capacity).into_iter();
+        let cheapest = accounts.next().ok_or_else(|| none(rented.why_none(job, &capacity)))?;
+        return Ok((cheapest, accounts.collect()));
     }
     if !controller.settings().allows_local_nodes() {
         return Err(AdmissionError::new(AdmissionFault::ServerlessOnController, "job.compute"));
@@ -43,12 +43,13 @@ pub(crate) fn choices(
             suitable_sizes(catalogue.general_purpose_sizes(), &required_capacity(need, find(DEFAULT_SIZE)?))
         }
     };
-    Ok(Serverless {
+    let local = Serverless {
         tier: tier.into(),
         region: read_region(None),
         sizes,
         provider: controller.provider_settings(&[]).map_err(AdmissionError::internal)?,
-    })
+    };
+    Ok((local, Vec::new()))
 }
 
 /// The capacity that a node must have. A run that needs a whole node gets that of the default VM size.

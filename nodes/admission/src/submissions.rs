@@ -167,10 +167,15 @@ impl<'a> Submissions<'a> {
         } else {
             Box::pin(RentedSizes::of(controller, &request)).await?
         };
-        let choices =
-            |job: &_, tier, need: &_| serverless::choices(controller, rented.as_ref(), job, tier, need);
+        let mut other_accounts = Vec::new();
+        let choices = |job: &_, tier, need: &_| {
+            let (cheapest, others) = serverless::choices(controller, rented.as_ref(), job, tier, need)?;
+            other_accounts = others;
+            Ok(cheapest)
+        };
         let CheckedSubmission { mut submit, job: mut pinned, mut settings, references, secrets } =
             job::convert(request, choices)?;
+        settings.other_accounts = other_accounts;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         admission

@@ -71,8 +71,8 @@ pub use page::Page;
 pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView};
 pub use problem::{Finding, Problem};
 pub use provider::{
-    CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding, ProviderView,
-    RentalView, SpendingView,
+    BootLogView, CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding,
+    ProviderView, RentalView, SpendingView,
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};

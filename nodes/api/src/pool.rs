@@ -107,11 +107,15 @@ impl PoolView {
             // The server keeps what a node offers.
             json!({"type": "amlcompute", "name": self.name, "tidegate": tidegate})
         } else {
-            json!({
+            let mut file = json!({
                 "type": "amlcompute", "name": self.name, "location": self.location, "size": self.size, "tier": self.tier,
                 "min_instances": self.min_instances, "max_instances": self.max_instances,
                 "idle_time_before_scale_down": self.idle_time_before_scale_down.ceil() as u64, "tidegate": tidegate,
-            })
+            });
+            if let Some(rental) = self.rental.as_ref().filter(|rental| !rental.tags.is_empty()) {
+                file["tags"] = json!(rental.tags);
+            }
+            file
         }
     }
 }
@@ -169,6 +173,9 @@ pub struct SizeView {
     pub memory_mib: u64,
     /// Number of GPUs.
     pub gpus: f64,
+    /// The model of the GPUs, if an account's cloud tells it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
     /// Price per hour in US dollars. Absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hourly_price: Option<f64>,

@@ -2,6 +2,7 @@
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
 /// An account from which pools rent VMs.
@@ -61,6 +62,16 @@ pub struct RentalView {
     pub image_failure: Option<String>,
     /// What the pool spends, and may.
     pub spending: SpendingView,
+    /// The tags that the pool gives its VMs, beside those of the account.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+}
+
+/// The console of a VM that did not join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BootLogView {
+    /// All that the cloud had of it, up to the last 4 MiB.
+    pub log: String,
 }
 
 /// The result of one check of an account.

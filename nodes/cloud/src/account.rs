@@ -5,15 +5,19 @@ use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder};
 use crate::command::CommandCloud;
 use crate::credentials::Expiring;
 use crate::ec2::Ec2;
+use crate::images::ImageDriver;
 use crate::kubernetes::Kubernetes;
 use crate::offers::{SizeOffer, price_from_file};
 use crate::settings::{AccountSettings, CloudKind, micros};
+use crate::user_data::BootOrder;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tidegate_provider::RentedSettings;
-use tidegate_scheduler::command::CloudLimit;
+use tidegate_provider::{Catalogue, RentedSettings};
+use tidegate_scheduler::command::{CloudLimit, PoolSettings};
 use tidegate_scheduler::rental::ListedVm;
+use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::sorting::CompactSort;
 
 /// The accounts of the controller's file, by name.
@@ -25,21 +29,35 @@ const HOURS_A_MONTH: f64 = 730.0;
 pub struct CloudAccount {
     pub settings: AccountSettings,
     pub(crate) cloud: Box<dyn RentingCloud>,
-    offers: Expiring<Vec<SizeOffer>>,
-    /// The default images without and with GPUs, for pools that name none.
-    images: [Expiring<String>; 2],
+    /// The program that its VMs download.
+    pub(crate) program: PathBuf,
+    offers: Expiring<FetchedOffers>,
+    /// The default images, for pools that name none.
+    images: Mutex<BTreeMap<ImageDriver, String>>,
+}
+
+#[derive(Clone)]
+struct FetchedOffers {
+    all: Vec<SizeOffer>,
+    /// The sizes of the configuration at that time.
+    configured: Vec<SizeOffer>,
 }
 
 impl CloudAccount {
-    pub fn new(settings: AccountSettings) -> CloudAccount {
+    pub fn new(settings: AccountSettings, program: PathBuf) -> CloudAccount {
         let cloud: Box<dyn RentingCloud> = match settings.kind {
             CloudKind::Ec2 => Box::new(Ec2::new(settings.clone())),
             CloudKind::Azure => Box::new(Azure::new(settings.clone())),
             CloudKind::Kubernetes => Box::new(Kubernetes::new(settings.clone())),
-            CloudKind::Command => Box::new(CommandCloud(settings.program.clone())),
+            CloudKind::Command => Box::new(CommandCloud(settings.clone())),
         };
-        let images = [(); 2].map(|()| Expiring::new(Duration::MAX));
-        CloudAccount { settings, cloud, offers: Expiring::new(Duration::MAX), images }
+        CloudAccount {
+            settings,
+            cloud,
+            program,
+            offers: Expiring::new(Duration::MAX),
+            images: Mutex::default(),
+        }
     }
 
     /// What has exactly this owner's tag, whatever the cloud makes of its filter.
@@ -53,11 +71,44 @@ impl CloudAccount {
         self.cloud.list(None, true)
     }
 
+    /// The request for a VM of a pool, with the default image and in any zone.
+    pub fn order(&self, owner: &str, pool: &PoolSettings, boot: &BootOrder<'_>) -> VmOrder {
+        VmOrder {
+            owner: owner.to_owned(),
+            node: boot.node,
+            pool: format!("{}/{}", pool.workspace, pool.name),
+            size: pool.size.name.clone(),
+            has_gpus: pool.size.capacity.gpu_milli > 0,
+            tier: pool.tier,
+            zone: String::new(),
+            image: String::new(),
+            disk_gb: boot.pool.disk_gb,
+            public_ip: boot.pool.public_ip,
+            user_data: self.user_data(boot),
+            tags: self.settings.tags_with(&boot.pool.tags),
+        }
+    }
+
+    /// The zones of a pool, in order of preference. One empty name if the cloud chooses.
+    pub fn zones(&self, pool: &RentedSettings) -> Vec<String> {
+        let named = [pool.zones.clone(), self.settings.zones()].into_iter().find(|zones| !zones.is_empty());
+        named.unwrap_or_else(|| vec![String::new()])
+    }
+
     pub fn create(&self, mut order: VmOrder) -> CloudResult<ListedVm> {
         if order.image.is_empty() {
-            order.image = self.images[usize::from(order.has_gpus)].get(|| self.image("", order.has_gpus))?;
+            order.image = self.default_image(self.driver(&order.size, order.has_gpus))?;
         }
         self.cloud.create(&order)
+    }
+
+    fn default_image(&self, driver: ImageDriver) -> CloudResult<String> {
+        let mut known = self.images.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(image) = known.get(&driver) {
+            return Ok(image.clone());
+        }
+        let image = self.runnable_image("", driver)?.id;
+        Ok(known.entry(driver).or_insert(image).clone())
     }
 
     /// Returns whether the cloud says that the VM is gone.
@@ -66,12 +117,7 @@ impl CloudAccount {
     }
 
     pub fn boot_log(&self, vm: &str) -> CloudResult<String> {
-        self.cloud.boot_log(vm)
-    }
-
-    /// The id of an image that exists, with a fixed version: the named one, or the default if the name is empty.
-    pub fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String> {
-        self.cloud.image(named, has_gpus)
+        self.cloud.boot_log(vm).map(|console| crate::boot_log::plain(&console))
     }
 
     /// The account's limits on vCPU.
@@ -79,20 +125,42 @@ impl CloudAccount {
         self.cloud.limits()
     }
 
-    /// The sizes by name, with their prices. The cloud is asked only the first time.
-    pub fn offers(&self) -> CloudResult<Vec<SizeOffer>> {
-        let mut sizes = self.offers.get(|| self.fetch_offers())?;
-        self.settings.prices.as_ref().map_or(Ok(()), |file| price_from_file(&mut sizes, file))?;
-        Ok(sizes)
+    /// The sizes by name, with their prices: those that the cloud lists, and those of the configuration. The cloud is asked
+    /// only the first time, and when the configuration has changed.
+    pub fn offers(&self, catalogue: &Catalogue) -> CloudResult<Vec<SizeOffer>> {
+        let mut known = self.offers.get(|| self.fetch_offers(catalogue))?;
+        if known.configured != self.configured(catalogue) {
+            known = self.fetch_offers(catalogue)?;
+            self.offers.set(Some(known.clone()));
+        }
+        let FetchedOffers { mut all, configured } = known;
+        self.settings.prices.as_ref().map_or(Ok(()), |file| price_from_file(&mut all, file))?;
+        for offer in all.iter_mut().filter(|offer| offer.size.hourly_price_micros == 0) {
+            let own = configured.iter().find(|own| own.size.name.eq_ignore_ascii_case(&offer.size.name));
+            offer.size.hourly_price_micros = own.map_or(0, |own| own.size.hourly_price_micros);
+        }
+        Ok(all)
     }
 
     /// Asks the cloud for sizes and prices again. Until it has answered, and if it does not, the known ones stay.
-    pub fn refresh_offers(&self) -> CloudResult<()> {
-        self.fetch_offers().map(|sizes| self.offers.set(Some(sizes)))
+    pub fn refresh_offers(&self, catalogue: &Catalogue) -> CloudResult<()> {
+        self.fetch_offers(catalogue).map(|sizes| self.offers.set(Some(sizes)))
     }
 
-    fn fetch_offers(&self) -> CloudResult<Vec<SizeOffer>> {
+    fn configured(&self, catalogue: &Catalogue) -> Vec<SizeOffer> {
+        catalogue.configured_sizes().iter().filter_map(|size| self.cloud.configured_size(size)).collect()
+    }
+
+    fn fetch_offers(&self, catalogue: &Catalogue) -> CloudResult<FetchedOffers> {
         let mut sizes = self.cloud.sizes()?;
+        let configured = self.configured(catalogue);
+        for own in &configured {
+            if !sizes.iter().any(|listed| listed.size.name.eq_ignore_ascii_case(&own.size.name)) {
+                // The region may not have it, so only a run that asks for it gets it.
+                let size = VmSize { hourly_price_micros: 0, ..own.size.clone() };
+                sizes.push(SizeOffer { size, is_general: false, ..own.clone() });
+            }
+        }
         sizes.compact_sort_by(|one, other| one.size.name.cmp(&other.size.name));
         if self.settings.prices.is_none() {
             self.cloud.price(&mut sizes).map_err(|mut failure| {
@@ -101,7 +169,7 @@ impl CloudAccount {
                 failure
             })?;
         }
-        Ok(sizes)
+        Ok(FetchedOffers { all: sizes, configured })
     }
 
     /// What the disk and the address of a pool's VM cost an hour. The defaults are list prices in the eastern US, for gp3

@@ -2,19 +2,21 @@
 
 mod api;
 mod catalogue;
+mod sizes;
 
 use crate::check::CheckFinding;
-use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused};
+use crate::cloud::{CloudDryRun, CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused};
 use crate::http::{items, text};
+use crate::images::{CloudImage, ImageDriver};
 use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
 use api::{ArmApi, COMPUTE, DISKS, NETWORK};
 use data_encoding::BASE64;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{FailureKind, ListedVm, VmState};
-use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::resources::{Tier, VmSize};
 
 const VMS: &str = "Microsoft.Compute/virtualMachines";
 
@@ -98,10 +100,9 @@ impl Azure {
     }
 
     /// A `VirtualMachine`. Azure makes its network card and address in the same call, and gives its disk the VM's tags.
-    fn body(&self, order: &VmOrder) -> Value {
+    fn body(&self, order: &VmOrder) -> CloudResult<Value> {
         let (settings, name) = (&self.api.settings, order.name());
-        let tags: Map<String, Value> =
-            order.tags().into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+        let tags = order.all_tags();
         let mut address = json!({"primary": true, "subnet": {"id": self.subnet()}});
         if order.public_ip {
             // A standard address admits nothing from outside.
@@ -130,7 +131,7 @@ impl Azure {
                 },
                 "networkProfile": {
                     "networkApiVersion": "2022-11-01",
-                    "networkInterfaceConfigurations": [{"name": name, "tags": tags, "properties": card}],
+                    "networkInterfaceConfigurations": [{"name": name, "properties": card}],
                 },
                 "diagnosticsProfile": {"bootDiagnostics": {"enabled": true}},
             },
@@ -151,7 +152,25 @@ impl Azure {
                 vm["properties"][key] = value;
             }
         }
-        vm
+        let mut vm = settings.customised(vm)?;
+        // The cards that the account has added must be found too, should they outlast the VM.
+        let cards = vm["properties"]["networkProfile"]["networkInterfaceConfigurations"].as_array_mut();
+        for card in cards.into_iter().flatten().filter(|card| card.is_object()) {
+            card["tags"] = json!(tags);
+        }
+        Ok(vm)
+    }
+
+    fn probe_sizes(&self) -> Option<CheckFinding> {
+        let cause = match sizes::skus(&self.api) {
+            Ok(skus) if !skus.is_empty() => return None,
+            Ok(_) => "the subscription lists no sizes".to_owned(),
+            Err(failure) => format!("the sizes of the subscription cannot be read ({failure})"),
+        };
+        Some(CheckFinding::warning(
+            "sizes",
+            format!("{cause}, so the built-in catalogue is used; the region may lack some of its sizes"),
+        ))
     }
 
     fn probe_permissions(&self) -> CloudResult<String> {
@@ -214,7 +233,7 @@ impl RentingCloud for Azure {
             "PUT",
             &self.api.in_group(&format!("{VMS}/{name}")),
             COMPUTE,
-            &self.body(order).to_string(),
+            &self.body(order)?.to_string(),
         )?;
         match self.api.await_operation(&accepted) {
             Ok(()) => Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) }),
@@ -248,15 +267,31 @@ impl RentingCloud for Azure {
     }
 
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
-        Ok(catalogue::sizes())
+        sizes::all(&self.api)
     }
 
     fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()> {
         catalogue::price(&self.api, sizes)
     }
 
-    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String> {
-        catalogue::image(&self.api, named, has_gpus)
+    fn configured_size(&self, size: &VmSize) -> Option<SizeOffer> {
+        size.name.to_lowercase().starts_with("standard_").then(|| sizes::offer(size.clone()))
+    }
+
+    fn driver(&self, size: &str) -> ImageDriver {
+        sizes::driver(size)
+    }
+
+    fn image(&self, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
+        catalogue::image(&self.api, named, driver)
+    }
+
+    fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {
+        let mut vm = self.body(order)?;
+        vm["type"] = VMS.into();
+        vm["apiVersion"] = COMPUTE.into();
+        vm["name"] = order.name().into();
+        self.api.validate(&vm)
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
@@ -266,7 +301,9 @@ impl RentingCloud for Azure {
     fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
         let subnet = self.subnet();
         let network = self.api.call("GET", &subnet, NETWORK, "").map(|_| format!("{subnet} exists"));
-        vec![CheckFinding::of("network", network), CheckFinding::of("permissions", self.probe_permissions())]
+        let found =
+            [CheckFinding::of("network", network), CheckFinding::of("permissions", self.probe_permissions())];
+        found.into_iter().chain(self.probe_sizes()).collect()
     }
 }
 

@@ -1,15 +1,15 @@
 //! Tries an account before its first run, and says what to mend.
 
 use crate::account::CloudAccount;
-use crate::cloud::{CloudResult, VmOrder};
+use crate::cloud::{CloudDryRun, CloudResult, VmOrder, refused};
 use crate::offers::SizeOffer;
 use crate::settings::{CloudKind, is_loopback};
+use crate::user_data::BootOrder;
 use std::collections::BTreeMap;
-use tidegate_provider::RentedSettings;
+use tidegate_provider::{Catalogue, RentedSettings};
 use tidegate_scheduler::command::{CloudLimit, PoolSettings};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{FailureKind, VmState};
-use tidegate_scheduler::resources::Tier;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckVerdict {
@@ -50,7 +50,7 @@ impl CloudAccount {
         let mut servers = if settings.servers.is_empty() { listed } else { settings.servers.clone() };
         servers.retain(|url| if is_loopback(url) { is_here } else { url.starts_with("https://") });
         if servers.is_empty() {
-            return Err(crate::cloud::refused(
+            return Err(refused(
                 "no VM could reach a controller: each listens on loopback only; start it on an address that the VMs reach, \
                  as with `tidegate up --http 0.0.0.0:8770`",
             ));
@@ -64,6 +64,7 @@ impl CloudAccount {
         owner: &str,
         servers: Vec<String>,
         pools: &[(PoolSettings, String)],
+        catalogue: &Catalogue,
     ) -> Vec<CheckFinding> {
         let all = match self.list_all() {
             Ok(all) => all,
@@ -102,7 +103,7 @@ impl CloudAccount {
         if self.settings.terms().max_vms == 0 {
             found.push(CheckFinding::warning("budget", "`max_vms` is 0, so no VM is rented".into()));
         }
-        let offers = self.refresh_offers().and_then(|()| self.offers());
+        let offers = self.refresh_offers(catalogue).and_then(|()| self.offers(catalogue));
         let priced =
             |all: &[SizeOffer]| all.iter().filter(|offer| offer.size.hourly_price_micros > 0).count();
         found.push(CheckFinding::of(
@@ -155,41 +156,89 @@ impl CloudAccount {
         found
     }
 
-    /// Tries each image, and one request with the default image.
+    /// Tries the request of each pool. Without a pool, a small VM stands for them.
     fn check_orders(
         &self,
         owner: &str,
         offers: &[SizeOffer],
         pools: &[(PoolSettings, String)],
     ) -> Vec<CheckFinding> {
-        let of_pool = |(pool, image): &(PoolSettings, String)| {
-            let image = self.image(image, pool.size.capacity.gpu_milli > 0);
-            CheckFinding::of("image", image.map(|image| format!("pool {}: {image}", pool.name)))
-        };
-        let mut found: Vec<CheckFinding> =
-            pools.iter().filter(|(_, image)| !image.is_empty()).map(of_pool).collect();
-        let image = self.image("", false);
-        let usual =
-            if self.settings.template.is_some() { "that of the template" } else { "that of the program" };
-        let named = |image: String| format!("default: {}", if image.is_empty() { usual } else { &image });
-        found.push(CheckFinding::of("image", image.clone().map(named)));
-        let small = offers.iter().min_by_key(|offer| (!offer.is_general, offer.size.capacity));
-        if let (Ok(image), Some(offer)) = (image, small) {
-            let usual = RentedSettings::default();
-            found.extend(self.cloud.probe(&VmOrder {
-                owner: owner.to_owned(),
-                node: NodeId(0),
-                pool: "check".into(),
-                size: offer.size.name.clone(),
-                has_gpus: false,
-                tier: Tier::Dedicated,
-                zone: self.settings.zones().first().cloned().unwrap_or_default(),
-                image,
-                disk_gb: usual.disk_gb,
-                public_ip: usual.public_ip,
-                user_data: "#!/bin/sh".into(),
-            }));
+        let mut found = Vec::new();
+        let small = offers
+            .iter()
+            .min_by_key(|offer| (!(offer.is_general && offer.has_default_image), offer.size.capacity));
+        if let Some(offer) = small {
+            let pool = PoolSettings::new("check", offer.size.clone(), 1);
+            found.extend(self.cloud.probe(&self.trial_order(owner, &pool, &RentedSettings::default())));
+            if pools.is_empty() {
+                found.extend(titled("default", self.check_pool(owner, &pool, "")));
+            }
+        }
+        for (pool, image) in pools {
+            found.extend(titled(&format!("pool {}", pool.name), self.check_pool(owner, pool, image)));
         }
         found
     }
+
+    /// The order of a node that does not exist. Its user data has no token.
+    fn trial_order(&self, owner: &str, pool: &PoolSettings, own: &RentedSettings) -> VmOrder {
+        self.order(
+            owner,
+            pool,
+            &BootOrder { node: NodeId(0), token: "", servers: &[], program: "", pool: own },
+        )
+    }
+
+    fn check_pool(&self, owner: &str, pool: &PoolSettings, image: &str) -> Vec<CheckFinding> {
+        let own = match RentedSettings::parse(&pool.provider) {
+            Ok(own) => own,
+            Err(error) => return vec![CheckFinding::of("settings", Err(refused(error.to_string())))],
+        };
+        let image = match self.image_for_pool(image, &pool.size, &own) {
+            Ok(image) => image,
+            Err(failure) => return vec![CheckFinding::of("image", Err(failure))],
+        };
+        let text = match image.id.as_str() {
+            "" if self.settings.template.is_some() => "that of the template".to_owned(),
+            "" => "that of the program".to_owned(),
+            id if image.glibc.is_some() && image.driver.is_some() => id.to_owned(),
+            id => format!("{id}; only `--vm` can tell whether its drivers and its C library fit"),
+        };
+        let order = &VmOrder { image: image.id, ..self.trial_order(owner, pool, &own) };
+        let mut found = vec![CheckFinding::of("image", Ok(text))];
+        // Azure takes seconds for each.
+        std::thread::scope(|scope| {
+            let start = |zone| scope.spawn(move || self.check_request(&VmOrder { zone, ..order.clone() }));
+            let threads: Vec<_> = self.zones(&own).into_iter().map(start).collect();
+            found.extend(
+                threads.into_iter().filter_map(|thread| thread.join().expect("a dry run has panicked")),
+            );
+        });
+        found
+    }
+
+    fn check_request(&self, order: &VmOrder) -> Option<CheckFinding> {
+        let zone = if order.zone.is_empty() { String::new() } else { format!(" in zone {}", order.zone) };
+        let (subject, verdict, result) = match self.cloud.dry_run(order) {
+            Ok(CloudDryRun::Unsupported) => return None,
+            Ok(CloudDryRun::Passed) => ("permissions", CheckVerdict::Passed, "passes".to_owned()),
+            Ok(CloudDryRun::Skipped(why)) => {
+                ("permissions", CheckVerdict::Warning, format!("was not made: {why}"))
+            }
+            // A shortage may pass, or be caused by the pool's own VMs.
+            Err(failure) if matches!(failure.kind, FailureKind::StockOut | FailureKind::Quota) => {
+                ("capacity", CheckVerdict::Warning, format!("fails now: {failure}"))
+            }
+            Err(failure) => ("permissions", CheckVerdict::Failed, format!("fails: {failure}")),
+        };
+        let text = format!("a dry run for a {} {}{zone} {result}", order.tier, order.size);
+        Some(CheckFinding { subject, verdict, text })
+    }
+}
+
+fn titled(title: &str, mut found: Vec<CheckFinding>) -> Vec<CheckFinding> {
+    for finding in &mut found {
+        finding.text = format!("{title}: {}", finding.text);
+    }
+    found
 }

@@ -1,11 +1,13 @@
 //! What every cloud can do.
 
 use crate::check::CheckFinding;
+use crate::images::{CloudImage, ImageDriver};
 use crate::offers::SizeOffer;
+use std::collections::BTreeMap;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
-use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::resources::{Tier, VmSize};
 
 /// The tag that says whose a VM, disk, network card or address is.
 pub(crate) const OWNER_TAG: &str = "tidegate-owner";
@@ -47,6 +49,9 @@ pub struct VmOrder {
     pub public_ip: bool,
     /// A shell script, which holds the VM's join token.
     pub user_data: String,
+    /// Those of the account and the pool.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
 }
 
 impl VmOrder {
@@ -58,7 +63,14 @@ impl VmOrder {
         format!("tg-{cluster}-{}-{zone}", self.node).trim_end_matches('-').to_owned()
     }
 
-    pub(crate) fn tags(&self) -> [(&'static str, String); 3] {
+    /// The tags of the account, the pool and Tidegate.
+    pub(crate) fn all_tags(&self) -> BTreeMap<String, String> {
+        let mut all = self.tags.clone();
+        all.extend(self.own_tags().map(|(key, value)| (key.to_owned(), value)));
+        all
+    }
+
+    fn own_tags(&self) -> [(&'static str, String); 3] {
         [
             (OWNER_TAG, self.owner.clone()),
             (NODE_TAG, self.node.0.to_string()),
@@ -90,6 +102,14 @@ pub(crate) fn listed(id: &str, node: NodeId, state: VmState) -> ListedVm {
     ListedVm { id: id.to_owned(), node, state, zone: String::new(), address: String::new(), notice: None }
 }
 
+/// What became of a dry run that the cloud has not refused.
+pub(crate) enum CloudDryRun {
+    Passed,
+    /// It could not be made, for this reason.
+    Skipped(String),
+    Unsupported,
+}
+
 /// A cloud. The first three calls are all that the reconciler needs.
 pub(crate) trait RentingCloud: Send + Sync {
     /// What has the owner's tag: with this value, or with any.
@@ -103,9 +123,23 @@ pub(crate) trait RentingCloud: Send + Sync {
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>>;
     /// Fills in the prices of the cloud's price list.
     fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()>;
-    /// The id of an image that exists, with a fixed version: the named one, or the default.
-    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String>;
+    /// Offers a size of the configuration, if its name is one of this cloud.
+    fn configured_size(&self, _: &VmSize) -> Option<SizeOffer> {
+        None
+    }
+    /// The driver for a size that has GPUs.
+    fn driver(&self, _size: &str) -> ImageDriver {
+        ImageDriver::Nvidia
+    }
+    /// The named image, or the default one with this driver. Unless a cloud can look it up, it is taken as it is named.
+    fn image(&self, named: &str, _: ImageDriver) -> CloudResult<CloudImage> {
+        Ok(CloudImage::opaque(named))
+    }
+    /// Has the cloud check the request of `create`, and creates nothing.
+    fn dry_run(&self, _: &VmOrder) -> CloudResult<CloudDryRun> {
+        Ok(CloudDryRun::Unsupported)
+    }
     fn limits(&self) -> CloudResult<Vec<CloudLimit>>;
-    /// Tries the network and the permissions for such an order, and creates nothing.
+    /// Tries what all pools need, such as the network, and creates nothing.
     fn probe(&self, order: &VmOrder) -> Vec<CheckFinding>;
 }

@@ -3,7 +3,7 @@
 use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
 use crate::offers::SizeOffer;
-use crate::settings::micros;
+use crate::settings::{AccountSettings, micros};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -18,8 +18,7 @@ use tidegate_scheduler::time::Millis;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The program and its first arguments.
-pub(crate) struct CommandCloud(pub(crate) Vec<String>);
+pub(crate) struct CommandCloud(pub(crate) AccountSettings);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,6 +53,7 @@ struct CommandSize {
     memory_mib: u64,
     #[serde(default)]
     gpus: u16,
+    gpu_model: Option<String>,
     #[serde(default)]
     price: f64,
     #[serde(default)]
@@ -63,10 +63,10 @@ struct CommandSize {
 impl CommandCloud {
     /// One field of the answer to an action. `None` if the program says that it does not have the action.
     fn ask<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<Option<T>> {
-        let call = format!("`{} {action}`", self.0.join(" "));
-        let mut command = Command::new(&self.0[0]);
+        let call = format!("`{} {action}`", self.0.program.join(" "));
+        let mut command = Command::new(&self.0.program[0]);
         let output =
-            exchange(command.args(&self.0[1..]).arg(action), input.to_string().into_bytes(), TIMEOUT);
+            exchange(command.args(&self.0.program[1..]).arg(action), input.to_string().into_bytes(), TIMEOUT);
         let output = output.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound | std::io::ErrorKind::PermissionDenied => {
                 refused(format!("cannot start {call}: {error}"))
@@ -102,7 +102,7 @@ impl CommandCloud {
 
     fn require<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<T> {
         self.ask(action, input, field)?
-            .ok_or_else(|| refused(format!("{} must answer `{action}` with `{field}`", self.0[0])))
+            .ok_or_else(|| refused(format!("{} must answer `{action}` with `{field}`", self.0.program[0])))
     }
 }
 
@@ -138,7 +138,7 @@ impl RentingCloud for CommandCloud {
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
         let mut input = json!(order);
         input["name"] = order.name().into();
-        let id: String = self.require("create", &input, "id")?;
+        let id: String = self.require("create", &self.0.customised(input)?, "id")?;
         Ok(ListedVm { zone: order.zone.clone(), ..listed(&id, order.node, VmState::Live) })
     }
 
@@ -154,8 +154,8 @@ impl RentingCloud for CommandCloud {
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
         let offer = |size: CommandSize| SizeOffer {
             low_priority_price: micros(size.low_priority_price.min(1e6)),
-            is_general: true,
-            size: VmSize {
+            gpu_model: size.gpu_model,
+            ..SizeOffer::of(VmSize {
                 family: size.family.unwrap_or_else(|| size.name.clone()),
                 name: size.name,
                 capacity: Resources {
@@ -164,7 +164,7 @@ impl RentingCloud for CommandCloud {
                     gpu_milli: 1000 * u32::from(size.gpus),
                 },
                 hourly_price_micros: micros(size.price.min(1e6)),
-            },
+            })
         };
         Ok(self.require::<Vec<CommandSize>>("sizes", &json!({}), "sizes")?.into_iter().map(offer).collect())
     }
@@ -172,10 +172,6 @@ impl RentingCloud for CommandCloud {
     /// The prices came with the sizes.
     fn price(&self, _: &mut [SizeOffer]) -> CloudResult<()> {
         Ok(())
-    }
-
-    fn image(&self, named: &str, _: bool) -> CloudResult<String> {
-        Ok(named.to_owned())
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {

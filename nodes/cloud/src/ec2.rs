@@ -3,21 +3,26 @@
 mod api;
 mod catalogue;
 
+use crate::boot_log::MARK;
 use crate::check::CheckFinding;
-use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::cloud::{
+    CloudDryRun, CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain,
+};
+use crate::custom_request::flattened;
+use crate::glibc;
+use crate::images::{CloudImage, ImageDriver, no_default};
 use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
 use api::{AwsApi, XmlNode};
 use data_encoding::BASE64;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{ListedVm, VmState};
-use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::resources::{Tier, VmSize};
 
-/// The owner and the name of the default image, without and with GPUs: Canonical's Ubuntu, and Amazon's with NVIDIA's driver.
-const IMAGES: [(&str, &str); 2] = [
-    ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-*-server-*"),
-    ("amazon", "Deep Learning *Base OSS Nvidia Driver GPU AMI (Ubuntu 24.04)*"),
-];
+/// The owner and the name of the default image: Canonical's Ubuntu.
+const PLAIN_IMAGE: (&str, &str) = ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-*-server-*");
+/// The same for GPUs: Amazon's Ubuntu with NVIDIA's driver.
+const GPU_IMAGE: (&str, &str) = ("amazon", "Deep Learning *Base OSS Nvidia Driver GPU AMI (Ubuntu 24.04)*");
 
 /// VMs execute the controller's own program, so they have its kind of processor.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86_64" };
@@ -53,6 +58,16 @@ fn tagged(item: &XmlNode, id: &str, state: VmState) -> Option<TaggedVm> {
 fn placed(instance: &XmlNode, vm: ListedVm) -> ListedVm {
     let (zone, address) = (instance.text("placement/availabilityZone"), instance.text("privateIpAddress"));
     ListedVm { zone: zone.to_owned(), address: address.to_owned(), ..vm }
+}
+
+fn read_image(image: &XmlNode) -> CloudImage {
+    let name = image.text("name");
+    let drivers = [("ubuntu/images/", ImageDriver::NoGpu), ("OSS Nvidia Driver", ImageDriver::Nvidia)];
+    CloudImage {
+        id: image.text("imageId").to_owned(),
+        driver: drivers.into_iter().find(|(part, _)| name.contains(part)).map(|(_, driver)| driver),
+        glibc: glibc::of_image(name),
+    }
 }
 
 impl Ec2 {
@@ -116,14 +131,41 @@ impl Ec2 {
                 .zip(&settings.security_groups)
                 .map(|(n, group)| (format!("NetworkInterface.1.SecurityGroupId.{n}"), group.clone())),
         );
+        let mut tags = order.all_tags();
+        tags.entry("Name".to_owned()).or_insert_with(|| order.name());
         for (kind, resource) in (1..).zip(["instance", "volume", "network-interface"]) {
             all.push((format!("TagSpecification.{kind}.ResourceType"), resource.to_owned()));
-            for (n, (key, value)) in (1..).zip(order.tags().into_iter().chain([("Name", order.name())])) {
-                all.push((format!("TagSpecification.{kind}.Tag.{n}.Key"), key.to_owned()));
+            for (n, (key, value)) in (1..).zip(tags.clone()) {
+                all.push((format!("TagSpecification.{kind}.Tag.{n}.Key"), key));
                 all.push((format!("TagSpecification.{kind}.Tag.{n}.Value"), value));
             }
         }
+        let custom = flattened(&settings.request);
+        all.retain(|(name, _)| !custom.iter().any(|(replaced, _)| replaced == name));
+        all.extend(custom);
         Ok(all)
+    }
+
+    fn console(&self, id: &str) -> CloudResult<String> {
+        // Only newer sizes know `Latest`; without it the output is minutes old.
+        let read =
+            |latest| self.api.ec2("GetConsoleOutput", &parameters(&[("InstanceId", id), ("Latest", latest)]));
+        let output: String =
+            read("true").or_else(|_| read("false"))?.text("output").split_whitespace().collect();
+        let bytes = BASE64
+            .decode(output.as_bytes())
+            .map_err(|error| uncertain(format!("it is not base64: {error}")))?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// Why EC2 has ended an instance, unless the instance has powered itself off.
+    fn state_reason(&self, id: &str) -> CloudResult<Option<String>> {
+        let all = self.api.all("DescribeInstances", parameters(&[("InstanceId.1", id)]), "reservationSet")?;
+        let mut instances = all.iter().flat_map(|reservation| reservation.items("instancesSet"));
+        let ended = instances.find(|instance| {
+            !["", "Client.InstanceInitiatedShutdown"].contains(&instance.text("stateReason/code"))
+        });
+        Ok(ended.map(|instance| instance.text("stateReason/message").to_owned()))
     }
 
     fn probe_subnet(&self, zone: &str, id: &str) -> CloudResult<String> {
@@ -187,15 +229,12 @@ impl RentingCloud for Ec2 {
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
-        // Only newer sizes know `Latest`; without it the output is minutes old.
-        let read =
-            |latest| self.api.ec2("GetConsoleOutput", &parameters(&[("InstanceId", id), ("Latest", latest)]));
-        let output: String =
-            read("true").or_else(|_| read("false"))?.text("output").split_whitespace().collect();
-        let bytes = BASE64
-            .decode(output.as_bytes())
-            .map_err(|error| uncertain(format!("it is not base64: {error}")))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        // EC2 ends a VM before its first line if it cannot decrypt its disk, for example.
+        match (self.console(id), self.state_reason(id)) {
+            (Ok(console), Ok(Some(reason))) => Ok(format!("{console}\n{MARK}EC2 says: {reason}\n")),
+            (Err(failure), Ok(Some(reason))) => Ok(format!("{failure}\n{MARK}EC2 says: {reason}\n")),
+            (console, _) => console,
+        }
     }
 
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
@@ -206,23 +245,33 @@ impl RentingCloud for Ec2 {
         catalogue::price(&self.api, sizes)
     }
 
-    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String> {
+    fn configured_size(&self, size: &VmSize) -> Option<SizeOffer> {
+        size.name.contains('.').then(|| catalogue::offer(size.clone()))
+    }
+
+    fn driver(&self, size: &str) -> ImageDriver {
+        catalogue::driver(size)
+    }
+
+    fn image(&self, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
         if !named.is_empty() {
-            return match self.describe_image(named)?.text("architecture") {
-                ARCHITECTURE => Ok(named.to_owned()),
+            let image = self.describe_image(named)?;
+            return match image.text("architecture") {
+                ARCHITECTURE => Ok(read_image(&image)),
                 other => Err(refused(format!(
                     "image {named} is for {other}, and the controller's program for {ARCHITECTURE}"
                 ))),
             };
         }
-        let (owner, name) = IMAGES[usize::from(has_gpus)];
+        let (owner, name) = match driver {
+            ImageDriver::NoGpu => PLAIN_IMAGE,
+            ImageDriver::Nvidia => GPU_IMAGE,
+            ImageDriver::Volta | ImageDriver::Rocm | ImageDriver::Special => return no_default(),
+        };
         let mut wanted = filters(&[("name", name), ("architecture", ARCHITECTURE), ("state", "available")]);
         wanted.push(("Owner.1".to_owned(), owner.to_owned()));
         let images = self.api.all("DescribeImages", wanted, "imagesSet")?;
-        let newest = images
-            .iter()
-            .max_by_key(|image| image.text("creationDate"))
-            .map(|image| image.text("imageId").to_owned());
+        let newest = images.iter().max_by_key(|image| image.text("creationDate")).map(read_image);
         newest.ok_or_else(|| {
             refused(format!("the region has no image `{name}`; name one as `image` in the pool"))
         })
@@ -232,16 +281,15 @@ impl RentingCloud for Ec2 {
         catalogue::limits(&self.api)
     }
 
-    fn probe(&self, order: &VmOrder) -> Vec<CheckFinding> {
+    fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {
+        let mut request = self.request(order)?;
+        request.push(("DryRun".to_owned(), "true".to_owned()));
+        self.api.ec2_accepting("RunInstances", &request, |code| code == "DryRunOperation")?;
+        Ok(CloudDryRun::Passed)
+    }
+
+    fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
         let subnets = self.api.settings.subnets.iter();
-        let mut found: Vec<_> =
-            subnets.map(|(zone, id)| CheckFinding::of("network", self.probe_subnet(zone, id))).collect();
-        let tried = self.request(order).and_then(|mut request| {
-            request.push(("DryRun".to_owned(), "true".to_owned()));
-            self.api.ec2_accepting("RunInstances", &request, |code| code == "DryRunOperation")?;
-            Ok(format!("a dry run of RunInstances for {} passes", order.size))
-        });
-        found.push(CheckFinding::of("permissions", tried));
-        found
+        subnets.map(|(zone, id)| CheckFinding::of("network", self.probe_subnet(zone, id))).collect()
     }
 }

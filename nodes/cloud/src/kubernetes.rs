@@ -7,7 +7,9 @@ mod pod;
 pub(crate) use pod::{PodSize, ROOT};
 
 use crate::check::CheckFinding;
-use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::cloud::{
+    CloudDryRun, CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain,
+};
 use crate::http::{MAX_PAGES, form, items, text};
 use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
@@ -121,7 +123,7 @@ impl RentingCloud for Kubernetes {
     fn boot_log(&self, id: &str) -> CloudResult<String> {
         let pod = self.pod(id)?.ok_or_else(|| refused("its Pod is gone"))?;
         match (self.api.log(id, pod::agent_container(&pod)), pod::troubles(&pod)) {
-            (Ok(log), troubles) => Ok(format!("{log}{troubles}")),
+            (Ok(log), troubles) => Ok(format!("{log}\n{troubles}")),
             (Err(failure), troubles) if troubles.is_empty() => Err(failure),
             // A container that has not started has no log.
             (Err(_), troubles) => Ok(troubles),
@@ -137,9 +139,9 @@ impl RentingCloud for Kubernetes {
         Ok(())
     }
 
-    /// Only a kubelet can tell whether an image exists. A pool without one follows the template.
-    fn image(&self, named: &str, _: bool) -> CloudResult<String> {
-        Ok(named.to_owned())
+    fn dry_run(&self, order: &VmOrder) -> CloudResult<CloudDryRun> {
+        self.api.create("pods", &pod::manifest(&self.settings, order)?, true)?;
+        Ok(CloudDryRun::Passed)
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {

@@ -5,19 +5,25 @@
 
 mod account;
 mod azure;
+mod boot_log;
 mod check;
 mod cloud;
 mod command;
 mod credentials;
+mod custom_request;
 mod ec2;
+mod glibc;
 mod http;
+mod images;
 mod kubernetes;
 mod notices;
 mod offers;
 mod settings;
+mod tags;
 mod user_data;
 
 pub use account::{CloudAccount, CloudAccounts};
+pub use boot_log::boot_log_excerpt;
 pub use check::{CheckFinding, CheckVerdict};
 pub use cloud::{TaggedVm, VmOrder, owner_tag};
 pub use notices::NoticeSource;

@@ -4,7 +4,11 @@ use crate::cloud::{CloudResult, refused};
 use crate::credentials::read_small;
 use crate::settings::micros;
 use std::path::Path;
+use std::sync::LazyLock;
+use tidegate_provider::Catalogue;
 use tidegate_scheduler::resources::{Tier, VmSize};
+
+pub(crate) static AZURE_SIZES: LazyLock<Catalogue> = LazyLock::new(Catalogue::builtin);
 
 /// A size that an account can rent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,14 +19,47 @@ pub struct SizeOffer {
     pub low_priority_price: u64,
     /// Whether it may be chosen for a run that names no size.
     pub is_general: bool,
+    /// Such as `A100-80GB`.
+    pub gpu_model: Option<String>,
+    /// Whether a default image works on it. Without one it needs a pool that names its image.
+    pub has_default_image: bool,
+    /// The family whose quota low-priority VMs use, if it is another one.
+    pub low_priority_family: Option<String>,
 }
 
 impl SizeOffer {
+    /// A size that suits any run.
+    pub(crate) fn of(size: VmSize) -> SizeOffer {
+        SizeOffer {
+            size,
+            low_priority_price: 0,
+            is_general: true,
+            gpu_model: None,
+            has_default_image: true,
+            low_priority_family: None,
+        }
+    }
+
+    /// Whether a text is part of the name of its GPU model. A number must be whole, so that nobody who asks for an A10 pays
+    /// for an A100.
+    pub fn has_gpu_model(&self, wanted: &str) -> bool {
+        let model = self.gpu_model.as_deref().unwrap_or_default().to_lowercase();
+        let is_whole = |(at, found): (usize, &str)| {
+            !model[at + found.len()..].starts_with(|letter: char| letter.is_ascii_digit())
+        };
+        model.match_indices(wanted.to_lowercase().as_str()).any(is_whole)
+    }
+
     /// The size with the price of a tier and of the extras. A price that is unknown stays 0.
     pub fn priced(&self, tier: Tier, extras: u64) -> VmSize {
         let price =
             if tier == Tier::Dedicated { self.size.hourly_price_micros } else { self.low_priority_price };
-        VmSize { hourly_price_micros: if price == 0 { 0 } else { price + extras }, ..self.size.clone() }
+        let family = self.low_priority_family.as_ref().filter(|_| tier == Tier::LowPriority);
+        VmSize {
+            family: family.unwrap_or(&self.size.family).clone(),
+            hourly_price_micros: if price == 0 { 0 } else { price + extras },
+            ..self.size.clone()
+        }
     }
 }
 
@@ -56,7 +93,9 @@ pub(crate) fn price_from_file(sizes: &mut [SizeOffer], path: &Path) -> CloudResu
         if !(2..=3).contains(&cells.len()) || cells[0] == "size" {
             return Err(wrong("expected the columns size,dedicated,low_priority, in this order".into()));
         }
-        if !sizes.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(cells[0])) {
+        // One file may serve several regions of Azure, and outlast a size.
+        let is_offered = sizes.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(cells[0]));
+        if !is_offered && AZURE_SIZES.find(cells[0]).is_err() {
             return Err(wrong(format!("the provider has no size `{}`", cells[0])));
         }
         for (cell, tier) in
@@ -86,7 +125,7 @@ mod tests {
         let read = |text: &str| {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), text).unwrap();
-            let mut sizes = [SizeOffer { size: size.clone(), low_priority_price: 7, is_general: true }];
+            let mut sizes = [SizeOffer { low_priority_price: 7, ..SizeOffer::of(size.clone()) }];
             price_from_file(&mut sizes, file.path()).map_err(|error| error.message)?;
             Ok::<_, String>(
                 [Tier::Dedicated, Tier::LowPriority].map(|tier| sizes[0].priced(tier, 1).hourly_price_micros),

@@ -47,6 +47,12 @@ pub struct AccountSettings {
     pub servers: Vec<String>,
     /// The instance profile, or the resource id of a managed identity. Every run can use it.
     pub(crate) vm_identity: Option<String>,
+    /// A [tag](./clouds.md#tags) of every VM, and of its disks and network interfaces.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) tags: BTreeMap<String, String>,
+    /// Fields that are [merged into the cloud's request](./clouds.md#reservations-disks-and-networks) for each VM.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub(crate) request: serde_json::Map<String, serde_json::Value>,
 
     /// EC2: a subnet for each zone.
     #[serde(default)]
@@ -232,8 +238,12 @@ impl AccountSettings {
             "a name has up to 32 lower-case letters, digits and `-`".to_owned()
         } else if ["local", "static", "machines"].contains(&name) {
             "this name is taken by a built-in provider; choose another".to_owned()
-        } else if let Some(what) = self.wrong_key().or_else(|| self.wrong_for_kubernetes()) {
+        } else if let Some(what) =
+            self.wrong_key().or_else(|| self.wrong_for_kubernetes()).or_else(|| self.wrong_request())
+        {
             what
+        } else if let Err(failure) = self.check_tags(&self.tags) {
+            failure.message
         } else if !is_plain(self.region()) {
             "`region` is a name such as us-east-1 or eastus".to_owned()
         } else if self.namespace.as_ref().is_some_and(|name| name.is_empty() || !is_plain(name)) {
@@ -289,7 +299,7 @@ impl AccountSettings {
     fn wrong_key(&self) -> Option<String> {
         use CloudKind::{Azure, Command, Ec2, Kubernetes};
         // Each key, whether it is given, the kinds that have it, and those that need it.
-        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 22] = [
+        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); _] = [
             ("region", self.region.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
             ("credentials", self.credentials.is_some(), &[Ec2, Azure, Kubernetes], &[Ec2, Azure, Kubernetes]),
             ("namespace", self.namespace.is_some(), &[Kubernetes], &[Kubernetes]),
@@ -299,6 +309,7 @@ impl AccountSettings {
             ("schedule_timeout", self.schedule_timeout.is_some(), &[Kubernetes], &[]),
             ("low_priority_class", self.low_priority_class.is_some(), &[Kubernetes], &[]),
             ("power_off", self.power_off.is_some(), &[Ec2, Azure, Command], &[]),
+            ("request", !self.request.is_empty(), &[Ec2, Azure, Command], &[]),
             ("root", self.root.is_some(), &[Ec2, Azure, Command], &[]),
             ("subnets", !self.subnets.is_empty(), &[Ec2], &[]),
             ("security_groups", !self.security_groups.is_empty(), &[Ec2], &[]),
@@ -363,6 +374,10 @@ mod tests {
             ("pods", pods.replace("1Gi", "much"), "sizes.s: `memory`"),
             ("pods", pods.replace("'n'", "'a/b'"), "`namespace` has"),
             ("pods", format!("{pods}context = 'c'"), "`context` needs"),
+            ("aws", format!("{ec2}tags.Tidegate-Owner = 'me'"), "finds its VMs"),
+            ("aws", format!("{ec2}request.TagSpecification.1.Tag.1.Value = 'me'"), "use `tags`"),
+            ("aws", format!("{ec2}request.MaxCount = 2"), "`request.MaxCount` cannot be set"),
+            ("aws", format!("{ec2}request.NetworkInterfaces = [{{a = 1}}]"), "list `NetworkInterface`"),
             ("local", ec2.to_owned(), "built-in"),
             ("A W S", ec2.to_owned(), "lower-case"),
         ] {

@@ -6,11 +6,13 @@ use crate::kubernetes::ROOT;
 use crate::notices::NoticeSource;
 use crate::settings::CloudKind;
 use serde::{Deserialize, Serialize};
+use tidegate_os::search_path::UV_INSTALLER;
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_spec::shell::quoted;
 
 const SCRIPT: &str = include_str!("user_data.sh");
+const INSTALL_UV: &str = include_str!("install_uv.sh");
 
 /// What a rented VM does that a machine does not. Only user data writes it, as `vm.json` in the machine's folder.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -41,7 +43,7 @@ fn words(all: &[String]) -> String {
 
 impl CloudAccount {
     /// The user data of a VM.
-    pub fn user_data(&self, order: &BootOrder<'_>) -> String {
+    pub(crate) fn user_data(&self, order: &BootOrder<'_>) -> String {
         let settings = &self.settings;
         let url = settings
             .service(settings.notices.as_ref(), METADATA)
@@ -68,10 +70,26 @@ impl CloudAccount {
             ("digest", order.program),
             ("token", order.token),
             ("vm", &serde_json::json!(vm).to_string()),
+            ("uv_installer", UV_INSTALLER),
+            ("install_uv", INSTALL_UV),
             ("setup", order.pool.setup.as_deref().unwrap_or_default()),
         ];
         let values: String =
             values.iter().map(|(name, value)| format!("{name}={}\n", quoted(value))).collect();
         format!("#!/bin/sh\n{values}power_off() {{ {}; }}\n{SCRIPT}", words(&vm.power_off))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_setup_script_fits_into_the_user_data_of_ec2() {
+        let account = CloudAccount::new(toml::from_str("kind = 'ec2'").unwrap(), "tidegate".into());
+        let pool = RentedSettings { setup: Some("x".repeat(8 << 10)), ..RentedSettings::default() };
+        let token = &"t".repeat(1000);
+        let order = BootOrder { node: NodeId(1), token, servers: &[], program: "", pool: &pool };
+        assert!(account.user_data(&order).len() <= 16 << 10);
     }
 }

@@ -1,12 +1,20 @@
 # Installs Tidegate on a new VM, and joins. If anything fails, the VM powers off, and the controller reads why on its console.
 set -eu
-trap 'code=$?; [ $code = 0 ] || { echo "tidegate: $step failed with exit code $code"; power_off; }' EXIT
-step='the installation'
+trap 'code=$?; [ $code = 0 ] || { echo; echo "tidegate: $step failed with exit code $code"; power_off; }' EXIT
+begin() {
+  step=$1
+  echo "tidegate: starting $step"
+}
+begin 'the installation'
 root=$(cd "$root" && pwd)
 root=${root%/}
 program=$root/usr/local/bin/tidegate data=$root/var/lib/tidegate-worker
 mkdir -p "${program%/*}" "$data"
 chmod 700 "$data"
+# cloud-init sets none of these.
+user=$(id -un 2>/dev/null) || user=tidegate
+[ "${HOME:-}" ] || mkdir -p "$root/root"
+export HOME="${HOME:-$root/root}" USER="${USER:-$user}" LOGNAME="${LOGNAME:-$user}" PATH="$PATH:${program%/*}"
 printf '%s\n' "$vm" >"$data/vm.json"
 if [ "$pod_end" ]; then
   # The kubelet's SIGTERM is the notice of an eviction. The argument is the Pod's grace period.
@@ -55,18 +63,26 @@ join() {
   [ $joined != 4 ]
 }
 
-step="the download from $servers"
+begin "the download from $servers"
 again download
 chmod 755 "$program"
-step='the setup script of the pool'
-if [ "$setup" ]; then "$(command -v bash || echo sh)" -ec "$setup" </dev/null; fi
-step='joining'
+begin "a test of the controller's program on this image"
+"$program" --version
+if ! command -v uv >/dev/null && command -v python3 >/dev/null; then
+  printf '%s' "$install_uv" >"${program%/*}/$uv_installer"
+  chmod 755 "${program%/*}/$uv_installer"
+  ln -sf "$uv_installer" "${program%/*}/uv"
+fi
+begin 'the setup script of the pool'
+shell=$(command -v bash || command -v sh)
+SHELL=$shell LANG=${LANG:-C.UTF-8} DEBIAN_FRONTEND=noninteractive "$shell" -ec "$setup" </dev/null
+begin 'joining'
 again join
 [ $joined = 0 ]
 
-step='the start of the agent'
+begin 'the start of the agent'
 if [ "$pod_end" ]; then
-  step='the agent'
+  begin 'the agent'
   "$program" worker run --data "$data" </dev/null &
   # A signal ends `wait` too. With exit code 6 the node has left its cluster.
   until wait $!; do

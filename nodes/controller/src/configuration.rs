@@ -71,7 +71,7 @@ impl ClusterSettings {
         self.value(keys::CONDA) == true
     }
 
-    /// Whether local nodes install Python packages with `uv`. They do until `preparation.conda` is turned off.
+    /// Whether local nodes and rented VMs install Python packages with `uv`. They do until `preparation.conda` is turned off.
     pub fn local_packages(&self) -> bool {
         self.conda() || !self.values.contains_key(keys::CONDA)
     }
@@ -151,7 +151,7 @@ impl LiveSettings {
             conda: conda.unwrap_or(settings.conda()),
             containers: containers.unwrap_or(settings.containers()),
             log_limit_mib: settings.log_limit_mib(),
-            packages: matches!(pool, ProviderSettings::Local(_))
+            packages: matches!(pool, ProviderSettings::Local(_) | ProviderSettings::Rented(_))
                 && conda.unwrap_or(settings.local_packages())
                 && link.protocol() >= PACKAGES_PROTOCOL,
         });

@@ -1,5 +1,6 @@
 //! Drives the core's reconciler for each provider account while this controller leads.
 
+mod boot_logs;
 mod orders;
 mod refresh;
 
@@ -170,9 +171,8 @@ fn pools(state: &State, name: &str, account: &CloudAccount) -> BTreeMap<PoolId, 
     let renting = of_account.filter_map(|(id, pool)| {
         let boot_timeout = state.rentals().pool(id)?.terms.boot_timeout;
         // Settings that cannot be read fail each request, with that reason.
-        let own = RentedSettings::parse(&pool.settings.provider).unwrap_or_default().zones;
-        let zones = [own, account.settings.zones()].into_iter().find(|zones| !zones.is_empty());
-        Some((id, RentingPool { zones: zones.unwrap_or_else(|| vec![String::new()]), boot_timeout }))
+        let own = RentedSettings::parse(&pool.settings.provider).unwrap_or_default();
+        Some((id, RentingPool { zones: account.zones(&own), boot_timeout }))
     });
     renting.collect()
 }
@@ -207,7 +207,9 @@ fn call_cloud(
                 on_thread(move || CloudAnswer::Deleted { result: account.delete(&vm), vm }).await
             }
             CloudCall::ReadBootLog { node, vm } => {
-                CloudAnswer::BootLog { node, result: on_thread(move || account.boot_log(&vm)).await }
+                let directory = controller.boot_logs();
+                let read = move || account.boot_log(&vm).map(|log| boot_logs::keep(&directory, node, &log));
+                CloudAnswer::BootLog { node, result: on_thread(read).await }
             }
         }
     }

@@ -26,6 +26,7 @@ use tidegate_store::{HistoryError, StoreError};
 const NOT_LEADER: &str = "not-leader";
 const UNCERTAIN: &str = "uncertain";
 const NOT_KNOWN: &str = "Whether it was done is not known";
+const NO_BOOT_LOG: &str = "no-boot-log";
 const BEHIND: &str = "history-behind";
 const BLOB_ELSEWHERE: &str = "blob-elsewhere";
 
@@ -193,9 +194,17 @@ pub(crate) fn may_be_done(problem: &Problem) -> bool {
     problem.word() == UNCERTAIN
 }
 
-/// Whether another controller may have what is missing here: run history, or content for which this disk has no space.
+/// 404: this controller has no boot log of a node. The client gets this only if no other has one either.
+pub(crate) fn no_boot_log(node: impl fmt::Display) -> ApiError {
+    let detail = format!(
+        "no running controller has a boot log of {node}; only those of the last VMs that did not join are kept"
+    );
+    ApiError::new(404, NO_BOOT_LOG, "There is no such boot log", detail)
+}
+
+/// Whether another controller may have what is missing here: run history, a boot log, or content for which this disk has no space.
 pub(crate) fn is_elsewhere(problem: &Problem) -> bool {
-    [BEHIND, BLOB_ELSEWHERE].contains(&problem.word())
+    [BEHIND, BLOB_ELSEWHERE, NO_BOOT_LOG].contains(&problem.word())
 }
 
 /// 500: an internal error. It is logged, and its text is sent to the client.

@@ -102,6 +102,7 @@ fn by_role() -> Vec<Route> {
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
             quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
+            providers::boot_log,
         ],
         InCluster(Owner) => [
             users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,

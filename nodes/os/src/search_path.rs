@@ -30,6 +30,9 @@ pub const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// Programs that fetch and build images.
 pub const CONTAINER_PROGRAMS: [&str; 2] = ["podman", "docker"];
 
+/// On a rented VM whose image lacks `uv`, that is a link to this script until its first use.
+pub const UV_INSTALLER: &str = "tidegate-install-uv";
+
 /// The program that a configuration names, if it exists. If none is named, the first of the `usual` ones in `PATH`.
 pub fn find_tool(named: Option<&Path>, usual: &[&str]) -> Option<PathBuf> {
     match named {

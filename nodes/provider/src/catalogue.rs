@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::resources::VmSize;
 
 pub use error::{InvalidVmSize, UnknownVmSize};
+pub use general_purpose::is_general_purpose;
 
 const AZURE: &str = include_str!("../catalogue/azure.txt");
 const EC2: &str = include_str!("../catalogue/ec2.txt");
@@ -26,6 +27,7 @@ pub struct Catalogue {
     sizes: BTreeMap<String, CatalogueEntry>,
     /// Azure's spelling by name in lower case.
     families: BTreeMap<String, String>,
+    configured: Vec<VmSize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +53,7 @@ impl Catalogue {
     }
 
     fn included(list: &str, prefix: &str) -> Catalogue {
-        let mut catalogue = Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new() };
+        let mut catalogue = Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new(), configured: Vec::new() };
         for entry in text::parse(list, prefix) {
             catalogue.insert(entry.unwrap_or_else(|error| panic!("an included catalogue: {error}")));
         }
@@ -70,6 +72,7 @@ impl Catalogue {
             if !names.insert(size.name.to_lowercase()) {
                 return Err(InvalidVmSize::Duplicate { name: size.name });
             }
+            self.configured.push(size.clone());
             self.insert(CatalogueEntry { size, gpu_model: None, low_priority_price_micros: None });
         }
         Ok(self)
@@ -112,6 +115,11 @@ impl Catalogue {
         self.families.get(&name.to_lowercase()).map(String::as_str)
     }
 
+    /// The sizes that [`Catalogue::with`] has added.
+    pub fn configured_sizes(&self) -> &[VmSize] {
+        &self.configured
+    }
+
     /// All families, sorted by name.
     pub fn families(&self) -> impl Iterator<Item = &str> {
         self.families.values().map(String::as_str)
@@ -124,7 +132,7 @@ impl Catalogue {
 
     /// The sizes that can be chosen for runs that name none, sorted by name.
     pub fn general_purpose_sizes(&self) -> impl Iterator<Item = &VmSize> {
-        self.sizes().filter(|size| general_purpose::is_general_purpose(&size.name))
+        self.sizes().filter(|size| is_general_purpose(&size.name))
     }
 
     fn unknown(&self, name: &str) -> UnknownVmSize {

@@ -1,5 +1,7 @@
 //! The settings of a pool whose nodes are rented VMs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::InvalidSettings;
@@ -32,6 +34,9 @@ pub struct RentedSettings {
     /// Where batch scripts work in place. `tidegate sbatch` reads it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_directories: Vec<String>,
+    /// The tags of its VMs, beside those of the account.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
 }
 
 impl Default for RentedSettings {
@@ -48,6 +53,7 @@ impl Default for RentedSettings {
             mounts: serde_json::Map::new(),
             checkpoint_store: None,
             shared_directories: Vec::new(),
+tags: BTreeMap::new(),
         }
     }
 }

@@ -195,7 +195,9 @@ fn controller_config(
             accounts: config
                 .providers
                 .iter()
-                .map(|(name, account)| (name.clone(), CloudAccount::new(account.clone()).into()))
+                .map(|(name, account)| {
+                    (name.clone(), CloudAccount::new(account.clone(), served_program(program)).into())
+                })
                 .collect(),
             program: served_program(program),
             local_url: None,

@@ -7,10 +7,10 @@ use super::pool_growth::{Growth, PoolsView};
 use super::run_moves::{MoveResult, dedicated, destination, move_run};
 use super::unplaced::Unplaced;
 use crate::ids::{PoolId, RunId};
-use crate::state::State;
 use crate::index::Queue;
 use crate::mutants::{self, Mutant};
 use crate::resources::Tier;
+use crate::state::State;
 use crate::state::pools::Pool;
 
 /// How many runs of a pool move in one pass.
@@ -83,7 +83,11 @@ pub(super) fn fall_back(
 
 /// The fallbacks that suit a serverless run, in its own order; `None` if all do. Another run may have added sizes with
 /// another GPU model. The pools that an operator has added come first.
-fn suitable_for<'a>(state: &State, run: RunId, all: &[(PoolId, &'a Pool)]) -> Option<Vec<(PoolId, &'a Pool)>> {
+fn suitable_for<'a>(
+    state: &State,
+    run: RunId,
+    all: &[(PoolId, &'a Pool)],
+) -> Option<Vec<(PoolId, &'a Pool)>> {
     let suitable = &state.settings(run)?.suitable_pools;
     let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));
     let of_operator = all.iter().filter(|(_, pool)| !pool.is_serverless());

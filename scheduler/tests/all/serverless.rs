@@ -1,12 +1,12 @@
 //! Pools that are created for runs without a pool.
 
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
-use tidegate_scheduler::job::Job;
-use tidegate_scheduler::{Input, Limits, ProviderEvent};
 use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand, Scheduling, Submit};
+use tidegate_scheduler::job::Job;
 use tidegate_scheduler::policy::{Scarcity, Serverless};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, Limits, ProviderEvent};
 
 /// A run of 1 vCPU that names no pool. Its VM size is one with this many vCPU, the cheapest first.
 fn without_pool(name: &str, sizes: &[u32]) -> Submit {
@@ -68,7 +68,8 @@ fn a_run_moves_to_another_account_but_not_to_a_size_that_only_suits_other_runs()
     let mut cluster = ManualCluster::new();
     for account in ["east", "west"] {
         let terms = AccountTerms { max_vms: 4, ..AccountTerms::default() };
-        let set = RentalCommand::SetAccount { account: account.into(), terms, cluster: "c".into(), key: vec![1] };
+        let set =
+            RentalCommand::SetAccount { account: account.into(), terms, cluster: "c".into(), key: vec![1] };
         cluster.execute(ClientCommand::Rental(Box::new(set))).unwrap();
     }
     cluster.automatic = false;

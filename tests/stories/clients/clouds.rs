@@ -1,6 +1,7 @@
 //! Rented VMs on stand-ins for EC2 and Azure. Each VM executes its real user data, and joins.
 
 mod accounts;
+mod requests;
 mod soak;
 
 use anyhow::{Context, Result, ensure};
@@ -144,9 +145,23 @@ impl RentingCluster {
     }
 
     fn tells_why_no_vm_comes(&self) -> Result<()> {
-        self.pool("broken", self.sizes[1], json!({"setup": "echo 'no such package' >&2; exit 7"}))?;
+        self.pool(
+            "broken",
+            self.sizes[1],
+            json!({"setup": "set -u; cd $HOME; echo no such package for $USER >&2; exit 7"}),
+        )?;
         self.submit("never", "broken", "true", 1)?;
-        self.wait_for("run explain never", |why| why.to_string().contains("no such package"))?;
+        self.wait_for("run explain never", |why| why.to_string().contains("no such package for root"))?;
+        let failure = self.json("pool show broken")?["last_failure"].to_string();
+        let command = failure.split('`').nth(1).context("no command prints the whole log")?;
+        let words: Vec<&str> = command.split(' ').skip(1).collect();
+        for controller in self.cluster.running() {
+            let log = self.cluster.tidegate(controller, &words)?.succeeded()?.stdout;
+            ensure!(
+                log.contains("starting the installation\n") && log.contains("reboot: Power down"),
+                "{log}"
+            );
+        }
         self.cloud.set(json!({"over_quota": true}))?;
         self.pool("broken", self.sizes[1], json!({}))?;
         self.wait_for("run explain never", |why| why.to_string().contains(r#""scarce""#))?;

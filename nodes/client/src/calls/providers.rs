@@ -5,7 +5,9 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::json;
 use std::time::Duration;
-use tidegate_api::{CostReport, ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView};
+use tidegate_api::{
+    BootLogView, CostReport, ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView,
+};
 
 /// How long the server may take if it reads a cloud's price list.
 const CLOUD: Duration = Duration::from_secs(300);
@@ -18,6 +20,11 @@ impl Client {
     /// Tries an account, and creates nothing.
     pub fn check_provider(&self, name: &str) -> Result<Page<ProviderFinding>, ClientError> {
         self.get_with_wait(&format!("/providers/{}/check", segment(name)), &[], CLOUD)
+    }
+
+    /// The console of a node's VM that did not join.
+    pub fn boot_log(&self, node: &str) -> Result<BootLogView, ClientError> {
+        self.get(&format!("/boot-logs/{}", segment(node)), &[])
     }
 
     /// The sizes of an account, with the prices of a tier.

@@ -1,10 +1,10 @@
 //! Requests to Azure Resource Manager, and what their errors mean.
 
-use crate::cloud::{CloudResult, refused, uncertain};
+use crate::cloud::{CloudDryRun, CloudResult, refused, uncertain};
 use crate::credentials::{self, Expiring};
 use crate::http::{CloudHttp, CloudResponse, MAX_PAGES, METADATA, form, items, text};
 use crate::settings::{AccountSettings, Credentials, is_loopback};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
@@ -14,6 +14,10 @@ use tidegate_scheduler::time::Millis;
 pub(super) const COMPUTE: &str = "2025-04-01";
 pub(super) const DISKS: &str = "2024-03-02";
 pub(super) const NETWORK: &str = "2024-05-01";
+const DEPLOYMENTS: &str = "2021-04-01";
+
+/// How often the result of a validation is asked for.
+const VALIDATION_POLLS: usize = 12;
 
 /// After this time an operation counts as unanswered, and the listing decides.
 const OPERATION: Duration = Duration::from_secs(600);
@@ -28,6 +32,10 @@ pub(super) struct ArmApi {
 /// A `CloudError`, or the `error` of an operation.
 fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
     let (code, message) = (text(&error["code"]), text(&error["message"]));
+    // A validation wraps the error that the request itself would get.
+    if let ("InvalidTemplateDeployment", Some(cause)) = (code, items(&error["details"]).first()) {
+        return failure(status, cause, wait);
+    }
     let kind = match code {
         "AllocationFailed"
         | "ZonalAllocationFailed"
@@ -186,6 +194,34 @@ impl ArmApi {
             }
         }
         Err(uncertain(format!("{path} has more than {MAX_PAGES} pages")))
+    }
+
+    /// Azure has no dry run of a request. It does validate a template with the same resource, against its policies too.
+    pub(super) fn validate(&self, resource: &Value) -> CloudResult<CloudDryRun> {
+        let template = json!({
+            "$schema": "https://schema.management.azure.com/schemas/2019-04-01/deploymentTemplate.json#",
+            "contentVersion": "1.0.0.0", "resources": [resource],
+        });
+        let body = json!({"properties": {"mode": "Incremental", "template": template}});
+        let path =
+            self.in_group(&format!("Microsoft.Resources/deployments/{}/validate", text(&resource["name"])));
+        let mut response = self.send("POST", &self.url(&path, DEPLOYMENTS), &body.to_string())?;
+        let result = response.header("Location").unwrap_or_default().to_owned();
+        for _ in 0..VALIDATION_POLLS {
+            if response.status != 202 {
+                let answer = response.json().unwrap_or_default();
+                return match answer["error"]["code"].as_str() {
+                    Some("AuthorizationFailed") => Ok(CloudDryRun::Skipped(
+                        "the role lacks Microsoft.Resources/deployments/validate/action".into(),
+                    )),
+                    Some(_) => Err(failure(response.status, &answer["error"], Millis(0))),
+                    None => checked(response).map(|_| CloudDryRun::Passed),
+                };
+            }
+            thread::sleep(Duration::from_millis(self.settings.pacing().list_busy.0));
+            response = self.send("GET", &result, "")?;
+        }
+        Ok(CloudDryRun::Skipped("Azure has not finished its validation".into()))
     }
 
     /// An answer of 201 means "accepted". Only the operation tells whether there was a host.

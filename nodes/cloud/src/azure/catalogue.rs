@@ -1,33 +1,40 @@
-//! The sizes, prices, images and quotas of Azure.
+//! The prices, images and quotas of Azure.
 
 use super::api::{ArmApi, COMPUTE};
+use super::sizes::family;
 use crate::cloud::{CloudResult, refused, uncertain};
+use crate::glibc;
 use crate::http::{MAX_PAGES, form, items, text};
-use crate::offers::{SizeOffer, set_price};
+use crate::images::{CloudImage, ImageDriver, no_default};
+use crate::offers::{AZURE_SIZES, SizeOffer, set_price};
 use serde_json::Value;
-use std::collections::BTreeSet;
-use tidegate_provider::Catalogue;
 use tidegate_scheduler::command::CloudLimit;
-use tidegate_scheduler::resources::{Tier, VmSize};
+use tidegate_scheduler::resources::Tier;
 
-/// The default image without and with GPUs: Canonical's Ubuntu, and Microsoft's with NVIDIA's driver.
-const IMAGES: [&str; 2] =
-    ["Canonical:ubuntu-24_04-lts:server:latest", "microsoft-dsvm:ubuntu-hpc:2204:latest"];
+/// Canonical's Ubuntu, or for GPUs Microsoft's.
+fn default_image(driver: ImageDriver) -> CloudResult<&'static str> {
+    match driver {
+        ImageDriver::NoGpu => Ok("Canonical:ubuntu-24_04-lts:server:latest"),
+        ImageDriver::Nvidia => Ok("microsoft-dsvm:ubuntu-hpc:2404:latest"),
+        ImageDriver::Volta => Ok("microsoft-dsvm:ubuntu-hpc:2404-v100:latest"),
+        ImageDriver::Rocm => Ok("microsoft-dsvm:ubuntu-hpc:2404-rocm:latest"),
+        ImageDriver::Special => no_default(),
+    }
+}
+
+/// The driver of an image of the marketplace, if it is known.
+fn driver_of(publisher: &str, offer: &str, sku: &str) -> Option<ImageDriver> {
+    match (publisher.to_lowercase().as_str(), offer, sku) {
+        ("canonical" | "debian", ..) => Some(ImageDriver::NoGpu),
+        (_, "ubuntu-hpc", "2204" | "2404") => Some(ImageDriver::Nvidia),
+        (_, "ubuntu-hpc", _) if sku.ends_with("-v100") => Some(ImageDriver::Volta),
+        (_, "ubuntu-hpc", _) if sku.ends_with("-rocm") => Some(ImageDriver::Rocm),
+        _ => None,
+    }
+}
 
 fn in_region(api: &ArmApi, path: &str) -> String {
     format!("{}/providers/Microsoft.Compute/locations/{}/{path}", api.subscription(), api.settings.region())
-}
-
-/// The built-in catalogue, without its prices: they are those of one region on one day.
-pub(super) fn sizes() -> Vec<SizeOffer> {
-    let catalogue = Catalogue::builtin();
-    let general: BTreeSet<&String> = catalogue.general_purpose_sizes().map(|size| &size.name).collect();
-    let offer = |size: &VmSize| SizeOffer {
-        size: VmSize { hourly_price_micros: 0, ..size.clone() },
-        low_priority_price: 0,
-        is_general: general.contains(&size.name),
-    };
-    catalogue.sizes().map(offer).collect()
 }
 
 /// From the Retail Prices API, which needs no login.
@@ -65,14 +72,14 @@ pub(super) fn price(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     Err(uncertain(format!("it has more than {MAX_PAGES} pages")))
 }
 
-pub(super) fn image(api: &ArmApi, named: &str, has_gpus: bool) -> CloudResult<String> {
-    let named = if named.is_empty() { IMAGES[usize::from(has_gpus)] } else { named };
+pub(super) fn image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
+    let named = if named.is_empty() { default_image(driver)? } else { named };
     if named.starts_with("/subscriptions/") {
         let version = if named.to_lowercase().contains("/galleries/") { "2024-03-03" } else { COMPUTE };
         api.call("GET", named, version, "")?;
     }
     if named.starts_with('/') {
-        return Ok(named.to_owned());
+        return Ok(CloudImage::opaque(named));
     }
     let is_plain = named.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
     let (&[publisher, offer, sku, version], true) = (&named.split(':').collect::<Vec<_>>()[..], is_plain)
@@ -92,17 +99,23 @@ pub(super) fn image(api: &ArmApi, named: &str, has_gpus: bool) -> CloudResult<St
         .max_by_key(|name| name.split('.').map(|part| part.parse().unwrap_or(0)).collect::<Vec<u64>>());
     let newest =
         newest.ok_or_else(|| refused(format!("region {} has no image {named}", api.settings.region())))?;
-    Ok(format!("{publisher}:{offer}:{sku}:{newest}"))
+    Ok(CloudImage {
+        id: format!("{publisher}:{offer}:{sku}:{newest}"),
+        driver: driver_of(publisher, offer, sku),
+        glibc: glibc::of_image(&format!("{offer}:{sku}")),
+    })
 }
 
 /// `UsageOperations.list`. Low-priority VMs have one quota for all families.
 pub(super) fn limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
-    let catalogue = Catalogue::builtin();
     let limit = |usage: &Value| {
         let (family, tier) = match text(&usage["name"]["value"]) {
             "cores" => (None, Tier::Dedicated),
             "lowPriorityCores" => (None, Tier::LowPriority),
-            name => (Some(catalogue.family(name)?.to_owned()), Tier::Dedicated),
+            name if name.to_lowercase().contains("family") || AZURE_SIZES.family(name).is_some() => {
+                (Some(family(name)), Tier::Dedicated)
+            }
+            _ => return None,
         };
         Some(CloudLimit { family, tier, vcpu: usage["limit"].as_u64()? })
     };

@@ -78,6 +78,7 @@ pub(super) struct AwsService<'a> {
 fn failure(action: &str, status: u16, code: &str, message: &str) -> CallFailure {
     let kind = match code {
         "InsufficientInstanceCapacity" | "UnfulfillableCapacity" | "InsufficientFreeAddressesInSubnet" | "InsufficientCapacity"
+        | "ReservationCapacityExceeded"
         // The zone does not have the size at all.
         | "Unsupported" | "SpotMaxPriceTooLow" => FailureKind::StockOut,
         "VcpuLimitExceeded" | "MaxSpotInstanceCountExceeded" | "InstanceLimitExceeded" => FailureKind::Quota,

@@ -4,6 +4,7 @@ use super::api::{AwsApi, AwsService, XmlNode};
 use super::{ARCHITECTURE, parameters};
 use crate::cloud::CloudResult;
 use crate::http::text;
+use crate::images::ImageDriver;
 use crate::offers::{SizeOffer, set_price};
 use serde_json::{Value, json};
 use tidegate_scheduler::command::CloudLimit;
@@ -15,7 +16,7 @@ use time::format_description::well_known::Rfc3339;
 /// on-demand and for spot VMs. All other sizes are `standard`.
 const FAMILIES: [(&str, &[&str], &str, &str); 11] = [
     ("g-vt", &["g", "gr", "vt"], "L-DB2E81BA", "L-3819A6DF"),
-    ("p", &["p"], "L-417A185B", "L-7212CCBC"),
+    ("p", &["p"], "L-417A185B", P_SPOT_QUOTA),
     ("f", &["f"], "L-74FC7D96", "L-88CF9481"),
     ("x", &["x"], "L-7295265B", "L-E3A00192"),
     ("inf", &["inf"], "L-1945791B", "L-B5D1601B"),
@@ -27,13 +28,50 @@ const FAMILIES: [(&str, &[&str], &str, &str); 11] = [
     ("standard", &[], "L-1216C47A", "L-34B43A08"),
 ];
 
-fn offer(item: &XmlNode) -> Option<SizeOffer> {
+const P_SPOT_QUOTA: &str = "L-7212CCBC";
+/// Spot VMs of the P5 series have a quota of their own in the accounts that list it.
+const P5: &str = "p5";
+const P5_SPOT_QUOTA: &str = "L-C4BD4855";
+
+/// The driver for a size that has GPUs.
+pub(super) fn driver(size: &str) -> ImageDriver {
+    match size.split('.').next() {
+        Some("p3" | "p3dn") => ImageDriver::Volta,
+        // Retired GPUs, and parts of one.
+        Some("p2" | "g2" | "g3" | "g3s" | "g6f" | "gr6f") => ImageDriver::Special,
+        _ => ImageDriver::Nvidia,
+    }
+}
+
+/// Adds what follows from the name of a size, such as the family of its quota.
+pub(super) fn offer(size: VmSize) -> SizeOffer {
+    let series = size.name.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default();
+    let family =
+        FAMILIES.iter().find(|(_, all, ..)| all.contains(&series)).map_or("standard", |(name, ..)| *name);
+    let has_gpus = size.capacity.gpu_milli > 0;
+    SizeOffer {
+        is_general: family == "standard" || has_gpus,
+        has_default_image: !has_gpus || driver(&size.name) == ImageDriver::Nvidia,
+        low_priority_family: size.name.starts_with(P5).then(|| P5.to_owned()),
+        ..SizeOffer::of(VmSize { family: family.to_owned(), ..size })
+    }
+}
+
+/// The name with the memory, which tells the two kinds of A100 apart.
+fn gpu_model(gpu: &XmlNode) -> Option<String> {
+    let name = Some(gpu.text("name")).filter(|name| !name.is_empty())?;
+    // EC2 gives the memory of some models in binary units, and that of others in decimal ones.
+    Some(match gpu.text("memoryInfo/sizeInMiB").parse::<u32>() {
+        Ok(mib) if mib % 1024 == 0 => format!("{name}-{}GB", mib / 1024),
+        Ok(mib) => format!("{name}-{:.0}GB", f64::from(mib) * 1024.0 * 1024.0 / 1e9),
+        Err(_) => name.to_owned(),
+    })
+}
+
+fn listed_offer(item: &XmlNode) -> Option<SizeOffer> {
     item.items("processorInfo/supportedArchitectures").find(|kind| kind.text("") == ARCHITECTURE)?;
-    let name = item.text("instanceType");
-    let series = name.split(|c: char| !c.is_ascii_alphabetic()).next()?;
-    let (family, ..) = FAMILIES.iter().find(|(_, all, ..)| all.is_empty() || all.contains(&series))?;
-    let nvidia = item.items("gpuInfo/gpus").filter(|gpu| gpu.text("manufacturer") == "NVIDIA");
-    let gpus: u32 = nvidia.filter_map(|gpu| gpu.text("count").parse::<u8>().ok()).map(u32::from).sum();
+    let nvidia = || item.items("gpuInfo/gpus").filter(|gpu| gpu.text("manufacturer") == "NVIDIA");
+    let gpus: u32 = nvidia().filter_map(|gpu| gpu.text("count").parse::<u8>().ok()).map(u32::from).sum();
     let capacity = Resources {
         vcpu: item.text("vCpuInfo/defaultVCpus").parse().ok()?,
         memory_mib: item.text("memoryInfo/sizeInMiB").parse().ok()?,
@@ -41,23 +79,16 @@ fn offer(item: &XmlNode) -> Option<SizeOffer> {
     };
     let is_special =
         ["burstablePerformanceSupported", "bareMetal"].iter().any(|key| item.text(key) == "true");
-    Some(SizeOffer {
-        size: VmSize {
-            name: name.to_owned(),
-            family: (*family).to_owned(),
-            capacity,
-            hourly_price_micros: 0,
-        },
-        low_priority_price: 0,
-        is_general: item.text("currentGeneration") == "true"
-            && !is_special
-            && (*family == "standard" || gpus > 0),
-    })
+    let name = item.text("instanceType").to_owned();
+    let mut offer = offer(VmSize { name, family: String::new(), capacity, hourly_price_micros: 0 });
+    offer.is_general &= item.text("currentGeneration") == "true" && !is_special;
+    offer.gpu_model = nvidia().find_map(gpu_model).filter(|_| gpus > 0);
+    Some(offer)
 }
 
 pub(super) fn sizes(api: &AwsApi) -> CloudResult<Vec<SizeOffer>> {
     let all = api.all("DescribeInstanceTypes", parameters(&[("MaxResults", "100")]), "instanceTypeSet")?;
-    Ok(all.iter().filter_map(offer).collect())
+    Ok(all.iter().filter_map(listed_offer).collect())
 }
 
 pub(super) fn price(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
@@ -121,5 +152,6 @@ pub(super) fn limits(api: &AwsApi) -> CloudResult<Vec<CloudLimit>> {
     let codes = FAMILIES.iter().flat_map(|(family, _, dedicated, spot)| {
         [(*family, Tier::Dedicated, *dedicated), (*family, Tier::LowPriority, *spot)]
     });
-    Ok(codes.filter_map(limit).collect())
+    let p5 = [P5_SPOT_QUOTA, P_SPOT_QUOTA].into_iter().find_map(|code| limit((P5, Tier::LowPriority, code)));
+    Ok(codes.filter_map(limit).chain(p5).collect())
 }

@@ -1,10 +1,12 @@
 //! Makes a node's Pod from the operator's template, and reads a Pod as a VM.
 
 use super::UNSCHEDULED;
-use crate::cloud::{CloudResult, TaggedVm, VmOrder, refused};
+use crate::boot_log::MARK;
+use crate::cloud::{CloudResult, OWNER_TAG, TaggedVm, VmOrder, refused};
 use crate::http::{items, text};
 use crate::offers::SizeOffer;
 use crate::settings::{AccountSettings, micros};
+use crate::tags::is_label;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -40,6 +42,9 @@ pub(crate) struct PodSize {
     /// The number of devices. Default: 0.
     #[serde(default)]
     gpus: u16,
+    /// The model of these GPUs, by which `--gpus MODEL:N` chooses a size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gpu_model: Option<String>,
     /// The device plugin's name for `gpus`, such as `amd.com/gpu`; see [accelerators](./accelerators.md). Default:
     /// `nvidia.com/gpu`.
     gpu_resource: Option<String>,
@@ -76,7 +81,12 @@ impl PodSize {
             VmSize { name: name.to_owned(), family: name.to_owned(), capacity, hourly_price_micros: price };
         // A run that asks for a GPU and names no size expects one of NVIDIA.
         let is_general = self.gpu_resource() == NVIDIA_GPU;
-        Ok(SizeOffer { size, low_priority_price: price, is_general })
+        Ok(SizeOffer {
+            low_priority_price: price,
+            is_general,
+            gpu_model: self.gpu_model.clone(),
+            ..SizeOffer::of(size)
+        })
     }
 }
 
@@ -85,9 +95,10 @@ pub(super) fn name(order: &VmOrder) -> String {
 }
 
 fn metadata(order: &VmOrder) -> Value {
-    // The value of a label cannot have the `/` of a pool's name.
-    let [owner, node, pool] = order.tags();
-    json!({"name": name(order), "labels": BTreeMap::from([owner, node]), "annotations": BTreeMap::from([pool])})
+    // A label cannot have every value: not the `/` of a pool's name, for one.
+    let (labels, annotations): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        order.all_tags().into_iter().partition(|(key, value)| key == OWNER_TAG || is_label(value));
+    json!({"name": name(order), "labels": labels, "annotations": annotations})
 }
 
 /// The user data holds a join token, and many may read Pods.
@@ -218,8 +229,10 @@ pub(super) fn troubles(pod: &Value) -> String {
     let told = states
         .chain([("Pod", &pod["status"])])
         .filter(|(_, state)| !["", "Completed"].contains(&text(&state["reason"])));
-    told.map(|(name, state)| format!("{name}: {} {}\n", text(&state["reason"]), text(&state["message"])))
-        .collect()
+    told.map(|(name, state)| {
+        format!("{MARK}{name}: {} {}\n", text(&state["reason"]), text(&state["message"]))
+    })
+    .collect()
 }
 
 pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {

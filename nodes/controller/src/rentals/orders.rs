@@ -38,26 +38,8 @@ pub(super) async fn order(
     let program = on_thread(move || program_digest(&program))
         .await
         .map_err(|error| refused(format!("cannot read the controller's program: {error}")))?;
-    let user_data = account.user_data(&BootOrder {
-        node,
-        token: &token,
-        servers: &servers,
-        program: &program.hex(),
-        pool: &settings,
-    });
-    Ok(VmOrder {
-        owner,
-        node,
-        pool: format!("{}/{}", pool.workspace, pool.name),
-        has_gpus: pool.size.capacity.gpu_milli > 0,
-        size: pool.size.name,
-        tier: pool.tier,
-        zone,
-        image,
-        disk_gb: settings.disk_gb,
-        public_ip: settings.public_ip,
-        user_data,
-    })
+    let boot = BootOrder { node, token: &token, servers: &servers, program: &program.hex(), pool: &settings };
+    Ok(VmOrder { zone, image, ..account.order(&owner, &pool, &boot) })
 }
 
 impl Controller {

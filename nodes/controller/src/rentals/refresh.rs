@@ -5,7 +5,7 @@ use crate::controller::Controller;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_cloud::CloudAccount;
-use tidegate_provider::RentedSettings;
+use tidegate_provider::{Catalogue, RentedSettings};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::RentalCommand;
 use tidegate_scheduler::rental::CallFailure;
@@ -19,11 +19,12 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
             return;
         };
         let (of, named) = (account.clone(), name.clone());
+        let catalogue = controller.catalogue();
         let changes = on_thread(move || {
-            let prices = if round % PRICE_ROUNDS == 0 { of.refresh_offers() } else { Ok(()) };
-            let changes = state
-                .iter()
-                .flat_map(|state| [price_changes(state, &named, &of), quota_change(state, &named, &of)]);
+            let prices = if round % PRICE_ROUNDS == 0 { of.refresh_offers(&catalogue) } else { Ok(()) };
+            let changes = state.iter().flat_map(|state| {
+                [price_changes(state, &named, &of, &catalogue), quota_change(state, &named, &of)]
+            });
             changes.chain([prices.map(|()| Vec::new())]).collect::<Vec<_>>()
         });
         for changes in changes.await {
@@ -45,8 +46,9 @@ fn price_changes(
     state: &State,
     name: &str,
     account: &CloudAccount,
+    catalogue: &Catalogue,
 ) -> Result<Vec<RentalCommand>, CallFailure> {
-    let offers = account.offers()?;
+    let offers = account.offers(catalogue)?;
     let pools = state
         .pools()
         .filter(|(id, pool)| pool.settings.region == name && state.rentals().pool(*id).is_some());

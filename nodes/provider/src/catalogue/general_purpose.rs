@@ -5,7 +5,7 @@
 /// (NV4as_v4 has an eighth, NV6ads_A10_v5 a sixth); and sizes with fewer vCPU for the same price (E16-4as_v5). In
 /// Azure's names, such as `Standard_D4ps_v5`, the series is followed by the number of vCPU and by letters for
 /// features; `p` stands for Arm.
-pub(super) fn is_general_purpose(name: &str) -> bool {
+pub fn is_general_purpose(name: &str) -> bool {
     let name = name.trim_start_matches("Standard_");
     let special = name.trim_start_matches(|c: char| c.is_ascii_uppercase());
     let is_digit = |c: char| c.is_ascii_digit();

@@ -202,6 +202,7 @@ impl NodeEnvironments {
             let mut maker = self.maker(name, recipe, &place, image, requester);
             maker.is_rebuild = again.is_some();
             self.keep_image(image, requester)?;
+            self.install_uv(&mut maker).await?;
             maker.make().await?;
             self.seal(&place, image.is_some(), requester).await?;
             if let Some(downloads) = maker.downloads {

@@ -7,10 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_os::env_vars;
+use tidegate_os::{env_vars, search_path::UV_INSTALLER};
 
 use super::{
-    EnvironmentUser, NodeEnvironments,
+    BuildError, EnvironmentUser, NodeEnvironments,
     in_image::BuildImage,
     indexes::MachineIndexes,
     programs::Programs,
@@ -19,6 +19,11 @@ use super::{
     variables,
 };
 use crate::containers::PreparedImage;
+
+fn agent_variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
 
 impl NodeEnvironments {
     /// The builder of an environment in the folder `place`.
@@ -30,8 +35,7 @@ impl NodeEnvironments {
         image: Option<&'a PreparedImage>,
         requester: EnvironmentUser<'a>,
     ) -> EnvironmentBuilder<'a> {
-        let all = std::env::vars_os();
-        let all = all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        let all = agent_variables();
         // Only builds from the node's own table get all of the agent's variables. A job's packages may execute untrusted
         // code.
         let (mut variables, downloads) = match recipe.content {
@@ -55,6 +59,32 @@ impl NodeEnvironments {
             downloads,
             is_rebuild: false,
         }
+    }
+
+    /// Has a rented VM download `uv`, unless it has done so. All users will execute it, so this takes the rights and the
+    /// settings of the agent, and none of the run.
+    pub(super) async fn install_uv(&self, maker: &mut EnvironmentBuilder<'_>) -> Result<(), BuildError> {
+        let needs_conda =
+            matches!(&maker.recipe.content, Described::Conda(content) if content.without_conda().is_none());
+        let is_installer = |uv: &PathBuf| uv.read_link().is_ok_and(|target| target.ends_with(UV_INSTALLER));
+        let Some(uv) = maker.uv.clone().filter(|uv| !needs_conda && is_installer(uv)) else { return Ok(()) };
+        let mut variables = variables::of_machine(agent_variables());
+        variables.extend(self.passed.iter().cloned());
+        variables.extend(MachineIndexes::read(&variables, None).for_pip);
+        let programs = Programs { log: maker.programs.log, variables, user: None, pauses: &self.pauses };
+        programs.log.line("this VM has no uv yet, and downloads it from its Python index");
+        let first_use = || {
+            let mut command = programs.command(&uv, Path::new("/"));
+            command.arg("--version");
+            command
+        };
+        let installed = programs.run("the download of uv", first_use).await;
+        if installed.is_err() && maker.conda.is_some() {
+            programs.log.line("uv cannot be downloaded: the build continues without it");
+            maker.uv = None;
+            return Ok(());
+        }
+        installed
     }
 
     /// Adds the variables of a job's build. Also returns the folder of downloads, if that counts against the node's limit.

@@ -8,9 +8,9 @@ use crate::limits::agreed;
 use crate::policy::{PoolPolicy, Serverless};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
+use crate::sorting::CompactSort;
 use crate::state::pools::{self, Pool, SERVERLESS};
 use crate::state::rentals::RentedPool;
-use crate::sorting::CompactSort;
 use crate::time::Millis;
 use crate::version;
 
@@ -50,7 +50,9 @@ impl State {
         // Check everything before the first pool is created.
         let mut choices = Vec::new();
         for account in &accounts {
-            choices.extend(self.ranked_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each));
+            choices.extend(
+                self.ranked_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each),
+            );
         }
         if accounts.len() > 1 {
             let rank = |choice: &PoolSettings| {
@@ -122,7 +124,12 @@ impl State {
 
     /// Runs with different needs share a pool, so it collects the fallbacks of all of them. At the limit the oldest go. A
     /// pool that an operator has changed stays as it is.
-    fn add_fallbacks(&mut self, id: PoolId, mut wanted: Vec<String>, context: &mut ApplyContext<'_>) -> Option<()> {
+    fn add_fallbacks(
+        &mut self,
+        id: PoolId,
+        mut wanted: Vec<String>,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
         let pool = self.pools.get(&id)?;
         let known = &pool.settings.policy.fallbacks;
         if wanted.iter().all(|name| known.contains(name)) || !self.is_as_created_for_runs(id, pool) {

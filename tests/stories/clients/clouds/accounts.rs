@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tidegate_tests::{StandInCloud, TestCluster, TestHome, wait};
 
-fn up(home: &TestHome, name: &str, tables: &str) -> Result<TestCluster> {
+pub(super) fn up(home: &TestHome, name: &str, tables: &str) -> Result<TestCluster> {
     let cluster = TestCluster::options()
         .variable("HOME", home.path())
         .argument("--config")

@@ -298,6 +298,10 @@ fn pool_table(pool: &PoolView) -> String {
         ("tier", of_vms(pool.tier.clone())),
         ("image", rental.map(|rental| rental.image.clone())),
         (
+            "tags",
+            rental.filter(|rental| !rental.tags.is_empty()).map(|rental| json!(rental.tags).to_string()),
+        ),
+        (
             "new image",
             rental.and_then(|rental| rental.image_failure.as_ref()).map(|why| format!("not used: {why}")),
         ),

@@ -51,7 +51,9 @@ fn sizes(sizes: &[SizeView]) -> String {
             size.family.clone(),
             size.vcpu.to_string(),
             mib(size.memory_mib),
-            size.gpus.to_string(),
+            size.gpu_model
+                .as_ref()
+                .map_or_else(|| size.gpus.to_string(), |model| format!("{model}:{}", size.gpus)),
             size.hourly_price.map_or_else(|| "-".to_owned(), |price| format!("${price:.4}")),
         ]
     };
@@ -70,6 +72,7 @@ mod tests {
             vcpu: 4,
             memory_mib: 14_336,
             gpus,
+            gpu_model: None,
             hourly_price,
         };
         let listed = sizes(&[size("Standard_DS3_v2", 0.0, Some(0.229)), size("Big", 2.0, None)]);

@@ -64,7 +64,13 @@ pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView
         None => client.pool(DEFAULT_POOL).ok().or_else(oldest_pool),
     };
     let made = status.preparation.get_or_insert_default();
-    made.local.take_if(|local| pool.as_ref().map_or(!local.serverless, |pool| pool.provider != "local"));
+    made.local.take_if(|_| pool.as_ref().is_some_and(|pool| pool.provider == "static"));
+    if let Some(local) = &mut made.local
+        && pool.as_ref().map_or(!local.serverless, |pool| pool.rental.is_some())
+    {
+        // Rented VMs install packages as local nodes do. They get uv by themselves, and their image may have the other tools.
+        local.tools = vec![BuildTool::Uv, BuildTool::Conda, BuildTool::Containers];
+    }
     if let Some(pool) = pool {
         let conda = pool.tidegate["conda"].as_bool();
         made.conda = conda.unwrap_or(made.conda);

@@ -6,17 +6,18 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult, bad_request, not_found, stopping};
+use crate::problem::{ApiError, ApiResult, bad_request, internal, no_boot_log, not_found, stopping};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
 use std::sync::Arc;
 use tidegate_api::{
-    ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView, Timestamp, read_tier,
+    BootLogView, ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView, Timestamp, read_tier,
 };
 use tidegate_cloud::{CheckFinding, CheckVerdict, CloudAccount, SizeOffer, owner_tag};
 use tidegate_controller::on_thread;
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::{ClientCommand, CloudLimit, QuotaKey, RentalCommand};
+use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, VmState};
 use utoipa::IntoParams;
 
@@ -52,6 +53,24 @@ pub(super) async fn ask<T: Send + 'static>(
             format!("provider {name}: {failure}; `tidegate provider check {name}` tries all that it needs");
         ApiError::new(424, "provider-failed", "The cloud has refused or failed", detail)
     })
+}
+
+/// The sizes that an account can rent.
+pub(super) async fn offers(app: &App, name: &str) -> ApiResult<Vec<SizeOffer>> {
+    let catalogue = app.controller.catalogue();
+    ask(app, name, move |account| account.offers(&catalogue)).await
+}
+
+/// Returns the console of a rented VM that did not join.
+#[utoipa::path(operation_id = "get_boot_log", tag = "providers", params(("node" = String, Path, description = "The VM's node, such as `n12`")), responses(
+    (status = 200, description = "The console", body = BootLogView),
+))]
+#[get("/api/v1/boot-logs/{node}")]
+pub(crate) async fn boot_log(app: web::Data<App>, node: web::Path<String>) -> ApiResult {
+    let number = node.trim_start_matches('n').parse();
+    let node = NodeId(number.map_err(|_| not_found("name the VM by its node, such as n12"))?);
+    let log = app.controller.boot_log(node).await.map_err(internal)?;
+    Ok(HttpResponse::Ok().json(BootLogView { log: log.ok_or_else(|| no_boot_log(node))? }))
 }
 
 /// Lists the accounts from which pools rent VMs.
@@ -96,13 +115,15 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
 #[get("/api/v1/providers/{name}/check")]
 pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiResult {
     let state = app.read(|core| core.state().fork()).await?;
-    let pools = state.pools().filter(|(_, pool)| pool.settings.region == *name);
+    let pools = state.pools().filter(|(_, pool)| pool.settings.region == *name && !pool.deleting);
     let pools: Vec<_> = pools
         .filter_map(|(id, pool)| Some((pool.settings.clone(), state.rentals().pool(id)?.terms.image.clone())))
         .collect();
     let (owner, servers) =
         (owner_tag(state.rentals().cluster(), &name), app.controller.urls().await.map_err(stopping)?);
-    let mut found = ask(&app, &name, move |account| Ok(account.check(&owner, servers, &pools))).await?;
+    let catalogue = app.controller.catalogue();
+    let mut found =
+        ask(&app, &name, move |account| Ok(account.check(&owner, servers, &pools, &catalogue))).await?;
     let problem = state.rentals().account(&name).and_then(|account| account.problem.clone());
     found.extend(problem.map(|(_, text)| CheckFinding {
         subject: "leader",
@@ -140,11 +161,13 @@ pub(crate) async fn sizes(
     query: web::Query<ProviderSizeQuery>,
 ) -> ApiResult {
     let tier = read_tier(query.tier.as_deref()).map_err(|error| bad_request(error.to_string()).at("tier"))?;
-    let wanted = |offer: &&SizeOffer| {
-        query.family.as_ref().is_none_or(|family| offer.size.family.eq_ignore_ascii_case(family))
+    let wanted =
+        |size: &SizeView| query.family.as_ref().is_none_or(|family| size.family.eq_ignore_ascii_case(family));
+    let view = |offer: SizeOffer| SizeView {
+        gpu_model: offer.gpu_model.clone(),
+        ..size_list::view(&offer.priced(tier, 0))
     };
-    let offers = ask(&app, &name, CloudAccount::offers).await?;
-    let views = offers.iter().filter(wanted).map(|offer| size_list::view(&offer.priced(tier, 0)));
+    let views = offers(&app, &name).await?.into_iter().map(view).filter(wanted);
     Ok(HttpResponse::Ok().json(Page::whole(views.collect())))
 }
 

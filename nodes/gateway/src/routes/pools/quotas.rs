@@ -9,7 +9,6 @@ use actix_web::{HttpResponse, get, put, web};
 use tidegate_api::{
     Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView, read_region, read_tier,
 };
-use tidegate_cloud::CloudAccount;
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey};
@@ -83,10 +82,10 @@ pub(crate) async fn put(
     let family = match family {
         None => None,
         Some(family) if app.controller.accounts().contains_key(&region) => {
-            let offers = super::providers::ask(&app, &region, CloudAccount::offers).await?;
+            let offers = super::providers::offers(&app, &region).await?;
             let known = offers
                 .into_iter()
-                .map(|offer| offer.size.family)
+                .flat_map(|offer| offer.low_priority_family.into_iter().chain([offer.size.family]))
                 .find(|known| known.eq_ignore_ascii_case(&family));
             let unknown = format!(
                 "provider {region} has no such VM family; `tidegate size list --provider {region}` lists all"

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use tidegate_api::{RentalView, read_region};
 use tidegate_cloud::{CloudAccount, SizeOffer, micros};
 use tidegate_controller::RentedSettings;
-use tidegate_scheduler::Core;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits};
 use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::rentals::RentedPool;
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Core, version};
 use tidegate_spec::{PoolSpec, RentedPoolSpec, nearest};
 
 fn bad(key: &str, detail: String) -> ApiError {
@@ -37,8 +37,10 @@ pub(super) async fn command(
         ));
     }
     let own = provider_settings(&account, spec, rented)?;
-    let offers = providers::ask(app, name, CloudAccount::offers).await?;
-    let size = find_size(&offers, spec, name)?.priced(spec.tier().into(), account.extras(&own));
+    let offers = providers::offers(app, name).await?;
+    check_tags(app, &account, &own).await?;
+    let offer = find_size(&offers, spec, name)?;
+    let size = offer.priced(spec.tier().into(), account.extras(&own));
     check_pod_devices(&account, rented, &size)?;
     let (of, pool) = (workspace.clone(), spec.name.clone());
     let known = move |core: &Core| {
@@ -46,23 +48,29 @@ pub(super) async fn command(
         Some((core.state().rentals().pool(id)?.image().to_owned(), pool.settings.size.clone()))
     };
     let (former, known_size) = app.read(known).await?.unzip();
-    let image = match (rented.image.clone(), former) {
-        (named, Some(former)) if named.as_ref().is_none_or(|named| *named == former) => former,
-        (named, _) => {
-            agent_rights::check_image(app, caller, &workspace, named.is_some())?;
-            let has_gpus =
-                size.capacity.gpu_milli > 0 && rented.accelerator.as_ref().is_none_or(|it| it.is_nvidia());
-            let found =
-                providers::ask(app, name, move |account| account.image(&named.unwrap_or_default(), has_gpus));
-            found.await.map_err(|error| error.at("tidegate.image"))?
-        }
-    };
     // A size keeps what it offered at first.
     let known_size = known_size.filter(|known| known.name == size.name);
     let mut size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
     if let Some(count) = rented.accelerator.as_ref().and_then(|it| it.count) {
         size.capacity.gpu_milli = count * 1000;
     }
+    let image = match (rented.image.clone(), former) {
+        (named, Some(former)) if named.as_ref().is_none_or(|named| *named == former) => former,
+        (None, _) if !offer.has_default_image => {
+            let detail = format!(
+                "no default image works on {}; name an `image` that does, and install any GPU driver that it lacks in `setup`",
+                size.name
+            );
+            return Err(bad("tidegate.image", detail));
+        }
+        (named, _) => {
+            agent_rights::check_image(app, caller, &workspace, named.is_some())?;
+            let size = size.clone();
+            let own = own.clone();
+            let find = move |account: &CloudAccount| account.image(&named.unwrap_or_default(), &size, &own);
+            providers::ask(app, name, find).await.map_err(|error| error.at("tidegate.image"))?
+        }
+    };
     let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
     agent_rights::check(app, caller, &settings).await?;
     let terms = RentalTerms {
@@ -75,6 +83,14 @@ pub(super) async fn command(
         image,
     };
     Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
+}
+
+async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> ApiResult<()> {
+    // A leader of an earlier release could not read the pool's settings.
+    if !own.tags.is_empty() && app.read(|core| core.state().version()).await? < version::VM_TAGS {
+        return Err(bad("tags", "VMs can have tags only once all controllers are upgraded".into()));
+    }
+    account.settings.check_tags(&own.tags).map_err(|failure| bad("tags", failure.message))
 }
 
 /// A Pod has only the devices that its size requests. One with others would fail its health check, and so would the next.
@@ -131,6 +147,7 @@ fn provider_settings(
         conda: rented.conda,
         containers: rented.containers,
         accelerator: super::accelerators::stored(spec),
+        tags: spec.tags.clone().into_iter().flatten().collect(),
         mounts: spec.stored_mounts(),
         checkpoint_store: spec.checkpoint_store().map(str::to_owned),
         shared_directories: spec.shared_directories().to_vec(),
@@ -143,7 +160,7 @@ fn find_size<'a>(offers: &'a [SizeOffer], spec: &PoolSpec, provider: &str) -> Ap
         let near = nearest(&written, offers.iter().map(|offer| offer.size.name.as_str()));
         let near = near.map(|near| format!(" did you mean {near}?")).unwrap_or_default();
         let lacks = if spec.size.is_some() {
-            format!("has no size `{written}` for the controller's kind of processor")
+            format!("lists no size `{written}` that it can rent in its region and that runs the controller's program")
         } else {
             "needs a `size`".into()
         };
@@ -178,6 +195,7 @@ pub(super) fn view(
     RentalView {
         hourly_price: Some(settings.size.hourly_price_micros).filter(|price| *price > 0).map(dollars),
         image: pool.image().to_owned(),
+        tags: RentedSettings::parse(&settings.provider).unwrap_or_default().tags,
         image_failure: pool.image_failure.clone(),
         spending: spending(state, &pool.meter, pool.terms.limits),
     }

@@ -55,6 +55,7 @@ pub(super) fn view(size: &VmSize) -> SizeView {
         vcpu: size.capacity.vcpu,
         memory_mib: size.capacity.memory_mib,
         gpus: gpus(size.capacity.gpu_milli),
+        gpu_model: None,
         hourly_price: (size.hourly_price_micros > 0).then(|| size.hourly_price_micros as f64 / 1e6),
     }
 }

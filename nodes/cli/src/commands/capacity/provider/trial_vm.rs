@@ -1,0 +1,137 @@
+//! `provider check --vm` rents one VM, and tests it with a run.
+
+use crate::commands::capacity::cost::dollars;
+use crate::error::CliError;
+use crate::output::note;
+use crate::table::span;
+use serde_json::{Value, json};
+use std::thread;
+use std::time::{Duration, Instant};
+use tidegate_api::{PoolView, ProviderFinding, RunState, SubmitRequest};
+use tidegate_client::Client;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_spec::Accelerator;
+
+const POLL: Duration = Duration::from_millis(500);
+/// A download that hangs must not keep the VM for ever.
+const RUN_SECONDS: u32 = 900;
+/// A small package that every mirror has.
+const PACKAGE: &str = "packaging";
+/// Fails if the package is that of the image.
+const IMPORT: &str = r#"python -c 'import os, packaging
+assert packaging.__file__.startswith(os.environ.get("VIRTUAL_ENV") or os.environ["CONDA_PREFIX"])'"#;
+
+fn finding(subject: &str, result: &str, text: String) -> ProviderFinding {
+    ProviderFinding { subject: subject.to_owned(), result: result.to_owned(), text }
+}
+
+/// Tries a VM of the pool or the size with this name. The VM is in a pool of its own, so that it is new and no other run takes
+/// it. That pool has no minimum: if this command is ended, the VM still goes when the run has ended.
+pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec<ProviderFinding>, CliError> {
+    let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+    let is_wanted = |pool: &PoolView| {
+        pool.workspace == workspace && pool.provider == provider && pool.name.eq_ignore_ascii_case(wanted)
+    };
+    let original = client.pools()?.items.into_iter().find(is_wanted);
+    let name = format!("check-{provider}-{:04x}", std::process::id() & 0xffff);
+    let mut file = match original.clone() {
+        Some(pool) => {
+            PoolView { name: name.clone(), min_instances: 0, headroom: 0, fallbacks: Vec::new(), ..pool }
+                .file()
+        }
+        None => {
+            note(format_args!(
+                "provider {provider} has no pool {wanted} in this workspace, so it is taken as a size"
+            ));
+            json!({"type": "amlcompute", "size": wanted, "tidegate": {"provider": provider}})
+        }
+    };
+    file["max_instances"] = 1.into();
+    file["idle_time_before_scale_down"] = 0.into();
+    let by_default =
+        client.status()?.preparation.and_then(|made| made.local).is_some_and(|local| local.packages);
+    let with_package =
+        original.as_ref().is_some_and(|pool| pool.tidegate["conda"].as_bool().unwrap_or(by_default));
+
+    let pool = client.apply_pool(&name, &file)?;
+    let price = pool.rental.as_ref().and_then(|rental| rental.hourly_price);
+    let price = price.map(|price| format!(" for {} an hour", dollars(price))).unwrap_or_default();
+    note(format_args!("renting one {}{price}; `tidegate pool delete {name} --force` ends that", pool.size));
+    let found = try_pool(client, &pool, with_package);
+    client.delete_pool(&name, true)?;
+    let mut found = found?;
+    if original.is_some() && !with_package {
+        found.push(finding("packages", "warning", "none was tried, because `conda` is turned off".into()));
+    }
+    note("waiting until the cloud has deleted the VM");
+    while client.pools()?.items.iter().any(|known| known.name == name) {
+        thread::sleep(POLL);
+    }
+    Ok(found)
+}
+
+fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<ProviderFinding>, CliError> {
+    let mut job = json!({"compute": pool.name, "limits": {"timeout": RUN_SECONDS}});
+    let mut script = vec!["set -ex".to_owned()];
+    let mut passed = Vec::new();
+    if with_package {
+        job["environment"] = json!({"conda_file": {"dependencies": ["python", "pip", {"pip": [PACKAGE]}]}});
+        script.push(IMPORT.to_owned());
+        passed.push(finding("packages", "ok", format!("the run installed and imported `{PACKAGE}`")));
+    }
+    if pool.gpus > 0.0 {
+        job["resources"] = json!({"gpus": pool.gpus});
+        script.push(format!("[ \"$({})\" -ge {} ]", count_devices(pool), pool.gpus));
+        passed.push(finding("GPUs", "ok", format!("the run saw {0} of {0}", pool.gpus)));
+    }
+    job["command"] = script.join("\n").into();
+    let began = Instant::now();
+    if let Some(failure) = run_on(client, &pool.name, job)? {
+        return Ok(vec![finding("VM", "failed", failure)]);
+    }
+    let took = span(began.elapsed().as_secs_f64());
+    passed.insert(0, finding("VM", "ok", format!("it joined and ran a command within {took}")));
+    Ok(passed)
+}
+
+/// A command that prints how many devices a run sees.
+fn count_devices(pool: &PoolView) -> &'static str {
+    match pool.tidegate["accelerator"]["kind"].as_str() {
+        None | Some(Accelerator::NVIDIA | Accelerator::AMD) => {
+            "if [ -e /dev/kfd ]; then ls /dev/dri | grep -c renderD; else nvidia-smi -L | grep -c ^GPU; fi"
+        }
+        Some(Accelerator::MIG) => "nvidia-smi -L | grep -c MIG-",
+        Some(_) => r#"echo "$TIDEGATE_DEVICES" | tr , '\n' | grep -c ."#,
+    }
+}
+
+/// Returns why the job did not complete.
+fn run_on(client: &Client, pool: &str, job: Value) -> Result<Option<String>, CliError> {
+    let run = client
+        .submit(&SubmitRequest { name: None, job, count: None, experiment: None, workspace: None })?
+        .name;
+    loop {
+        thread::sleep(POLL);
+        let view = client.pool(pool)?;
+        let state = client.run_status(&run)?.state;
+        if state == RunState::Completed {
+            return Ok(None);
+        }
+        if state.is_over() {
+            let result = client.run(&run, None)?.summary.result.unwrap_or_else(|| state.to_string());
+            return Ok(Some(format!(
+                "it joined, but its run did not complete: {result}; see `tidegate run logs {run}`"
+            )));
+        }
+        // The pool would go on renting VMs that fail in the same way.
+        if view.last_failure.is_some() {
+            return Ok(view.last_failure);
+        }
+        // Without a node on its way the run would wait for ever.
+        if state == RunState::Queued && view.nodes.coming + view.nodes.idle + view.nodes.running == 0 {
+            let reasons = client.explain_run(&run)?.advice.reasons;
+            let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.text).collect();
+            return Ok(Some(reasons.join("; ")));
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The VM sizes that a subscription can rent in its region, and the drivers that their GPUs need.
+
+use super::api::ArmApi;
+use crate::cloud::CloudResult;
+use crate::http::{form, items, text};
+use crate::images::ImageDriver;
+use crate::offers::{AZURE_SIZES, SizeOffer};
+use serde_json::Value;
+use tidegate_provider::catalogue::is_general_purpose;
+use tidegate_scheduler::rental::FailureKind;
+use tidegate_scheduler::resources::{Resources, VmSize};
+
+const SKUS: &str = "2021-07-01";
+/// VMs execute the controller's own program, so they have its kind of processor.
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "Arm64" } else { "x64" };
+
+/// The sizes that the subscription lists, or those of the built-in catalogue if it lists none.
+pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
+    match skus(api) {
+        Ok(skus) if !skus.is_empty() => Ok(skus.iter().filter_map(listed_offer).collect()),
+        Err(failure) if failure.kind != FailureKind::Refused => Err(failure),
+        // `provider check` warns of this. The catalogue's prices are those of one region on one day.
+        _ => Ok(AZURE_SIZES
+            .sizes()
+            .map(|size| offer(VmSize { hourly_price_micros: 0, ..size.clone() }))
+            .collect()),
+    }
+}
+
+/// The VM sizes of `ResourceSkusOperations.list`.
+pub(super) fn skus(api: &ArmApi) -> CloudResult<Vec<Value>> {
+    let filter = form(&[("$filter", format!("location eq '{}'", api.settings.region()))]).replace('+', "%20");
+    let path = format!("{}/providers/Microsoft.Compute/skus", api.subscription());
+    let mut all = api.all(&path, &format!("{SKUS}&{filter}"))?;
+    all.retain(|sku| sku["resourceType"] == "virtualMachines");
+    Ok(all)
+}
+
+fn listed_offer(sku: &Value) -> Option<SizeOffer> {
+    let capability = |name: &str| {
+        let found = items(&sku["capabilities"]).iter().find(|capability| capability["name"] == name);
+        found.map(|capability| text(&capability["value"]))
+    };
+    let is_barred = items(&sku["restrictions"]).iter().any(|restriction| restriction["type"] == "Location");
+    if is_barred || capability("CpuArchitectureType").unwrap_or("x64") != ARCHITECTURE {
+        return None;
+    }
+    let name = text(&sku["name"]).to_owned();
+    // Azure counts FPGAs as GPUs, and some parts of a GPU as none. The catalogue corrects both.
+    let gpu_milli = match AZURE_SIZES.gpu_model(&name).and_then(|_| AZURE_SIZES.find(&name).ok()) {
+        Some(known) => known.capacity.gpu_milli,
+        None => 1000 * capability("GPUs").and_then(|count| count.parse::<u8>().ok()).map_or(0, u32::from),
+    };
+    let capacity = Resources {
+        vcpu: capability("vCPUsAvailable").or(capability("vCPUs"))?.parse().ok()?,
+        memory_mib: (capability("MemoryGB")?.parse::<f64>().ok()? * 1024.0) as u64,
+        gpu_milli,
+    };
+    let mut offer =
+        offer(VmSize { name, family: text(&sku["family"]).to_owned(), capacity, hourly_price_micros: 0 });
+    // The default images boot only on VMs of generation 2.
+    offer.has_default_image &= capability("HyperVGenerations").is_none_or(|all| all.contains("V2"));
+    Some(offer)
+}
+
+/// Adds what follows from the name of a size.
+pub(super) fn offer(size: VmSize) -> SizeOffer {
+    let has_gpus = size.capacity.gpu_milli > 0;
+    let driver = if has_gpus { driver(&size.name) } else { ImageDriver::NoGpu };
+    SizeOffer {
+        // A run that names no model expects a GPU on which the usual builds of PyTorch work.
+        is_general: is_general_purpose(&size.name)
+            && matches!(driver, ImageDriver::NoGpu | ImageDriver::Nvidia),
+        has_default_image: driver != ImageDriver::Special,
+        gpu_model: gpu_model(&size.name).filter(|_| has_gpus).map(str::to_owned),
+        ..SizeOffer::of(VmSize { family: family(&size.family), ..size })
+    }
+}
+
+/// The one spelling of a family. Azure's lists of sizes and of quotas differ in case.
+pub(super) fn family(name: &str) -> String {
+    AZURE_SIZES.family(name).map_or_else(|| name.to_lowercase(), str::to_owned)
+}
+
+/// Azure does not list the model, but newer sizes have it in their names, as in `Standard_NC40ads_H100_v5`.
+fn gpu_model(size: &str) -> Option<&str> {
+    let is_model = |part: &&str| {
+        part.starts_with(|letter: char| letter.is_ascii_uppercase())
+            && part.contains(|letter: char| letter.is_ascii_digit())
+    };
+    AZURE_SIZES.gpu_model(size).or_else(|| size.split('_').skip(2).find(is_model))
+}
+
+/// The driver for a size that has GPUs.
+pub(super) fn driver(size: &str) -> ImageDriver {
+    match gpu_model(size).and_then(|model| model.split('-').next()) {
+        // Confidential VMs have images of their own.
+        _ if size.starts_with("Standard_NCC") => ImageDriver::Special,
+        Some("T4" | "A100" | "H100" | "H200") => ImageDriver::Nvidia,
+        Some("V100") => ImageDriver::Volta,
+        Some("MI300X") => ImageDriver::Rocm,
+        _ => ImageDriver::Special,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_gpus_with_the_usual_driver_are_chosen_for_a_run_that_names_no_model() {
+        let find = |name: &str| offer(AZURE_SIZES.find(&format!("Standard_{name}")).unwrap());
+        for name in ["NV24s_v3", "ND40rs_v2", "NV36ads_A10_v5", "ND96isr_MI300X_v5"] {
+            assert!(!find(name).is_general, "{name}");
+        }
+        let a100 = find("NC24ads_A100_v4");
+        assert!(a100.is_general && a100.has_gpu_model("a100") && !a100.has_gpu_model("A10"));
+        assert_eq!(gpu_model("Standard_NC128ds_xl_RTXPRO6000BSE_v6"), Some("RTXPRO6000BSE"));
+    }
+}

@@ -1,0 +1,136 @@
+//! The key `request` of an account: fields that are merged into the cloud's own request for a VM.
+
+use crate::cloud::{CloudResult, refused};
+use crate::settings::{AccountSettings, CloudKind};
+use serde_json::{Map, Value};
+
+/// The fields by which Tidegate finds, counts, boots and ends its VMs.
+fn reserved(kind: CloudKind) -> &'static [&'static str] {
+    match kind {
+        CloudKind::Ec2 => &[
+            "Action",
+            "Version",
+            "DryRun",
+            "ClientToken",
+            "MinCount",
+            "MaxCount",
+            "InstanceType",
+            "ImageId",
+            "UserData",
+            "InstanceInitiatedShutdownBehavior",
+            "DisableApiTermination",
+            "Placement.AvailabilityZone",
+            "InstanceMarketOptions.SpotOptions.SpotInstanceType",
+            "InstanceMarketOptions.SpotOptions.InstanceInterruptionBehavior",
+        ],
+        CloudKind::Azure => &[
+            "name",
+            "location",
+            "zones",
+            "properties.priority",
+            "properties.evictionPolicy",
+            "properties.hardwareProfile.vmSize",
+            "properties.osProfile.customData",
+            "properties.storageProfile.imageReference",
+        ],
+        CloudKind::Command | CloudKind::Kubernetes => {
+            &["name", "owner", "node", "pool", "size", "has_gpus", "tier", "zone", "image", "user_data"]
+        }
+    }
+}
+
+/// The AWS command line names these lists in the plural, and the API in the singular.
+const EC2_LISTS: [&str; 3] = ["BlockDeviceMapping", "NetworkInterface", "LicenseSpecification"];
+
+/// Each value with its path, as EC2's query protocol has them: `NetworkInterface.1.InterfaceType`.
+pub(crate) fn flattened(request: &Map<String, Value>) -> Vec<(String, String)> {
+    fn walk(path: String, value: &Value, all: &mut Vec<(String, String)>) {
+        match value {
+            Value::Object(fields) => {
+                fields.iter().for_each(|(key, field)| walk(format!("{path}.{key}"), field, all))
+            }
+            Value::Array(items) => {
+                (1..).zip(items).for_each(|(number, item)| walk(format!("{path}.{number}"), item, all))
+            }
+            Value::String(text) => all.push((path, text.clone())),
+            other => all.push((path, other.to_string())),
+        }
+    }
+    let mut all = Vec::new();
+    request.iter().for_each(|(key, value)| walk(key.clone(), value, &mut all));
+    all
+}
+
+/// Merges maps by key and lists by position. Only a plain value can be replaced, so no field is ever lost.
+fn merge(own: &mut Value, custom: &Value, path: &str) -> CloudResult<()> {
+    let is_plain = |value: &Value| !value.is_object() && !value.is_array();
+    match (own, custom) {
+        (Value::Object(own), Value::Object(custom)) => {
+            for (key, value) in custom {
+                // Azure ignores case, so a second spelling would replace the whole field.
+                let key = own.keys().find(|known| known.eq_ignore_ascii_case(key)).unwrap_or(key).clone();
+                let path = format!("{path}.{key}");
+                merge(own.entry(key).or_insert(Value::Null), value, &path)?;
+            }
+        }
+        (Value::Array(own), Value::Array(custom)) => {
+            own.resize(own.len().max(custom.len()), Value::Null);
+            for (item, value) in own.iter_mut().zip(custom) {
+                merge(item, value, path)?;
+            }
+        }
+        (own, custom) if own.is_null() || (is_plain(own) && is_plain(custom)) => *own = custom.clone(),
+        (own, _) => {
+            let form = match own {
+                Value::Object(_) => "a table",
+                Value::Array(_) => "a list",
+                _ => "a plain value",
+            };
+            return Err(refused(format!("`{path}` of the account must be {form}")));
+        }
+    }
+    Ok(())
+}
+
+impl AccountSettings {
+    /// A request in JSON, with the account's own fields.
+    pub(crate) fn customised(&self, mut request: Value) -> CloudResult<Value> {
+        merge(&mut request, &Value::Object(self.request.clone()), "request")?;
+        Ok(request)
+    }
+
+    /// Says why a field of `request` cannot be set.
+    pub(crate) fn wrong_request(&self) -> Option<String> {
+        flattened(&self.request).into_iter().find_map(|(path, _)| {
+            let lower = path.to_lowercase() + ".";
+            let is_below = |field: &str| lower.starts_with(&(field.to_lowercase() + "."));
+            let rule = if lower.split('.').any(|key| key == "tags" || key.starts_with("tagspecification")) {
+                "use `tags` of the account, which keeps the tags by which Tidegate finds its VMs".to_owned()
+            } else if reserved(self.kind).iter().copied().any(is_below) {
+                "Tidegate needs its own value there to keep track of its VMs".to_owned()
+            } else {
+                let list = EC2_LISTS
+                    .iter()
+                    .find(|list| self.kind == CloudKind::Ec2 && is_below(&format!("{list}s")))?;
+                format!("EC2's API calls this list `{list}`")
+            };
+            Some(format!("`request.{path}` cannot be set: {rule}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_merge_adds_and_replaces_values_but_removes_none() {
+        let mut own = json!({"cards": [{"tags": {"a": "b"}, "fast": false}]});
+        merge(&mut own, &json!({"Cards": [{"fast": true}, {"name": "second"}]}), "request").unwrap();
+        merge(&mut own, &json!({"cards": [{"tags": {}}]}), "request").unwrap();
+        assert_eq!(own, json!({"cards": [{"tags": {"a": "b"}, "fast": true}, {"name": "second"}]}));
+        let refusal = merge(&mut own, &json!({"cards": "none"}), "request").unwrap_err();
+        assert_eq!(refusal.message, "`request.cards` of the account must be a list");
+    }
+}

@@ -1,0 +1,60 @@
+//! The tags that an account and a pool give their VMs.
+
+use crate::cloud::{CloudResult, refused};
+use crate::settings::{AccountSettings, CloudKind};
+use std::collections::BTreeMap;
+
+/// EC2 and Azure allow 50, of which Tidegate needs up to four.
+const MAX_TAGS: usize = 46;
+const MAX_KEY_LETTERS: usize = 128;
+const MAX_VALUE_LETTERS: usize = 256;
+
+/// Whether Kubernetes accepts a text as the value of a label, or as its name after the prefix.
+pub(crate) fn is_label(text: &str) -> bool {
+    let is_punctuation = |letter| "-_.".contains(letter);
+    text.len() <= 63
+        && text.trim_matches(is_punctuation) == text
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || is_punctuation(letter))
+}
+
+impl AccountSettings {
+    /// The tags of a pool together with those of the account, which prevail.
+    pub(crate) fn tags_with(&self, of_pool: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let added = of_pool.iter().filter(|(key, _)| self.tag(key).is_none());
+        added.chain(&self.tags).map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
+    /// Azure ignores the case of keys.
+    fn tag(&self, wanted: &str) -> Option<&String> {
+        self.tags.iter().find(|(key, _)| key.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
+    }
+
+    /// Refuses tags that the cloud would refuse, and those that would replace a tag of Tidegate or of the account.
+    pub fn check_tags(&self, tags: &BTreeMap<String, String>) -> CloudResult<()> {
+        if self.tags_with(tags).len() > MAX_TAGS {
+            return Err(refused(format!("an account and a pool can have {MAX_TAGS} tags together")));
+        }
+        for (key, value) in tags {
+            let lower = key.to_lowercase();
+            let rule = if lower.trim().starts_with("tidegate-") {
+                "Tidegate finds its VMs by the tags that begin with `tidegate-`"
+            } else if !(1..=MAX_KEY_LETTERS).contains(&key.chars().count())
+                || value.chars().count() > MAX_VALUE_LETTERS
+            {
+                &format!("a key has 1 to {MAX_KEY_LETTERS} characters, and a value up to {MAX_VALUE_LETTERS}")
+            } else if self.tag(key).is_some_and(|fixed| fixed != value) {
+                "the account gives it another value"
+            } else if self.kind == CloudKind::Ec2 && lower.starts_with("aws:") {
+                "AWS reserves the keys that begin with `aws:`"
+            } else if self.kind == CloudKind::Azure && key.contains(['<', '>', '%', '&', '\\', '?', '/']) {
+                r"Azure allows none of <>%&\?/ in a key"
+            } else if self.kind == CloudKind::Kubernetes && !key.splitn(2, '/').all(is_label) {
+                "its key must be valid as that of a label"
+            } else {
+                continue;
+            };
+            return Err(refused(format!("the tag `{key:.MAX_KEY_LETTERS$}` cannot be set: {rule}")));
+        }
+        Ok(())
+    }
+}
