@@ -30,7 +30,7 @@ SOAK_FILTER.flaml-cancer := $(call soak_modules,flaml)
 SOAK_FILTER.others := all() $(foreach part,$(SOAK_PLACES),and not ($(SOAK_FILTER.$(part))))
 
 SOAK_NEXTEST_PARTS := $(addprefix soak-,$(SOAK_PLACES) others)
-SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-trainers soak-serving $(SOAK_NEXTEST_PARTS)
+SOAK_PARTS := soak-simulator soak-portal soak-kubernetes soak-cloud-init soak-trainers soak-serving $(SOAK_NEXTEST_PARTS)
 .PHONY: soak test-kubernetes test-trainers test-serving $(SOAK_PARTS)
 
 # The control plane of Kubernetes, from conda-forge.
@@ -51,6 +51,11 @@ soak-simulator: $(PROGRAM) ## Search for bugs in the simulator, for SOAK_MINUTES
 soak-portal: $(PROGRAM) $(PORTAL_TOOLS) ## Test the portal with 100,000 runs, and with its slow checks
 	.ci/needs test node browser
 	$(PORTAL) TIDEGATE_BIN=$(abspath $(PROGRAM)) npm run --silent soak
+
+soak-cloud-init: $(PROGRAM) $(PYTHON_TOOLS) $(TOOLS)/cloud-image/installed ## Run the user data under the real cloud-init, in a guest; needs root
+	.ci/needs test cloud-image
+	CLOUD_IMAGE=$(TOOLS)/cloud-image TIDEGATE_BIN=$(abspath $(PROGRAM)) unshare --net --pid --fork --kill-child --mount-proc \
+		$(PYTHON_BIN)/pytest -p no:cacheprovider tests/clouds/cloud_init
 
 soak-kubernetes: test-kubernetes ## Run `make test-kubernetes`
 soak-trainers: test-trainers ## Run `make test-trainers`
@@ -96,7 +101,7 @@ $(SOAK_NEXTEST_PARTS): soak-%: $(PROGRAM) test-build $(TOOLS)/nextest
 test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifests on a control plane of Kubernetes, and make Pods nodes; needs root
 	.ci/needs test kubernetes
 	if [ $$(id -u) = 0 ] && [ -e $(KUBERNETES) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
-		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds; \
+		KUBE_BIN=$(TOOLS)/kubernetes/bin TIDEGATE_BIN=$(TARGET)/debug/tidegate $(PYTHON_BIN)/pytest -x -p no:cacheprovider tests/clouds/test_kubernetes.py; \
 	else \
 		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
@@ -123,6 +128,12 @@ $(KUBERNETES):
 	micromamba create --quiet --yes --prefix $(@D) --override-channels --channel conda-forge \
 		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 && touch $@ || \
 		echo "Kubernetes cannot be installed by micromamba; its test is skipped" >&2
+
+$(TOOLS)/cloud-image/installed: tests/clouds/cloud_init/make_image.sh | $(PYTHON_TOOLS)
+	.ci/needs cloud-image
+	rm -rf $(@D)
+	sh $< $(@D) $(PYTHON_BIN)/pip
+	touch $@
 
 $(TOOLS)/automl/installed: nodes/spec/src/pipeline/automl/requirements.txt
 	.ci/needs venv

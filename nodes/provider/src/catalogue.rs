@@ -53,7 +53,8 @@ impl Catalogue {
     }
 
     fn included(list: &str, prefix: &str) -> Catalogue {
-        let mut catalogue = Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new(), configured: Vec::new() };
+        let mut catalogue =
+            Catalogue { sizes: BTreeMap::new(), families: BTreeMap::new(), configured: Vec::new() };
         for entry in text::parse(list, prefix) {
             catalogue.insert(entry.unwrap_or_else(|error| panic!("an included catalogue: {error}")));
         }

@@ -53,7 +53,7 @@ impl Default for RentedSettings {
             mounts: serde_json::Map::new(),
             checkpoint_store: None,
             shared_directories: Vec::new(),
-tags: BTreeMap::new(),
+            tags: BTreeMap::new(),
         }
     }
 }

@@ -22,7 +22,9 @@ impl ClientCommand {
             | ClientCommand::SetQuota { .. } => version::FIRST,
             ClientCommand::SubmitJob(job) if job.settings.spread.is_some() => version::NODE_SPREAD,
             ClientCommand::SubmitJob(job) if job.settings.least_machine.is_some() => version::LEAST_MACHINES,
-            ClientCommand::SubmitJob(job) if !job.settings.other_accounts.is_empty() => version::SERVERLESS_ACCOUNTS,
+            ClientCommand::SubmitJob(job) if !job.settings.other_accounts.is_empty() => {
+                version::SERVERLESS_ACCOUNTS
+            }
             ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
             ClientCommand::SubmitJob(job) if !job.settings.locality.is_empty() => version::LOCALITY,
             ClientCommand::Tree(_) => version::TREES,
