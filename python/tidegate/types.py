@@ -154,6 +154,7 @@ class SpendingView(TypedDict):
     max_hourly_cost: NotRequired[float | None]
     max_monthly_cost: NotRequired[float | None]
     monthly_cost: float
+    stop_at_limit: NotRequired[bool]
 
 
 class RentalView(TypedDict):
@@ -161,6 +162,7 @@ class RentalView(TypedDict):
     image: str
     image_failure: NotRequired[str | None]
     spending: SpendingView
+    tags: NotRequired[dict[str, str]]
 
 
 class PoolView(TypedDict):
@@ -175,6 +177,7 @@ class PoolView(TypedDict):
     gpus: float
     headroom: NotRequired[int]
     idle_time_before_scale_down: float
+    is_default: NotRequired[bool]
     last_failure: NotRequired[str | None]
     location: str
     machine_sizes: NotRequired[list[MachineSizeView] | None]
@@ -636,6 +639,8 @@ TrialState = Literal["Queued", "Running", "Completed", "Stopped", "Failed", "Can
 
 class TrialView(TypedDict):
     ended_at: NotRequired[Timestamp | None]
+    last_step: NotRequired[int | None]
+    last_value: NotRequired[float | None]
     name: str
     number: int
     reports: int
