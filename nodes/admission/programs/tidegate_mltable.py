@@ -44,7 +44,7 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
     if not files:
         raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)} or .xlsx")
     kind, given = steps.pop(0) if steps and steps[0][0] in READERS.values() else (None, None)
-    # Whoever skips rows by their number has counted the title too.
+    # The number in `skip` includes the rows of a title.
     options = dict(given or {}, counts_rows=any(name == "skip" for name, _ in steps))
     for name, settings in steps:
         if name == "convert_column_types":

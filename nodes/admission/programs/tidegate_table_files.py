@@ -16,7 +16,7 @@ from typing import Any, Callable, Container
 
 from tidegate_columns import TableError, is_gap, whole_numbers
 
-# Of two that fit equally well, the first is taken: who separates columns by semicolons does so because the comma is taken.
+# Of two that fit equally well, the first is taken: a file has semicolons because its numbers have commas.
 DELIMITERS = (";", "\t", "|", ",")
 # Azure's names of encodings, where Python has another one or the file may begin with a byte order mark.
 ENCODINGS = {"utf8bom": "utf-8", "ascii": "utf-8", "iso88591": "latin-1", "windows1252": "cp1252"}

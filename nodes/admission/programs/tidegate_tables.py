@@ -71,7 +71,7 @@ class TableReader:
     def __init__(self, purpose: Purpose = Purpose.SCRIPT, types: dict[Any, str] | None = None, date_order: str | None = None):
         self.purpose, self.types, self.date_order = purpose, dict(types or {}), date_order
         self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and set(RAW_TYPES).isdisjoint(self.types.values())
-        # Columns that somebody has named. They show where the header is, and keep their spaces.
+        # Columns that the job or the model names. They show where the header is, and keep their spaces.
         self.names = set(self.types)
         self.formats: dict[str, Format] = {}
         # What was dropped, repaired or guessed, for the user.
