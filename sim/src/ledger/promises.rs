@@ -60,6 +60,14 @@ impl MoneyPromises {
         }
     }
 
+    /// Excuses one second of each VM that has vanished before its release. If no listing shows its end, the leader waits until
+    /// its agent is overdue.
+    pub(super) fn excuse_vanished(&mut self, state: &State, cloud: &Cloud) {
+        let created = state.nodes().filter(|(_, node)| node.is_up() || node.phase == NodePhase::Booting);
+        let vanished = created.filter(|(node, _)| cloud.existing_vms().all(|(_, vm)| vm.node != *node));
+        self.excused += vanished.count() as u64;
+    }
+
     pub(super) fn restarted(&mut self, now: Micros, state: &State) {
         self.started = now;
         self.excused += BRIDGED * state.nodes().count() as u64;

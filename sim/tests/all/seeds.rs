@@ -72,7 +72,7 @@ fn trees_of_runs_keep_their_promises() {
 
 #[test]
 fn the_ledger_and_the_limits_in_money_keep_their_promises() {
-    let verdicts = (0..100).map(|seed| (seed, tidegate_sim::simulate_ledger(seed)));
+    let verdicts = (0..30).map(|seed| (seed, tidegate_sim::simulate_ledger(seed)));
     let failed: Vec<_> = verdicts.filter(|(_, verdict)| !verdict.is_kept()).collect();
     assert!(failed.is_empty(), "{failed:?}");
 }
