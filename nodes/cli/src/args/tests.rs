@@ -58,6 +58,7 @@ fn machines_join_and_leave() {
         "tidegate token delete 0123456789ab",
         "tidegate controller join tdg1.x --data d --listen 10.0.0.4:8771",
         "tidegate controller join tdg1.x --install --replaces c2",
+        "tidegate controller join tdg1.x --data d --replaces 2",
         "tidegate node revoke n7",
     ] {
         parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -70,7 +71,6 @@ fn machines_join_and_leave() {
         "tidegate worker join",
         "tidegate worker join tdg1.x --label disk",
         "tidegate controller join tdg1.x",
-        "tidegate controller join tdg1.x --data d --replaces 2",
     ] {
         assert!(parse(line).is_err(), "{line}");
     }

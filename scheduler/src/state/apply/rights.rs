@@ -5,7 +5,7 @@ use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
 use crate::asset::AssetKey;
 use crate::command::{AssetChange, ClientCommand, RentalCommand, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
-use crate::machine::Admits;
+use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
 use crate::state::users::expiry;
 use crate::time::Millis;
@@ -18,6 +18,18 @@ struct Right<'a> {
     workspace: Option<&'a str>,
     /// A run that its owner may change as a contributor.
     own_run: Option<&'a str>,
+}
+
+/// The right that creating or deleting a join token needs.
+fn right_for_token(token: Option<&JoinToken>) -> Right<'_> {
+    match token.map(|token| &token.admits) {
+        Some(Admits::Workers { workspace, .. }) => {
+            Right { role: AccessRole::Operator, workspace: Some(workspace), own_run: None }
+        }
+        Some(Admits::Controllers { .. } | Admits::Successor { .. }) | None => {
+            Right { role: AccessRole::Owner, workspace: None, own_run: None }
+        }
+    }
 }
 
 impl State {
@@ -171,10 +183,6 @@ impl State {
         let cluster = |role| Right { role, workspace: None, own_run: None };
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
-        let on_token = |admits: Option<&'a Admits>| match admits {
-            Some(Admits::Workers { workspace, .. }) => within(AccessRole::Operator, workspace),
-            Some(Admits::Controllers { .. } | Admits::Successor { .. }) | None => cluster(AccessRole::Owner),
-        };
         let on_node = |node: &NodeId| operator(self.workspace_of_node(*node));
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
@@ -211,10 +219,8 @@ impl State {
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => on_node(node),
-            ClientCommand::AddJoinToken { token, .. } => on_token(Some(&token.admits)),
-            ClientCommand::RemoveJoinToken { id } => {
-                on_token(self.machines.token(id).map(|token| &token.admits))
-            }
+            ClientCommand::AddJoinToken { token, .. } => right_for_token(Some(token)),
+            ClientCommand::RemoveJoinToken { id } => right_for_token(self.machines.token(id)),
             ClientCommand::SetWorkspace { .. }
             | ClientCommand::SetQuota { .. }
             | ClientCommand::SetDrain(_)

@@ -74,12 +74,14 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::SetDrain(_)
         | ClientCommand::SetPoolOrigin { .. }
         | ClientCommand::RenewAuthority(_)
-        | ClientCommand::EndAuthorityRenewal { .. } => {
-            return Err(format!("{command:?} is judged elsewhere"));
-        }
+        | ClientCommand::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };
     differs.no_more_than(&allowed)?;
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+fn judged_elsewhere(command: &ClientCommand) -> String {
+    format!("{command:?} is judged elsewhere")
 }
 
 fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bool) {
