@@ -115,7 +115,7 @@ fn a_run_that_would_overwrite_a_version_is_told() -> Result<()> {
     let lab = lab("")?;
     let warning = "the output `out` can change the files of data nightly:1";
     let is_warned = |name: &str, path: &str| {
-        let job = "command: date > ${{outputs.out}}/day\ncompute: two\n".to_owned()
+        let job = "command: date > ${{outputs.out}}/day\ncompute: two\nexperiment_name: nights\n".to_owned()
             + &output(path, "name: nightly");
         let said = lab.cluster.tidegate(["submit", &lab.cluster.job(&job)?, "--name", name])?.succeeded()?;
         let told = lab.expect(name, "Completed", &[])?;

@@ -101,12 +101,12 @@ impl<'a> FreshnessCheck<'a> {
         if runs.is_empty() || inputs.is_none() && pinned.environment.is_host() {
             return Ok(vec![None; runs.len()]);
         }
-        let runs: Vec<ComparedRun> = self
+        let runs: Vec<CheckedRun> = self
             .app
-            .read(move |core| runs.iter().map(|id| ComparedRun::of(core.state(), *id)).collect())
+            .read(move |core| runs.iter().map(|id| CheckedRun::of(core.state(), *id)).collect())
             .await?;
         let rebuilt = last_rebuild(self.app, &pinned.environment, &runs).await?;
-        let outdated = |run: &ComparedRun| {
+        let outdated = |run: &CheckedRun| {
             (rebuilt >= Some(run.submitted))
                 .then(|| format!("its environment was rebuilt after run {}", run.name))
         };
@@ -156,14 +156,14 @@ async fn list(
 }
 
 /// A run that has ended. One that was deleted meanwhile has no name, and nothing to compare.
-pub(super) struct ComparedRun {
+pub(super) struct CheckedRun {
     id: RunId,
     name: String,
     submitted: WallMicros,
     elements: u32,
 }
 
-impl ComparedRun {
+impl CheckedRun {
     pub(super) fn of(state: &State, id: RunId) -> Self {
         let run = state.run(id);
         Self {
@@ -202,7 +202,7 @@ impl RunObservations {
     }
 }
 
-async fn observations(app: &Services, runs: &[ComparedRun]) -> ReconcileResult<Vec<RunObservations>> {
+async fn observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResult<Vec<RunObservations>> {
     let runs: Vec<(RunId, u32)> = runs.iter().map(|run| (run.id, run.elements)).collect();
     history::query(app, move |history| {
         let mut all = Vec::new();
@@ -226,7 +226,7 @@ async fn observations(app: &Services, runs: &[ComparedRun]) -> ReconcileResult<V
 /// A sentence for the result of a parent, if an input of one of these children changed while it was in use.
 pub(super) async fn changed_input(
     app: &Services,
-    children: &[ComparedRun],
+    children: &[CheckedRun],
 ) -> ReconcileResult<Option<String>> {
     if children.is_empty() {
         return Ok(None);
@@ -243,7 +243,7 @@ pub(super) async fn changed_input(
 async fn last_rebuild(
     app: &Services,
     environment: &EnvironmentRef,
-    runs: &[ComparedRun],
+    runs: &[CheckedRun],
 ) -> ReconcileResult<Option<WallMicros>> {
     let Some(first) = runs.iter().map(|run| run.submitted).min() else { return Ok(None) };
     let rebuilds = history::query(app, move |history| {

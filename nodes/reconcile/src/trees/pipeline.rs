@@ -1,6 +1,6 @@
 //! Carries out what the core's graph decides for one pipeline.
 
-use super::freshness::{self, ComparedRun, FreshnessCheck};
+use super::freshness::{self, CheckedRun, FreshnessCheck};
 use super::results::{output_of, required_output, results_of};
 use super::sweep::{self, SweepMemory};
 use super::{models, step, time_limit};
@@ -273,7 +273,7 @@ impl<'a> OpenPipeline<'a> {
     async fn changed_input(&self) -> ReconcileResult<Option<String>> {
         let id = self.id;
         let look = move |core: &Core| {
-            Vec::from_iter(core.state().trees().children(id).map(|step| ComparedRun::of(core.state(), step)))
+            Vec::from_iter(core.state().trees().children(id).map(|step| CheckedRun::of(core.state(), step)))
         };
         freshness::changed_input(self.app, &self.app.read(look).await?).await
     }

@@ -86,11 +86,7 @@ pub(crate) async fn stage(
         let plan = TransferPlan {
             rclone: if needs_rclone { Some(rclone(preparer, &log).await?) } else { None },
             items,
-            warnings: data
-                .outputs
-                .keys()
-                .filter_map(|name| RemoteData::overwrite_warning(job, name))
-                .collect(),
+            warnings: overwrite_warnings(job),
             allowed: data.allowed.clone(),
             run: assignment.run.clone(),
             workspace: assignment.workspace.clone(),
@@ -121,6 +117,10 @@ pub(crate) async fn stage(
         Some(TransferFailure { reason, is_lasting: true }) => Err(End::CannotStart { reason }),
         Some(TransferFailure { reason, .. }) => Err(End::System { reason }),
     }
+}
+
+fn overwrite_warnings(job: &CommandJob) -> Vec<String> {
+    job.outputs.keys().filter_map(|name| RemoteData::overwrite_warning(job, name)).collect()
 }
 
 fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
