@@ -288,7 +288,7 @@ fn the_end_of_a_sweep_names_a_stopped_trial_that_was_better() -> Result<()> {
     let mut job = grid(&command, &[1, 5]);
     job["limits"] = json!({"target": 5});
     submit(&cluster, "s", &job)?;
-    tidegate_tests::wait::until("the value of the first trial", || {
+    wait::until("the value of the first trial", || {
         Ok((cluster.json(["run", "trials", "s"])?["best"]["value"] == 1.0).then_some(()))
     })?;
     fs::write(gate, "")?;

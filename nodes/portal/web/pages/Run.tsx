@@ -94,7 +94,7 @@ function Found({ run }: { run: Details }) {
         <ElementField
           label={tab === "overview" ? "Times, attempts and last lines are those of element" : "Element"}
           run={run}
-          element={run.element}
+          element={tab === "outputs" && run.gang && !param("element") ? undefined : run.element}
           choose={(element) => setParams({ element, attempt: undefined, line: undefined, file: undefined })}
         />
       )}

@@ -45,7 +45,8 @@ const PICTURES: Record<string, string> = {
 };
 
 export function Outputs({ run }: { run: Schema<"RunDetails"> }) {
-  const query = { workspace: run.workspace, element: run.element, attempt: param("attempt") };
+  const isWhole = !!run.gang && !param("element");
+  const query = { workspace: run.workspace, element: isWhole ? undefined : run.element, attempt: param("attempt") };
   const base = route`/runs/${run.name}/outputs`;
   const list = useGet<Schema<"OutputList">>(base, query, { live: 2 });
   const own = run.count > 1 ? `${run.name}[${run.element}]` : run.name;
@@ -53,8 +54,8 @@ export function Outputs({ run }: { run: Schema<"RunDetails"> }) {
     useGet<Paged<Schema<"OutputView">>>(route`/tracked-runs/${own}/artifacts`, { workspace: run.workspace }, { live: 10 }).data
       ?.items ?? [];
   const words = [
-    run.count > 1 && "--element",
-    run.count > 1 && indicesOf(run).index(run.element),
+    run.count > 1 && !isWhole && "--element",
+    run.count > 1 && !isWhole && indicesOf(run).index(run.element),
     query.attempt && "--attempt",
     query.attempt,
   ];
