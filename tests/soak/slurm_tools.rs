@@ -31,7 +31,10 @@ fn lightning_passes_three_time_limits() -> Result<()> {
         copy=$(tidegate submit job.sh --env PATH)
         python with_lightning.py | grep weights
         in_place=$(sbatch --parsable job.sh)
-        for job in $copy $in_place; do tidegate logs -f $job | grep -E '^(begins|weights)'; done"#;
+        for job in $copy $in_place; do
+          tidegate run wait $job >&2
+          for attempt in 1 2 3 4; do tidegate logs $job --attempt $attempt | grep -E '^(begins|weights)'; done
+        done"#;
     let said = activated(&python, lines)?;
     let (weights, of_jobs) = said.stdout.split_once('\n').context("a line")?;
     let starts = [0, 10, 20, 30].map(|step| format!("begins at step {step}\n")).concat();
@@ -71,7 +74,7 @@ const SHARE_TORCH: &str = r#"cp -al "$0" torch || cp -aT "$0" torch; cp -r "$1/.
 #[test]
 fn torchrun_starts_on_hosts_that_know_only_their_own_name() -> Result<()> {
     let test = "torchrun_starts_on_hosts_that_know_only_their_own_name";
-    let Some(torchrun) = tool_in("trainers", test, "torchrun")? else { return Ok(()) };
+    let Some(python) = tool_in("trainers", test, "python")? else { return Ok(()) };
     let plan = LabPlan {
         controllers: &["c1"],
         workers: &["w1", "w2"],
@@ -81,7 +84,7 @@ fn torchrun_starts_on_hosts_that_know_only_their_own_name() -> Result<()> {
     };
     let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
     let mut share = Command::new("sh");
-    share.args(["-ec", SHARE_TORCH]).arg(torchrun.ancestors().nth(2).context("a directory")?);
+    share.args(["-ec", SHARE_TORCH]).arg(python.ancestors().nth(2).context("a directory")?);
     CommandResult::run(share.arg(env!("CARGO_MANIFEST_DIR")).current_dir(lab.machines().shared()))?
         .succeeded()?;
     lab.machines().get("w1")?.run("grep -q '^127.0.1.1.w1' /etc/hosts")?;

@@ -77,7 +77,7 @@ fn a_copy_lasts_through_requeues_and_collects_the_files_of_all_nodes() -> Result
 #[test]
 fn the_signal_follows_the_time_limit_and_reaches_the_script_or_its_tasks() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let task = "sleep 1000 & trap 'kill $! && echo signal; exit' USR1; echo > begun; wait";
+    let task = "sleep 1000 & trap 'kill $! && echo signal; exit 0' USR1; echo > begun; wait";
     cluster.home().write("project/task.sh", task)?;
     let lines = r#"mkfifo begun; exec 3<>begun
         finish() { tidegate run set $job time=601s >&2; tidegate run wait $job >&2; cat slurm-$job.out; }
