@@ -34,6 +34,8 @@ const WITHOUT_EFFECT: [(&str, &str); 8] = [
 ];
 
 const OWN_COPY: &str = "works in its own copy of this directory; to share files, give --chdir the absolute path of a directory that all nodes have";
+const UNBOUND_GPUS: &str =
+    "--ntasks-per-gpu: each task sees all GPUs of its node; --gpus-per-task gives it its own";
 
 /// What an amount is given for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,7 +107,10 @@ impl<'a> ScriptJob<'a> {
             "nodes" => self.nodes = Some(option.count()?),
             "ntasks" => self.settings.ntasks = Some(option.count()?),
             "ntasks-per-node" => self.settings.ntasks_per_node = Some(option.count()?),
-            "ntasks-per-gpu" => self.tasks_per_gpu = Some(option.count()?),
+            "ntasks-per-gpu" => {
+                self.tasks_per_gpu = Some(option.count()?);
+                self.script.warn(place, UNBOUND_GPUS);
+            }
             "cpus-per-task" => self.settings.cpus_per_task = Some(option.count()?),
             "cpus-per-gpu" => self.cpus_per_gpu = option.count()?,
             "mincpus" => self.least_cpus = option.count()?,
@@ -141,6 +146,13 @@ impl<'a> ScriptJob<'a> {
             // Every run is like that.
             "requeue" | "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
             "begin" if value == "now" => {}
+            _ => self.report_untranslated(name, place),
+        }
+        Ok(())
+    }
+
+    fn report_untranslated(&mut self, name: &str, place: &OptionPlace) {
+        match name {
             "begin" => {
                 self.script.refuse(place, "--begin", "use a schedule, or --hold and `tidegate run release`")
             }
@@ -151,14 +163,13 @@ impl<'a> ScriptJob<'a> {
             "wait" | "test-only" | "parsable" | "wrap" => {
                 self.script.refuse(place, format!("--{name} in a script"), "give it to `tidegate sbatch`");
             }
-            _ => match WITHOUT_EFFECT.iter().find(|(names, _)| names.split(' ').any(|it| it == *name)) {
+            _ => match WITHOUT_EFFECT.iter().find(|(names, _)| names.split(' ').any(|known| known == name)) {
                 Some((_, instead)) => {
                     self.script.warn(place, format!("--{name} has no effect here: {instead}"))
                 }
                 None => self.script.refuse(place, format!("--{name}"), "remove it"),
             },
         }
-        Ok(())
     }
 
     /// Slurm tells a script some options as they were given.

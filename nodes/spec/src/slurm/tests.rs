@@ -54,6 +54,7 @@ fn what_has_no_counterpart_is_named_with_its_line() {
     for (options, is_refused) in [
         ("--mail-type=END", false),
         ("--gres=ssd:1", false),
+        ("--ntasks-per-gpu=1", false),
         ("--begin=16:00", true),
         ("--dependency=singleton", true),
         ("--uid=0", true),
