@@ -120,7 +120,7 @@ test-serving: program $(TOOLS)/serving/installed ## Deploy llama.cpp and FastAPI
 
 $(TOOLS)/serving/installed: tests/requirements-serving.txt | $(PYTHON_TOOLS)
 	rm -rf $(@D)
-	micromamba create --yes --prefix $(@D) --override-channels --channel conda-forge python=3.12 pip 'llama.cpp=*=cpu*' >/dev/null
+	micromamba create --yes --prefix $(@D) --override-channels --channel conda-forge python=3.12 pip 'llama.cpp=9222=cpu*' >/dev/null
 	$(INSTALL_REQUIREMENTS)
 	touch $@
 

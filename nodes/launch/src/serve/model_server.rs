@@ -166,7 +166,7 @@ impl ModelServer {
         for path in [USUAL_HEALTH_PATH, &probe.route.path] {
             match self.probe_at(path, probe).await {
                 // The server is up, and has no such route.
-                Err(ProbeFailure::Refused(_, 400..500 | 501, _)) => {}
+                Err(ProbeFailure::Refused(_, 400..=499 | 501, _)) => {}
                 verdict => return verdict,
             }
         }
