@@ -36,6 +36,12 @@ def offer_model(path: str, name: str | None) -> None:
     """Sets AZUREML_MODEL_DIR. Azure ML keeps a model's folder below it under `name`, so the files are found in both places."""
     path = os.path.abspath(path)
     if os.path.isfile(path):
+        # An uploaded file has lost its name on the way, and a registered one has kept it.
+        if name and name not in ("model", os.path.basename(path)):
+            links = tempfile.mkdtemp(prefix="model-")
+            for alias in (name, os.path.basename(path)):
+                os.symlink(path, os.path.join(links, alias))
+            path = os.path.join(links, name)
         path = os.path.dirname(path)
     elif name and not os.path.lexists(os.path.join(path, name)):
         links = tempfile.mkdtemp(prefix="model-")

@@ -227,3 +227,16 @@ fn failures_of_instances_that_have_served_do_not_add_up() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_local_file_keeps_its_name_for_a_command_and_for_the_script_that_replaces_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let invoke = || cluster.json(["endpoint", "invoke", "chat", "--body", "{}"]);
+    deploy(&cluster, &format!("{} --name chat", cluster.home().write("w.txt", "one")?.display()))?;
+    assert_eq!(invoke()?["model"], "one");
+    let script = "import os\ndef init(): pass\ndef run(text): return open(os.environ['AZUREML_MODEL_DIR'] + '/w.txt').read()";
+    let line = format!("deploy chat --script {}", cluster.home().write("src/score.py", script)?.display());
+    assert!(said(&cluster, &line)?.stderr.contains("per_instance: 64 -> (not set)"));
+    assert_eq!(invoke()?, "one");
+    Ok(())
+}

@@ -199,7 +199,7 @@ impl ModelServer {
     }
 }
 
-/// Makes a folder that has the model's files, and the model under `name`, as Azure ML has it for a local folder.
+/// Makes a folder that has the model's files, and the model under `name`, as Azure ML has it for a local file or folder.
 fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf> {
     let folder = env::temp_dir().join("model");
     let files = if model.is_dir() { model } else { model.parent().unwrap_or(model) };
@@ -208,7 +208,7 @@ fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf
         let entry = entry?;
         symlink(entry.path(), folder.join(entry.file_name()))?;
     }
-    if model.is_dir() && !folder.join(name).exists() {
+    if !folder.join(name).exists() {
         symlink(model, folder.join(name))?;
     }
     if let Some(mount) = mount {
