@@ -122,7 +122,7 @@ def test_llama_answers_with_and_without_streaming_and_wakes_from_zero(cluster: C
     assert len(answer) == 20
     assert streamed(chat, 20) == answer
     with pytest.raises(openai.NotFoundError, match="may call chat"):
-        chat.completions.create(model="other", prompt="Hello")
+        chat.chat.completions.create(**QUESTION | {"model": "other"})
     cluster.shell("tidegate deploy chat --idle-time 1s")
     until(lambda: not cluster.status()["instances"])
     assert streamed(chat, 20) == answer

@@ -228,8 +228,9 @@ fn print_request(
 ) -> Result<(), CliError> {
     let EndpointStatus { name, workspace, .. } = endpoint;
     let key = endpoint.takes_keys.then(|| client.create_endpoint_key(name)).transpose()?.map(|made| made.key);
+    let state = if definition["instance_count"] == 0 { "stopped" } else { "ready" };
     note(format_args!(
-        "endpoint {name} is ready; its new key is shown only now{}",
+        "endpoint {name} is {state}; its new key is shown only now{}",
         if endpoint.keys.is_empty() { "" } else { ", and earlier keys remain valid" }
     ));
     let server = client.current_server();

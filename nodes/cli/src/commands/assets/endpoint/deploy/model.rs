@@ -30,13 +30,18 @@ impl TypedModel {
             return Ok(TypedModel { name, reference: format!("file:{}", path.display()), is_bare: false });
         }
         let is_bare = !typed.contains([':', '@']);
+        if is_bare && typed.contains('/') {
+            return Err(CliError::Usage(format!(
+                "there is no file or directory `{typed}`; if the server downloads this model, name it in the command: `tidegate deploy NAME -- COMMAND`"
+            )));
+        }
         let reference = if typed.starts_with("azureml:") || typed.contains(":/") {
             typed.to_owned()
         } else {
             format!("azureml:{typed}{}", if is_bare { "@latest" } else { "" })
         };
         let name = ModelReference::parse(&reference).map_or_else(|| "model".to_owned(), |parsed| parsed.name);
-        Ok(TypedModel { name, reference, is_bare: is_bare && !typed.contains(['.', '/']) })
+        Ok(TypedModel { name, reference, is_bare: is_bare && !typed.contains('.') })
     }
 
     pub(super) fn endpoint_name(&self) -> String {
