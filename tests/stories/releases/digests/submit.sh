@@ -131,8 +131,10 @@ apply schedule '{name: nightly, trigger: {type: cron, expression: "0 0 29 2 *"},
 tidegate schedule trigger nightly
 
 echo '{name: shop, auth_mode: key, compute: empty}' > endpoint.yml
+# The limits and the path are the defaults that a command had in 0.2.0.
 echo '{name: blue, endpoint_name: shop, model: "azureml:churn:1", environment: "azureml:tools:1",
-  environment_variables: {Z: last}, tidegate: {command: "serve {inputs.model}"}}' > deployment.yml
+  environment_variables: {Z: last}, request_settings: {request_timeout_ms: 5000},
+  tidegate: {command: "serve {inputs.model}", start_timeout: 10m, health_path: /}}' > deployment.yml
 tidegate apply endpoint.yml
 tidegate apply deployment.yml
 
