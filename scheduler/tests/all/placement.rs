@@ -243,8 +243,11 @@ fn a_run_of_a_group_waits_for_the_successor_of_an_evicted_node_and_holds_up_no_o
     submit_spread(&mut cluster, "b", 1, true);
     let staying = cluster.attempt_of("a").0;
     cluster.evict(cluster.attempt_of("b").0.0, Millis::seconds(30));
-    cluster.execute(ClientCommand::Cancel(select("b", None))).unwrap();
+    submit_spread(&mut cluster, "surplus", 1, true);
     submit_spread(&mut cluster, "c", 1, true);
+    for name in ["b", "surplus"] {
+        cluster.execute(ClientCommand::Cancel(select(name, None))).unwrap();
+    }
     cluster.submit(run("other", 1, vcpu(1)));
     assert_eq!(cluster.attempt_of("other").0, staying);
     cluster.end_stopped();

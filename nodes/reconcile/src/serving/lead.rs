@@ -84,7 +84,11 @@ async fn advance(
         instances: open.iter().map(|(it, phase)| facts_of(it, *phase)).collect(),
     };
     let decision = facts.decide(now, need);
-    for (instance, phase) in decision.stop.iter().map(|at| open[*at]) {
+    // An evicted instance gets a successor at once. If it were queued again too, the pool would grow for both.
+    let evicted = open
+        .iter()
+        .filter(|(instance, _)| instance.run.is_some_and(|run| run.is_stopping && !run.is_canceled));
+    for (instance, phase) in decision.stop.iter().map(|at| open[*at]).chain(evicted.copied()) {
         stop(app, stored, instance, phase).await?;
     }
     let mut jobs = Vec::new();

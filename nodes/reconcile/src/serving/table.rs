@@ -71,7 +71,8 @@ pub(super) struct InstanceRun {
     pub(super) id: RunId,
     pub(super) ending: Option<Ending>,
     place: Option<(NodeId, Fence)>,
-    is_stopping: bool,
+    pub(super) is_canceled: bool,
+    pub(super) is_stopping: bool,
     pub(super) is_on_drained_node: bool,
 }
 
@@ -84,6 +85,7 @@ impl InstanceRun {
             id,
             ending: run.ending(),
             place: placed.map(|(fence, attempt)| (attempt.node, fence)),
+            is_canceled: run.cancel_requested,
             is_stopping: run.cancel_requested
                 || placed.is_some_and(|(_, attempt)| attempt.stopping.is_some()),
             is_on_drained_node: node.is_some_and(|node| node.phase != NodePhase::Ready),

@@ -46,13 +46,13 @@ impl PoolPlacement<'_, '_> {
         planned + spreads.filter(|spread| spread.group == group).count()
     }
 
-    /// Whether the pool will soon have a node for which no earlier run of a group waits.
+    /// Whether the pool will soon have another node. All runs wait for it, since an earlier one may still be cancelled.
     fn expects_node_for(&self, run: RunId) -> bool {
         let state = self.situation.state;
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
         // An evicted node counts against the pool's maximum until it is gone, and is replaced then.
         let changing = nodes.coming().len() + nodes.draining().count() + nodes.leaving();
-        self.unplaced.apart < u64::from(self.growth) + changing as u64
+        (self.growth > 0 || changing > 0)
             && !state.machines().has_pool(self.id)
             && !state.has_failed(self.pool)
             && state.run(run).is_some_and(|run| self.situation.now < run.queued.after(LONGEST_WAIT))
