@@ -151,6 +151,9 @@ class Ec2(Cloud):
         if action == "DescribeInstances" and self.faults.get("empty_lists"):
             return 200, {}, b"<DescribeInstancesResponse><reservationSet/></DescribeInstancesResponse>"
         status, headers, body = self.forward(parameters)
+        # moto takes the end of every VM for a deletion.
+        cause = self.faults.get("ends_at_once") or "Client.InstanceInitiatedShutdown"
+        body = re.sub(rb"Client\.UserInitiatedShutdown[^<]*", cause.encode(), body)
         # All VMs are on loopback, and the agent of the one that has joined says so.
         for vm in list(self.vms.values()) if action == "DescribeInstances" else []:
             if (vm.folder / "var/lib/tidegate-worker/machine.toml").exists():
@@ -177,7 +180,10 @@ class Ec2(Cloud):
                 vm = self.vms[made[1]] = Vm(made[1], tags_of(parameters), zone, size, spot, self.folder / made[1])
                 vm.request = parameters | {"UserData": ""}
                 vm.unpack_image(self, has_driver="Nvidia" in IMAGES[parameters["ImageId"]][1])
-                vm.boot(base64.b64decode(parameters["UserData"]), self.remove)
+                if self.faults.get("ends_at_once"):
+                    self.remove(vm)
+                else:
+                    vm.boot(base64.b64decode(parameters["UserData"]), self.remove)
             return answer
 
     def other_service(self, target: str, request: dict[str, Any]) -> Answer:

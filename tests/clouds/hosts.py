@@ -87,7 +87,8 @@ class Cloud:
     stock_out: zones and sizes that have no VM;  throttle: so many calls are throttled;  over_quota: creations are refused;
     lose_answers: so many creations take effect and get no answer;  forget_tokens: a repeated creation makes a second VM;
     empty_lists: listings show nothing;  hold: the answer to `create` or `delete` waits;  quota: the limit of each family;
-    needs_tag: a policy refuses VMs without this tag;  no_spot: one refuses spot VMs.
+    needs_tag: a policy refuses VMs without this tag;  no_spot: one refuses spot VMs;
+    ends_at_once: EC2 ends new VMs before they boot, with this reason.
     """
 
     def __init__(self, folder: Path) -> None:

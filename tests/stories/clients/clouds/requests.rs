@@ -78,10 +78,10 @@ fn requests_to_ec2_fit_the_account() -> Result<()> {
         "has no driver",
     )?;
     ensure!(serverless_pool(&cluster, "H100:8")? == "serverless-sky-p5-48xlarge");
-    cloud.set(json!({"needs_tag": null}))?;
+    cloud.set(json!({"needs_tag": null, "ends_at_once": "Client.InvalidKMSKey.InvalidState"}))?;
     pool(&cluster, "h100", json!({"size": "p5.48xlarge", "tier": "low_priority"}))?;
-    let said = cluster.tidegate(["provider", "check", "sky"])?.succeeded()?.stdout;
-    ensure!(said.contains("quota of p5 is 192"), "{said}");
+    let said = cluster.tidegate(["provider", "check", "sky", "--vm", "h100"])?.ended_with(1)?.stdout;
+    ensure!(said.contains("quota of p5 is 192") && said.contains("EC2 says: Client.InvalidKMSKey"), "{said}");
     cluster
         .json(["submit", &cluster.job("command: 'true'\ncompute: h100\n")?, "--gpus", "H100:8", "--dry-run"])
         .map(drop)
