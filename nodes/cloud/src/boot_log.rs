@@ -32,7 +32,7 @@ pub fn boot_log_excerpt(console: &str) -> String {
         if is_marked || is_kernel_failure(line) || !(has_failed || is_foreign || text.is_empty()) {
             relevant.push(text);
         }
-        has_failed |= is_marked && text.contains(STEP_FAILED);
+        has_failed |= text.contains(MARK) && text.contains(STEP_FAILED);
     }
     if relevant.is_empty() {
         relevant.extend(lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty()));

@@ -1,6 +1,7 @@
 # Installs Tidegate on a new VM, and joins. If anything fails, the VM powers off, and the controller reads why on its console.
 set -eu
-trap 'code=$?; [ $code = 0 ] || { echo; echo "tidegate: $step failed with exit code $code"; power_off; }' EXIT
+# The pause lets the last lines reach the console before the shutdown ends cloud-init.
+trap 'code=$?; [ $code = 0 ] || { echo; echo "tidegate: $step failed with exit code $code"; sleep 1; power_off; }' EXIT
 begin() {
   step=$1
   echo "tidegate: starting $step"
@@ -68,14 +69,15 @@ again download
 chmod 755 "$program"
 begin "a test of the controller's program on this image"
 "$program" --version
+begin 'the setup script of the pool'
+shell=$(command -v bash || command -v sh)
+SHELL=$shell LANG=${LANG:-C.UTF-8} DEBIAN_FRONTEND=noninteractive "$shell" -ec "$setup" </dev/null
+# Only now, since the setup script may install its own.
 if ! command -v uv >/dev/null && command -v python3 >/dev/null; then
   printf '%s' "$install_uv" >"${program%/*}/$uv_installer"
   chmod 755 "${program%/*}/$uv_installer"
   ln -sf "$uv_installer" "${program%/*}/uv"
 fi
-begin 'the setup script of the pool'
-shell=$(command -v bash || command -v sh)
-SHELL=$shell LANG=${LANG:-C.UTF-8} DEBIAN_FRONTEND=noninteractive "$shell" -ec "$setup" </dev/null
 begin 'joining'
 again join
 [ $joined = 0 ]

@@ -12,6 +12,8 @@ datasource_list: [NoCloud]
 network: {config: disabled}
 apt: {preserve_sources_list: true}
 locale: false
+resize_rootfs: false
+ssh_genkeytypes: []
 END
 mv /root/user-data /var/lib/cloud/seed/nocloud
 printf 'instance-id: guest\nlocal-hostname: guest\n' >/var/lib/cloud/seed/nocloud/meta-data
