@@ -120,14 +120,33 @@ def test_a_copy_of_a_job_keeps_what_the_sdk_cannot_show(ml: MLClient) -> None:
     keys = f"command: echo old, compute: cpu, environment: 'azureml:{ENVIRONMENT}', resources: {{cpus: 3}}"
     cli("submit", write("job.yml", f"{{name: original, {keys}}}"))
     job = ml.jobs.get("original")
-    job.name, job.command = "copy", "echo new $OMP_NUM_THREADS"
-    assert output(ml.create_or_update(job).name) == "new 3\n"
+    job.name, job.command = "copy", "echo new"
+    assert output(ml.create_or_update(job).name) == "new\n" and cli("run", "show", "copy")["need"]["vcpu"] == 3
+
+
+def test_automl_and_a_step_with_partitions_can_be_sent_again(ml: MLClient) -> None:
+    ml.begin_create_or_update(AmlCompute(name="drained", size="Standard_DS3_v2")).result()
+    cli("pool", "drain", "drained", "--reason", "its jobs are only compared")
+    write("table/MLTable", "paths: [{file: rows.csv}]")
+    write("src/score.py", "")
+    table = "{type: mltable, path: table}"
+    task = f"{{type: run_function, code: src, entry_script: score.py, environment: 'azureml:{ENVIRONMENT}'}}"
+    step = f"{{type: parallel, inputs: {{t: {table}}}, input_data: '${{{{inputs.t}}}}', partition_keys: [a], task: {task}}}"
+    for name, keys in {
+        "automl": f"type: automl, task: classification, target_column_name: a, training_data: {table}",
+        "partitions": f"type: pipeline, jobs: {{score: {step}}}",
+    }.items():
+        cli("submit", write("job.yml", f"{{name: {name}, compute: drained, {keys}}}"))
+        job = ml.jobs.get(name)
+        job.name += "-again"
+        assert ml.jobs.create_or_update(job).type == job.type
+        cli("cancel", name, job.name)
 
 
 def test_a_new_workspace_runs_jobs_that_name_no_compute(ml: MLClient) -> None:
     step = command(command="true", environment=ml.environments.get("AzureML-sklearn-1.5", label="latest"))
 
-    @dsl.pipeline
+    @dsl.pipeline(default_compute="serverless")
     def steps():
         step()
 

@@ -133,7 +133,7 @@ pub(super) const POLICY: FieldRow = (
 );
 const SWEEP: FieldTable = &[
     ("", With(ANY_JOB)),
-    ("trial", Or("{}", &Map(PROGRAM))),
+    ("trial", Or(r#"{"command":""}"#, &Map(PROGRAM))),
     ("searchSpace", Or("{}", &Each(&Custom(|_, it| read_parameter(it), |_, it| write_parameter(it))))),
     ("samplingAlgorithm", Map(&[("samplingAlgorithmType>type", WORD), ("seed rule logbase", Same)])),
     ("objective", Map(&[("goal primaryMetric", Same)])),

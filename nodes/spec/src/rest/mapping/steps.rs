@@ -39,7 +39,7 @@ const PROGRAM: FieldTable = &[
 const PARALLEL: FieldTable = &[
     ("task", Map(PROGRAM)),
     ("mini_batch_size", Unless("0", &Same)),
-    ("partition_keys", Custom(|_, it| value_of(&text_of(it)), |_, it| text_of(it).into())),
+    ("partition_keys", Custom(read_partition_keys, |_, it| text_of(it).into())),
 ];
 
 pub(super) const STEP: FieldForm = Custom(read_step, write_step);
@@ -105,6 +105,12 @@ fn write_step(to: FieldWriter<'_>, keys: &Value) -> Value {
 /// The client reads a component as it reads a file, where an id follows `azureml:`.
 fn reference(to: FieldWriter<'_>, collection: &str, value: &Value) -> Value {
     format!("azureml:{}", to.id(collection, value).trim_start_matches("azureml:")).into()
+}
+
+/// They are a list in JSON. For a step that it has fetched, the client encodes that text once more.
+fn read_partition_keys(_: &mut FieldReader<'_>, body: &Value) -> Value {
+    let decoded = value_of(&text_of(body));
+    value_of(&text_of(&decoded))
 }
 
 /// The client's own hash says nothing about the component.
