@@ -27,7 +27,7 @@ def test_calls_of_a_call_are_children_with_their_own_options(client, whole_pool,
     driver = whole_pool(lambda: train.map(range(2)) + train.map(range(2)))
     results = driver.options(env={"ROLE": "driver", "KEPT": "yes"}, code="data", name="driver").remote()
     assert results == 2 * [(seed, "trainer", "yes", "1", "code") for seed in range(2)]
-    assert [run["name"] for run in client.request("GET", "/runs/driver/tree")["items"]] == ["driver", "trainers"]
+    assert [run["name"] for run in client.request("GET", "/runs/driver/tree")["items"]] == ["trainers"]
 
 
 def test_each_way_to_wait_ends_on_a_full_pool(whole_pool):
@@ -54,6 +54,20 @@ def test_a_submitted_script_calls_a_function_of_its_module(client, bare_python, 
     assert run.logs("stdout") == "6\n"
     with pytest.raises(tidegate.Refused, match="only a run itself"):
         client.request("POST", f"/runs/{run.name}/lend")
+
+
+def test_a_run_retries_only_what_is_below_it(whole_pool):
+    def driver():
+        child = whole_pool(abs).options(hold=True).spawn(1)
+        child.cancel()
+        retried = child.run.retry()["elements"]
+        child.run.cancel()
+        try:
+            child.run.parent.run(os.environ["TIDEGATE_RUN"]).retry()
+        except tidegate.Refused as error:
+            return retried, error.status
+
+    assert whole_pool(driver).remote() == (1, 401)
 
 
 def test_a_deadlock_that_no_loan_ends_is_an_error(client, bare_python):

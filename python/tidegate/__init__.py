@@ -78,8 +78,6 @@ else:
             return importlib.import_module(".types", __name__)
         if name not in _MODULES:
             raise AttributeError(f"module 'tidegate' has no attribute {name!r}")
-        if _MODULES[name] == "functions.durable":
-            importlib.import_module(".functions.inside", __name__).use_bundled_packages()
         return getattr(importlib.import_module(f".{_MODULES[name]}", __name__), name)
 
     def __dir__():

@@ -69,7 +69,7 @@ class ParentClient(Client):
         elif code and "code" in self._job and os.path.samefile(code, "."):
             # The working directory has the logs and outputs of this run by now.
             del given["code"]
-        keys = {key: self._job[key] for key in ("code", "environment") if key in self._job and not given.get(key)}
+        keys: dict[str, Any] = {key: self._job[key] for key in ("code", "environment") if key in self._job and not given.get(key)}
         # A child has other inputs and outputs, so only references to secrets keep their meaning.
         variables = self._job.get("environment_variables", {}).items()
         keys["environment_variables"] = {name: value for name, value in variables if not re.search(r"\$\{\{(?! *secrets)", value)}

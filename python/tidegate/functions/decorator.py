@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
-from .inside import Here, building, sendable, use_bundled_packages
+from .inside import Here, building, sendable
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -64,7 +64,6 @@ class Function(Generic[P, T]):
         return Function(self, {**self._options, **options})
 
     def _submit(self, calls: list[Any], is_map: bool) -> Any:
-        use_bundled_packages()
         from .durable import submit
 
         # The options are keys of the job. Only a function of a module keeps its decorator, since it is pickled by that name.

@@ -5,7 +5,6 @@ import functools
 import os
 import pickle
 import signal
-import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
@@ -104,12 +103,6 @@ def _value(argument: object) -> object:
 RUNTIME = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 #: Its directory with the packages that a client needs.
 BUNDLED = "bundled"
-
-
-def use_bundled_packages() -> None:
-    """Lets a node without httpx submit calls. Packages that are installed there come first."""
-    if Here.is_node and (directory := os.path.join(RUNTIME, BUNDLED)) not in sys.path:
-        sys.path.append(directory)
 
 
 def sendable(options: Mapping[str, Any]) -> dict[str, Any]:

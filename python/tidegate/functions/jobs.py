@@ -49,7 +49,7 @@ def new_name(start: str) -> str:
 
 def _client_packages() -> dict[str, bytes]:
     """What a blocking client imports, so that a call can make calls. Only some versions of httpx need sniffio."""
-    files = {}
+    files: dict[str, bytes] = {}
     for name in ("certifi", "h11", "httpcore", "httpx", "idna", "sniffio", "typing_extensions"):
         if (spec := importlib.util.find_spec(name)) and spec.origin:
             top = Path(spec.origin).parent if spec.submodule_search_locations else Path(spec.origin)

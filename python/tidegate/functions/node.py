@@ -25,7 +25,7 @@ from typing import IO, Any
 import cloudpickle
 
 from . import wire
-from .inside import Here, awaited
+from .inside import BUNDLED, RUNTIME, Here, awaited
 from .pickling import PartReader, name_of, unpack
 from .script import Script
 
@@ -117,6 +117,8 @@ class Caller:
         self._pid, self._script, self._initializer = os.getpid(), Script(self._folder), ""
         faulthandler.enable()
         sys.path[1:1] = [self._folder, os.getcwd()]
+        # With these a call can make calls. Packages that are installed on the node come first.
+        sys.path.append(os.path.join(RUNTIME, BUNDLED))
         if cpus := os.environ.get("PYTHON_CPU_COUNT"):
             for name in ("OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "NUMBA_NUM_THREADS"):
                 os.environ.setdefault(name, cpus)
