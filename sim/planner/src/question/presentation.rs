@@ -77,14 +77,11 @@ impl Presentation<'_> {
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
         let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
         let curve = best.as_ref().map(|best| curve(&simulations, best, &around, advised.is_some()));
+        let idle_gpus = advised.and_then(|best| self.idle_gpus(best, &simulations));
         let mut answer = Answer {
             question: self.question.clone(),
             sentence: String::new(),
-            caveats: advised
-                .and_then(|best| self.idle_gpus(best, &simulations))
-                .into_iter()
-                .chain(spot)
-                .collect(),
+            caveats: idle_gpus.into_iter().chain(spot).collect(),
             curve: curve.unwrap_or_default(),
             curve_shows: best.as_ref().map(words::name_of_wait).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
