@@ -173,8 +173,6 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
             "not supported yet: a step of type `data_transfer`",
         ),
         ("  b: {command: x, tidegate: {hold: true}}".to_owned(), "p.yml:4", "a step is one run"),
-("  b: {type: sweep, search_space: {x: {type: choice, values: [1]}}, sampling_algorithm: grid, trial: {command: x, tidegate: {array: 1-3}}}".to_owned(), "p.yml:4", "a trial cannot be an array"),
-("  b: {command: x, tidegate: {array: 1-3}, outputs: {o: {type: uri_file, path: 'azureml://datastores/d/paths/f'}}}".to_owned(), "p.yml:4", "would write this one file"),
         (
             "  b: {command: x, outputs: {o: {path: here}}}".to_owned(),
             "p.yml:4",
@@ -205,6 +203,22 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         let error = compile(&text).unwrap_err().to_string();
         assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
     }
+}
+
+#[test]
+fn an_array_is_refused_as_a_trial_and_as_the_writer_of_one_file() {
+    let refusal =
+        |step: &str| compile(&format!("type: pipeline\njobs:\n  a: {step}\n")).unwrap_err().to_string();
+    let error = refusal(
+        "{type: sweep, search_space: {x: {type: choice, values: [1]}}, sampling_algorithm: grid, \
+         trial: {command: x, tidegate: {array: 1-3}}}",
+    );
+    assert!(error.contains("p.yml:3:") && error.contains("a trial cannot be an array"), "{error}");
+    let error = refusal(
+        "{command: x, tidegate: {array: 1-3}, \
+         outputs: {o: {type: uri_file, path: 'azureml://datastores/d/paths/f'}}}",
+    );
+    assert!(error.contains("p.yml:3:") && error.contains("would write this one file"), "{error}");
 }
 
 #[test]
