@@ -55,6 +55,18 @@ class Scoring(unittest.TestCase):
         self.assertEqual((set(table.zip), table["size"].sum()), ({"10115", "02134"}, 30))
         self.assertEqual(reader.notes, ["row 61 of `size` has '#DIV/0!', which is read as a missing value"])
 
+    def test_versions_that_become_one_number_are_reported(self) -> None:
+        read("version,a\n" + "3.1,a\n3.10,a\n3.9,a\n" * 60, reader := TableReader())
+        self.assertRegex(reader.notes[0], "row 2 of `version` has '3.10'.* the same number as '3.1'")
+
+    def test_a_model_that_chooses_the_decimal_mark_says_so(self) -> None:
+        read('price,a\n"1,500",a\n', reader := TableReader(Purpose.REQUEST, {"price": "raw_number"}))
+        self.assertIn("the decimal mark of the training table", reader.notes[0])
+
+    def test_a_sum_by_chance_is_no_row_of_totals(self) -> None:
+        read("flag,change\n1,1\n" + "0,1\n0,-1\n" * 20 + "1,1\n", reader := TableReader())
+        self.assertEqual(reader.notes, [])
+
     def test_other_columns_tell_the_decimal_mark(self) -> None:
         self.assertEqual(read("a;b\n12.000;0,5\n").a[0], 12000)
         self.assertEqual(read("a;b\n12.000;0.5\n").a[0], 12)
@@ -89,6 +101,7 @@ class Training(unittest.TestCase):
             CLEAN.replace("\n", "\r"),
             f"sep=,\n{CLEAN},,\n",
             f"Sizes,,\n,,\n{CLEAN}Total,,780\n",
+            f"{CLEAN}{sum(SIZES)},,780\n",
         ]:
             with self.subTest(content[:30]):
                 pandas.testing.assert_frame_equal(task_of(content).rows, task_of(CLEAN).rows)

@@ -9,6 +9,7 @@ import csv
 import enum
 import gzip
 import io
+import math
 import re
 import zlib
 from pathlib import Path
@@ -39,6 +40,8 @@ RAW_TYPES = ("raw", "raw_number")
 FEW = 0.05
 # So many values of a column are enough to tell that it is text.
 SAMPLE = 200
+# A last row is taken for totals if it has the sum of at least so many numbers above it.
+SUMMANDS = 10
 # A fraction whose point cannot separate thousands.
 MEASUREMENT = re.compile(r"-?(0\.\d+|[1-9]\d{0,14}\.(\d\d?|\d{4,}))([eE][-+]?\d+)?")
 TOTAL = re.compile(r"(grand )?totals?|totale|totaal|sum|summe|suma|gesamt(ergebnis|summe)?|итого|合計|合计", re.IGNORECASE)
@@ -156,7 +159,7 @@ class TableReader:
             elif self.is_like_mlflow and (not declared or self.delimiter == ","):
                 if not self.types and (code := next(filter(CODE.fullmatch, head), None)):
                     note(f"`{name}` has {code!r}, which MLflow reads as a number; to keep it text, give the model a signature")
-            elif any(map(CODE.fullmatch, head)) or sum(1 for cell in head if MEASUREMENT.fullmatch(cell)) < HEAD_LINES / 2:
+            elif not _are_measurements(head):
                 yield at
 
     def _data_rows(self, table: Any, note: Note) -> Any:
@@ -169,8 +172,10 @@ class TableReader:
         if table.empty:
             return table
         name, label = next(iter(table.iloc[-1].dropna().items()))
-        if TOTAL.fullmatch(str(label).strip(" :")) and (table[name] == label).sum() == 1:
-            note(f"the last row, {label!r}, looks like totals, and is {'left out' if is_training else 'scored like the others'}")
+        has_label = TOTAL.fullmatch(str(label).strip(" :")) and (table[name] == label).sum() == 1
+        if has_label or any(_ends_with_its_sum(column) for _, column in table.items()):
+            fate = "left out" if is_training else "scored like the others"
+            note(f"the last row, {str(label)!r}, looks like totals, and is {fate}")
             table = table.iloc[:-1] if is_training else table
         return table
 
@@ -196,6 +201,9 @@ class TableReader:
         cells = Cells(column)
         if wanted in RAW_TYPES:
             self._report_gaps(cells, cells.errors())
+            if wanted == "raw_number" and len(decimal_marks(cells.texts)) > 1:
+                place = cells.locate(text for text in cells.texts if decimal_marks([text]))
+                self.notes.append(f"{place}, which can be read in two ways; the decimal mark of the training table is taken")
             return column
         form = self._format(cells, wanted) if isinstance(wanted, str) else wanted
         values, wrong = form.read(cells)
@@ -219,6 +227,11 @@ class TableReader:
                 if is_feature:
                     self.notes.append(f"{cells.locate(altered)}, which would lose a digit as a number, so the column stays text")
             else:
+                if twins := _padded_twins(cells.texts):
+                    self.notes.append(
+                        f"{cells.locate(twins[:1])}, which is read as the same number as {twins[0][:-1]!r};"
+                        " if they differ, give the column the type `string` in an MLTable file"
+                    )
                 self._adopt(cells, form, wrong)
                 return values
         return self.convert(column, "string") if self.purpose is Purpose.TRAINING else column
@@ -287,6 +300,31 @@ def _are_few(cells: Cells, values: list[Any]) -> bool:
     """In a short table, one cell is few too."""
     share = cells.share(values)
     return share <= FEW or share <= 0.1 and len(cells.rows_with(values)) == 1
+
+
+def _ends_with_its_sum(column: Any) -> bool:
+    """Such a row often has no label. Few numbers, or those of both signs, could add up by chance."""
+    for form in (Numbers(".", ""), Numbers(",", "")):
+        last, *before = (form.number(value) for value in column.iloc[: -SUMMANDS - 2 : -1])
+        # This rules out nearly all columns before they are parsed.
+        if not last or not last >= sum(number for number in before if number and number > 0):
+            continue
+        numbers = form.read(Cells(column.iloc[:-1]))[0].dropna().astype(float)
+        if (numbers > 0).sum() >= SUMMANDS and numbers.min() >= 0 and math.isclose(numbers.sum(), last):
+            return True
+    return False
+
+
+def _are_measurements(head: list[str]) -> bool:
+    if any(map(CODE.fullmatch, head)) or _padded_twins(head):
+        return False
+    return sum(1 for cell in head if MEASUREMENT.fullmatch(cell)) >= HEAD_LINES / 2
+
+
+def _padded_twins(texts: list[str]) -> list[str]:
+    """Such as `3.10` beside `3.1`, which are one amount, but two versions."""
+    known = set(texts)
+    return [text for text in texts if text.endswith("0") and text[:-1] in known and re.fullmatch(r"\d+\.[1-9]\d*", text)]
 
 
 def _has_more_fields(layout: Layout, table: Any) -> bool:
