@@ -45,6 +45,17 @@ pub(crate) struct FinishedReport {
 }
 
 impl CollectedResults {
+    fn new(finish: Box<Finish>, artifacts: Artifacts) -> Self {
+        Self {
+            artifacts,
+            contents: UploadContents::default(),
+            notes: finish.notes.clone(),
+            too_much: false,
+            has_filled_disk: false,
+            finish,
+        }
+    }
+
     pub(crate) fn assignment(&self) -> Arc<Assignment> {
         self.finish.assignment.clone()
     }
@@ -77,19 +88,13 @@ pub(crate) fn collect(
 ) -> Result<CollectedResults, Box<Finish>> {
     let folder = node.attempt(finish.assignment.fence);
     let record = finish.record.clone();
-    let mut found = CollectedResults {
-        artifacts: Artifacts {
-            environment: record.as_ref().map(|record| record.environment.clone()).unwrap_or_default(),
-            confinement: confinement.to_owned(),
-            inputs: finish.inputs.clone(),
-            ..Artifacts::default()
-        },
-        contents: UploadContents::default(),
-        notes: finish.notes.clone(),
-        too_much: false,
-        has_filled_disk: false,
-        finish,
+    let artifacts = Artifacts {
+        environment: record.as_ref().map(|record| record.environment.clone()).unwrap_or_default(),
+        confinement: confinement.to_owned(),
+        inputs: finish.inputs.clone(),
+        ..Artifacts::default()
     };
+    let mut found = CollectedResults::new(finish, artifacts);
     // An attempt that was never prepared has no folder, or only a part of one: perhaps the log of its preparation.
     let Some(record) = record.filter(|_| folder.assignment().exists()) else {
         found.collect_logs(&folder, log_limit_bytes, effort);
@@ -218,14 +223,7 @@ impl CollectedResults {
 
 /// The report of an attempt whose results could not be collected because of a bug in the worker.
 pub(crate) fn without_results(finish: Box<Finish>, fault: &str) -> CollectedResults {
-    let mut found = CollectedResults {
-        artifacts: Artifacts::default(),
-        contents: UploadContents::default(),
-        notes: finish.notes.clone(),
-        too_much: false,
-        has_filled_disk: false,
-        finish,
-    };
+    let mut found = CollectedResults::new(finish, Artifacts::default());
     found.fail(format!("cannot collect the results of the run: {fault}"));
     found
 }
