@@ -1,7 +1,8 @@
 //! Meets a required GPU model where nodes have no labels: the model follows from the VM size, or is that of this machine.
 
 use crate::admission::Admission;
-use tidegate_controller::{Stopping, on_thread};
+use crate::error::{AdmissionError, AdmissionFault};
+use tidegate_controller::on_thread;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::JobSettings;
@@ -14,7 +15,7 @@ pub(crate) async fn meet_gpu_model(
     admission: &Admission,
     submit: &mut Submit,
     settings: &mut JobSettings,
-) -> Result<(), Stopping> {
+) -> Result<(), AdmissionError> {
     // These runs may move to another pool, of any size.
     let may_move = submit.scheduling.dedicated_after.is_some() || submit.scheduling.deadline.is_some();
     if !settings.require.contains_key(GPU_LABEL) || may_move {
@@ -52,7 +53,7 @@ pub(crate) async fn meet_gpu_model(
             let Some((region, size)) = size.await? else { return Ok(()) };
             has_model(&size)
                 || (is_only_label
-                    && rents_model(admission, &region, &size, &settings.require[GPU_LABEL]).await)
+                    && rents_model(admission, &region, &size, &settings.require[GPU_LABEL]).await?)
         }
     };
     if is_met {
@@ -61,10 +62,24 @@ pub(crate) async fn meet_gpu_model(
     Ok(())
 }
 
-/// Whether an account says that one of its sizes has this GPU model.
-async fn rents_model(admission: &Admission, account: &str, size: &str, model: &str) -> bool {
-    let Some(account) = admission.controller.accounts().get(account).cloned() else { return false };
+/// Whether an account says that one of its sizes has this GPU model. It is an error if the size has another.
+async fn rents_model(
+    admission: &Admission,
+    name: &str,
+    size: &str,
+    model: &str,
+) -> Result<bool, AdmissionError> {
+    let Some(account) = admission.controller.accounts().get(name).cloned() else { return Ok(false) };
+    let refusal = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), "job.compute");
     let catalogue = admission.controller.catalogue();
     let offers = on_thread(move || account.offers(&catalogue)).await;
-    offers.is_ok_and(|all| all.iter().any(|offer| offer.size.name == size && offer.has_gpu_model(model)))
+    let offers = offers
+        .map_err(|failure| refusal(format!("provider {name} cannot tell the pool's GPU model: {failure}")))?;
+    let Some(offer) = offers.iter().find(|offer| offer.size.name == size) else { return Ok(false) };
+    match &offer.gpu_model {
+        Some(other) if !offer.has_gpu_model(model) => Err(refusal(format!(
+            "the pool's size {size} has the GPU model {other}, not {model:.64}; name another pool, or `serverless`"
+        ))),
+        known => Ok(known.is_some()),
+    }
 }

@@ -116,6 +116,9 @@ fn requests_to_azure_fit_the_account() -> Result<()> {
     refuses(&cluster, json!({"size": "Standard_NV36ads_A10_v5"}), "no default image")?;
     let v100 = pool(&cluster, "v100", json!({"size": "Standard_ND40rs_v2"}))?;
     ensure!(v100["rental"]["image"].to_string().contains(":2404-v100:"), "{v100}");
+    let job = cluster.job("command: 'true'\ncompute: v100\n")?;
+    let said = cluster.tidegate(["submit", &job, "--gpus", "H100:8"])?.ended_with(3)?;
+    ensure!(said.stderr.contains("V100-32GB, not H100"), "{said}");
     for (gpus, size) in [("8", "ND96asr_v4"), ("H100:8", "ND96isr_H100_v5"), ("V100:8", "ND40rs_v2")] {
         ensure!(serverless_pool(&cluster, gpus)? == format!("serverless-sky-Standard_{size}"), "{gpus}");
     }
@@ -133,7 +136,8 @@ fn a_serverless_run_leaves_an_account_that_is_out_of_stock() -> Result<()> {
     }
     cloud.set(json!({"stock_out": ["1", "2"]}))?;
     let job = cluster.job("command: nvidia-smi -L\ncompute: serverless\n")?;
-    cluster.json(["submit", &job, "--gpus", "T4:1", "--name", "moved"])?;
+    let said = cluster.tidegate(["submit", &job, "--gpus", "T4:1", "--name", "moved"])?.succeeded()?;
+    ensure!(!said.stderr.contains("nothing is billed"), "{said}");
     cluster.wait_for_state("moved", "Completed")?;
     ensure!(cluster.run("moved")?["pool"] == "serverless-west-Standard_NC4as_T4_v3");
     cluster.tidegate(["down"])?.succeeded()?;

@@ -108,8 +108,10 @@ impl ProviderCheckArgs {
         note(format_args!("asking the cloud of provider {}", self.name));
         let mut page = client.check_provider(&self.name)?;
         let has_failed = |all: &[ProviderFinding]| all.iter().any(|finding| finding.result == "failed");
-        if let Some(wanted) = self.vm.as_ref().filter(|_| !has_failed(&page.items)) {
-            page.items.extend(trial_vm::check(client, &self.name, wanted)?);
+        match &self.vm {
+            Some(_) if has_failed(&page.items) => note("no VM is rented until the other checks pass"),
+            Some(wanted) => page.items.extend(trial_vm::check(client, &self.name, wanted)?),
+            None => {}
         }
         let line = |ProviderFinding { subject, result, text }: &ProviderFinding| {
             format!("{result:<8} {subject:<12} {text}\n")

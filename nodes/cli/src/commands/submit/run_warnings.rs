@@ -16,8 +16,8 @@ use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignore
 pub(super) fn warn(client: &Client, job: &CommandJob) {
     if let Some(status) = status_for(client, job) {
         warnings(&status, &environment::defined(client, &job.environment)).into_iter().for_each(note);
-        if job.serverless().is_some() && status.preparation.as_ref().is_some_and(|made| made.local.is_some())
-        {
+        let local = status.preparation.as_ref().and_then(|made| made.local.as_ref());
+        if job.serverless().is_some() && local.is_some_and(|local| local.serverless) {
             note(
                 "no cloud is set up for this job, so the server's machine imitates the VM with its own hardware; nothing is billed",
             );
