@@ -22,6 +22,8 @@ from moto.server import ThreadedMotoServer
 
 KEY, SECRET, REGION = "AKIAMADEUP", "made-up-secret", "us-east-1"
 PRICES = {"m5.large": 0.096, "m5.xlarge": 0.192, "c5.large": 0.085, "c5.xlarge": 0.17, "g4dn.xlarge": 0.526}
+# moto takes many seconds to describe all of its sizes.
+SIZES = [*PRICES, "t3.micro", "m6g.large", "g5.xlarge", "p3dn.24xlarge", "p4d.24xlarge", "p5.48xlarge"]
 # The owner and the name of each image, in place of moto's old ones.
 IMAGES = {
     "ami-00002404": ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-amd64-server-20260909"),
@@ -145,7 +147,8 @@ class Ec2(Cloud):
         if action in ("DescribeInstanceTypes", "DescribeSpotPriceHistory"):
             with self.lock:
                 if action not in self.catalogue:
-                    status, headers, body = self.forward(parameters)
+                    sizes = {f"InstanceType.{number}": size for number, size in enumerate(SIZES, 1)}
+                    status, headers, body = self.forward(parameters | sizes)
                     self.catalogue[action] = status, headers, re.sub(rb"<spotPrice>[^<]*", b"<spotPrice>0.036", body)
             return self.catalogue[action]
         if action == "DescribeInstances" and self.faults.get("empty_lists"):
