@@ -176,13 +176,17 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
     );
     assert_eq!(again.matches("changed").count(), 1, "{again}");
     assert!(shown(&cluster)?["min_instances"] == 2 && model()? == "two");
-    // Neither a repeated command nor a version that fails takes the place of the former one.
+    // Neither a repeated command, nor scaling, nor a version that fails takes the place of the former one.
     assert!(!said(&cluster, "deploy chat")?.stderr.contains("changed"));
+    said(&cluster, "deploy chat --instances 2-4")?;
     said(&cluster, "endpoint rollback chat")?;
     assert_eq!(model()?, "one");
     cluster.tidegate(["deploy", "chat", "--", "false"])?.ended_with(1)?;
     assert!(said(&cluster, "endpoint rollback chat")?.stderr.contains("false -> python3 server.py"));
+    said(&cluster, "deploy chat:1")?;
+    assert!(!said(&cluster, "deploy chat --instances 1 --no-key")?.stdout.contains("tgk_"));
     assert_eq!(model()?, "one");
+    assert_eq!(cluster.json(["endpoint", "invoke", "chat", "--path", "/a", "--body", "{}"])?["path"], "/a");
     Ok(())
 }
 

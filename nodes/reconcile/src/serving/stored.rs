@@ -131,12 +131,14 @@ impl StoredDeployment {
         self.versions.iter().find(|it| Some(it.build) == build)
     }
 
-    /// The last version before the latest that has worked. It is the only earlier one that is kept.
+    /// The last version before the latest that has worked, of another build if there is one: scaling a bad release must not cost
+    /// the way back. It is the only earlier version that is kept.
     pub fn former(&self) -> Option<&DeploymentVersion> {
         let proven = self.ledger.proven?;
         let earlier = &self.versions[1..];
         // Once the latest has worked too, the ledger no longer names the one that was kept.
-        earlier.iter().find(|version| version.build == proven).or(earlier.last())
+        let kept = earlier.last().filter(|kept| self.latest().build == proven && kept.build != proven);
+        kept.or_else(|| earlier.iter().find(|version| version.build == proven))
     }
 
     /// Each build spreads by itself, since its instances replace those of the others.

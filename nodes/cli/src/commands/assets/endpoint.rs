@@ -94,6 +94,9 @@ struct InvokeArgs {
     /// A file with the body; - for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "data")]
     request_file: Option<PathBuf>,
+    /// Path at a custom server, such as /v1/chat/completions [default: /score]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["input", "file"])]
+    path: Option<String>,
     /// The type of the body
     #[arg(long, value_name = "TYPE", default_value = "application/json")]
     content_type: String,
@@ -244,7 +247,11 @@ impl InvokeArgs {
             }
             None => {}
         }
-        let endpoint = online(client, &self.name)?;
+        let mut endpoint = online(client, &self.name)?;
+        if let Some(path) = &self.path {
+            endpoint.scoring_path =
+                format!("/serve/{}/{}/{}", endpoint.workspace, endpoint.name, path.trim_start_matches('/'));
+        }
         if endpoint.deployments.iter().all(|it| it.instances.iter().all(|it| it.state != "Ready")) {
             note("no instance is ready, so the request waits for one");
         }

@@ -74,10 +74,3 @@ pub(super) fn tell_changes(before: &Value, after: &Value) -> bool {
     }
     !changed.is_empty() || is_pinned_anew
 }
-
-pub(super) fn tell_kept(before: &Value, after: &Value) {
-    let old = flat_settings(before);
-    let new = flat_settings(after);
-    let kept = new.iter().filter(|(key, value)| old.get(*key) == Some(*value)).count();
-    note(format_args!("kept {kept} of {} settings; `--set KEY=null` restores a default", old.len()));
-}

@@ -4,7 +4,7 @@ mod example;
 mod keys;
 mod model;
 
-use super::changes::{stored_definition, tell_changes, tell_kept};
+use super::changes::{stored_definition, tell_changes};
 use super::deployment::{gather, give_all_traffic, wait};
 use crate::commands::submit::require_environment;
 use crate::error::CliError;
@@ -14,7 +14,7 @@ use model::TypedModel;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tidegate_api::{AssetPut, EndpointStatus};
+use tidegate_api::{AssetPut, DeploymentState, EndpointStatus};
 use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_spec::{DeploymentSpec, EndpointSpec};
@@ -84,6 +84,9 @@ pub(crate) struct DeployArgs {
     /// Stop each old instance before starting its replacement, for example to free the only GPU; requests wait meanwhile
     #[arg(long)]
     in_place: bool,
+    /// Do not create and print a new API key
+    #[arg(long)]
+    no_key: bool,
     /// Wait until the deployment serves; this is the default
     #[arg(long)]
     wait: bool,
@@ -111,8 +114,13 @@ impl DeployArgs {
         let before = base.map(|base| stored_definition(client, &name, base)).transpose()?;
         let command = self.command()?;
         let needs_model = command.as_ref().is_none_or(|line| line.contains("_MODEL_DIR"));
-        let is_optional = self.name.is_none() && (before.is_some() || !needs_model);
-        let keys = self.keys(before.as_ref(), model.reference(is_optional, client)?, command)?;
+        let model = if self.name.is_none() && (before.is_some() || !needs_model) {
+            let only_adjusts = command.is_none() && self.script.is_none() && self.has_settings()?;
+            model.or_endpoint(before.as_ref(), only_adjusts, client)?
+        } else {
+            Some(model.reference)
+        };
+        let keys = self.keys(before.as_ref(), model, command)?;
         let here = Path::new("");
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         if self.environment.is_some() {
@@ -130,9 +138,15 @@ impl DeployArgs {
             client.delete_endpoint(&name)?;
         }
         let after = sent?.definition.unwrap_or_default();
-        let is_changed = before.as_ref().is_some_and(|before| tell_changes(before, &after));
+        let mut can_roll_back = false;
         if let Some(before) = &before {
-            tell_kept(before, &after);
+            tell_changes(before, &after);
+            note("all other settings are kept; `--set KEY=null` restores a default");
+            let has_failed = known
+                .iter()
+                .flat_map(|known| &known.deployments)
+                .any(|status| status.state == DeploymentState::Failed);
+            can_roll_back = !has_failed && before["pinned"]["job"] != after["pinned"]["job"];
         }
         if let Some(origins) = origins {
             allow_origins(client, &name, origins)?;
@@ -143,9 +157,11 @@ impl DeployArgs {
         }
         let endpoint = give_all_traffic(client, &name, &self.deployment)?;
         if let Some(known) = &known {
-            self.tell_way_back(known, &endpoint, is_changed);
+            self.tell_way_back(known, &endpoint, can_roll_back);
         }
-        print_request(&endpoint, &after, format, client)
+        let key =
+            (endpoint.takes_keys && !self.no_key).then(|| client.create_endpoint_key(&name)).transpose()?;
+        print_request(&endpoint, key.map(|made| made.key), &after, format, client)
     }
 
     /// `deploy -- MODEL` names only a model, as the Python client does.
@@ -187,7 +203,7 @@ impl DeployArgs {
         ))
     }
 
-    fn tell_way_back(&self, before: &EndpointStatus, after: &EndpointStatus, is_changed: bool) {
+    fn tell_way_back(&self, before: &EndpointStatus, after: &EndpointStatus, can_roll_back: bool) {
         let name = &after.name;
         if !before.traffic.is_empty() && before.traffic != after.traffic {
             let shares: Vec<_> = before.traffic.iter().map(|(to, share)| format!("{to}={share}")).collect();
@@ -196,7 +212,7 @@ impl DeployArgs {
                 self.deployment,
                 shares.join(" ")
             ));
-        } else if is_changed {
+        } else if can_roll_back {
             let which =
                 if after.deployments.len() > 1 { format!(" -d {}", self.deployment) } else { String::new() };
             note(format_args!(
@@ -219,20 +235,22 @@ fn allow_origins(client: &Client, name: &str, origins: Value) -> Result<(), Clie
     Ok(())
 }
 
-/// Makes a key, and prints a request with it.
+/// Prints a request with the new key, or else with the user's token.
 fn print_request(
     endpoint: &EndpointStatus,
+    key: Option<String>,
     definition: &Value,
     format: OutputFormat,
     client: &Client,
 ) -> Result<(), CliError> {
     let EndpointStatus { name, workspace, .. } = endpoint;
-    let key = endpoint.takes_keys.then(|| client.create_endpoint_key(name)).transpose()?.map(|made| made.key);
     let state = if definition["instance_count"] == 0 { "stopped" } else { "ready" };
-    note(format_args!(
-        "endpoint {name} is {state}; its new key is shown only now{}",
-        if endpoint.keys.is_empty() { "" } else { ", and earlier keys remain valid" }
-    ));
+    let about_key = match key {
+        None => "",
+        Some(_) if endpoint.keys.is_empty() => "; its new key is shown only now",
+        Some(_) => "; its new key is shown only now, and earlier keys remain valid (`--no-key` makes none)",
+    };
+    note(format_args!("endpoint {name} is {state}{about_key}"));
     let server = client.current_server();
     let url = format!("{server}{}", endpoint.scoring_path);
     let base_url = format!("{server}/serve/{workspace}/{name}");
@@ -249,7 +267,9 @@ fn print_request(
         let data = example.unwrap_or_else(|| json!({})).to_string().replace('\'', r"'\''");
         format!("curl {url}{access} -H 'Content-Type: application/json' --data '{data}'")
     } else {
-        note(format_args!("for OpenAI's clients, the base URL is {openai_url} and the model is {name}"));
+        note(format_args!(
+            "if the server has OpenAI's API, the base URL is {openai_url} and the model is {name}"
+        ));
         note("for other requests, add a path of your server to this URL:");
         format!("curl {base_url}/{access}")
     };

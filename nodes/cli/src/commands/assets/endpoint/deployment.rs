@@ -275,8 +275,11 @@ fn failed(client: &Client, it: &DeploymentStatus) -> CliError {
         }
     }
     let reason = it.failure.as_ref().map_or("", |failure| &failure.reason);
-    let earlier =
-        if it.instances.iter().any(|it| !it.latest) { "; the earlier version serves on" } else { "" };
+    let earlier = if it.instances.iter().any(|it| !it.latest) {
+        "; the earlier version serves on, and `tidegate endpoint rollback` restores its settings"
+    } else {
+        ""
+    };
     note(format_args!("error: deployment {} does not start: {reason}{earlier}", it.name));
     CliError::RunFailed
 }

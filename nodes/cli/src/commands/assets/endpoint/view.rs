@@ -58,6 +58,10 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
         };
         let mut parts =
             vec![format!("address  {}{}\nkeys     {keys}", client.current_server(), endpoint.scoring_path)];
+        parts[0] += &format!(
+            "\nopenai   /serve/{}/v1 with the model {}, if its server has that API",
+            endpoint.workspace, endpoint.name
+        );
         parts.push(list(std::slice::from_ref(endpoint)));
         let instances = endpoint.deployments.iter().flat_map(|it| &it.instances);
         let rows = instances.map(|it| {

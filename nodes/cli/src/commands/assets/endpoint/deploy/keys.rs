@@ -73,8 +73,29 @@ impl DeployArgs {
         if let Some(instances) = self.instances {
             scale(&mut keys, instances)?;
         }
+        if let Some(model) = model {
+            keys["model"] = model.into();
+        }
+        for (key, value) in self.simple_options()? {
+            set(&mut keys, key, value)?;
+        }
+        for typed in &self.env {
+            let (name, value) = variable(typed)?;
+            keys["environment_variables"][name] = value.into();
+        }
+        set_all(&mut keys, &self.set, scalar)?;
+        Ok(keys)
+    }
+
+    /// Whether any option changes a setting.
+    pub(super) fn has_settings(&self) -> Result<bool, CliError> {
+        let has_list = [&self.env, &self.set, &self.allow_origin].iter().any(|list| !list.is_empty());
+        Ok(has_list || self.instances.is_some() || !self.simple_options()?.is_empty())
+    }
+
+    /// The given options that stand for one key each.
+    fn simple_options(&self) -> Result<Vec<(&'static str, Value)>, CliError> {
         let options = [
-            ("model", json!(model)),
             ("code_configuration.code", json!(self.code.as_deref().map(Path::to_string_lossy))),
             ("resources.cpus", json!(self.cpus)),
             ("resources.memory", json!(self.memory)),
@@ -90,15 +111,7 @@ impl DeployArgs {
             ),
             ("environment", json!(self.environment.as_deref().map(named_environment).transpose()?)),
         ];
-        for (key, value) in options.into_iter().filter(|(_, value)| !value.is_null()) {
-            set(&mut keys, key, value)?;
-        }
-        for typed in &self.env {
-            let (name, value) = variable(typed)?;
-            keys["environment_variables"][name] = value.into();
-        }
-        set_all(&mut keys, &self.set, scalar)?;
-        Ok(keys)
+        Ok(options.into_iter().filter(|(_, value)| !value.is_null()).collect())
     }
 
     fn use_command(&self, keys: &mut Value, line: String) -> Result<(), CliError> {

@@ -3,6 +3,7 @@
 use super::if_found;
 use crate::error::CliError;
 use crate::output::note;
+use serde_json::Value;
 use std::path::Path;
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
@@ -11,7 +12,7 @@ use tidegate_spec::ModelReference;
 pub(super) struct TypedModel {
     name: String,
     /// The model as a deployment file names it.
-    reference: String,
+    pub(super) reference: String,
     /// It is a name without a version, so it may be only that of the endpoint.
     is_bare: bool,
 }
@@ -52,13 +53,29 @@ impl TypedModel {
         plain.take(64).collect()
     }
 
-    /// `None` if the deployment needs no new model, and none is registered under this name.
-    pub(super) fn reference(self, is_optional: bool, client: &Client) -> Result<Option<String>, CliError> {
-        if is_optional
-            && self.is_bare
-            && if_found(client.asset(AssetKind::MODEL, &self.name, LATEST))?.is_none()
-        {
-            note(format_args!("no model is registered as {}, so this names only the endpoint", self.name));
+    /// The model to deploy, or `None` if the name is only that of the endpoint. `before` is the deployment so far, and
+    /// `only_adjusts` says that the command line changes its settings but names no script or command.
+    pub(super) fn or_endpoint(
+        self,
+        before: Option<&Value>,
+        only_adjusts: bool,
+        client: &Client,
+    ) -> Result<Option<String>, CliError> {
+        let name = &self.name;
+        if !self.is_bare {
+            return Ok(Some(self.reference));
+        }
+        if if_found(client.asset(AssetKind::MODEL, name, LATEST))?.is_none() {
+            if before.is_none() {
+                note(format_args!("{name} is no registered model, so the server gets none from Tidegate"));
+            }
+            return Ok(None);
+        }
+        // Scaling must not replace a version that was chosen, or an uploaded model.
+        if only_adjusts && before.is_some_and(|keys| keys["model"] != self.reference.as_str()) {
+            note(format_args!(
+                "the model stays as it is; `tidegate deploy {name}@latest` takes the latest version"
+            ));
             return Ok(None);
         }
         Ok(Some(self.reference))
