@@ -38,6 +38,7 @@ pub enum TrialScore {
 }
 
 impl TrialScore {
+    /// The score of a trial with these reports; `None` if it has no finite one.
     pub fn of(self, curve: &Curve) -> Option<f64> {
         match self {
             TrialScore::Best => curve.best(),

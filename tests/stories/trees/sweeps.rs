@@ -68,6 +68,7 @@ fn poor_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result<()> {
     let sweep = ended(&cluster, "s", "Completed")?;
     assert_eq!(each(&sweep, "state"), json!(["Completed", "Stopped", "Completed", "Stopped"]));
     assert_says(&cluster, "s", "the best trial is s-3 with loss 1; trials: 2 completed, 2 stopped")?;
+    assert_says(&cluster, "s", "s-3 ended with loss 99")?;
     for (run, written) in [("s", "1\n"), ("s-2", "9\n")] {
         let folder = cluster.home().path().join(run);
         said(&cluster, &format!("run download {run} --path {}", folder.display()))?;

@@ -39,19 +39,17 @@ impl SweepSnapshot {
                 "warning: {name} has diverged: its last {metric} is {last} (to rank trials by their last value, use {BY_LAST_VALUE})"
             ));
         }
+        if self.phases[best as usize].is_open() || values[best as usize].score == Some(last) {
+            return None;
+        }
         let by_last: Vec<_> =
             values.iter().map(|value| TrialValue { score: value.last_value(), ..*value }).collect();
         let other = self.best(sweep, &by_last)?;
         let of_other = by_last[other as usize].score?;
-        let has_ended = !self.phases[best as usize].is_open();
-        (has_ended && sweep.rules.goal.prefers(of_other, last)).then(|| {
-            format!(
-                "{name} ended with {metric} {}, so {BY_LAST_VALUE} would choose {} with {}",
-                number(Some(last)),
-                self.name(other),
-                number(Some(of_other))
-            )
-        })
+        let advice = sweep.rules.goal.prefers(of_other, last).then(|| {
+            format!(", so {BY_LAST_VALUE} would choose {} with {}", self.name(other), number(Some(of_other)))
+        });
+        Some(format!("{name} ended with {metric} {}{}", number(Some(last)), advice.unwrap_or_default()))
     }
 
     fn better_stopped(&self, sweep: &SweepSettings, values: &[TrialValue], best: u32) -> Option<String> {
