@@ -183,7 +183,7 @@ fn a_trial_that_has_diverged_is_named_and_loses_by_its_last_value() -> Result<()
         typed(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?
             .succeeded()
     };
-    for said in [sweep("-n s")?, typed(&cluster, "run best s")?] {
+    for said in [sweep("-n s")?, typed(&cluster, "run best s")?, typed(&cluster, "run download s")?] {
         ensure!(said.stderr.contains("s-1 has diverged: its last loss is NaN"), "{said}");
     }
     // With a policy the leader reads whole curves, in which the first trial has passed the target.

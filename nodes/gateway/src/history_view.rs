@@ -17,9 +17,9 @@ use tidegate_store::{EventFilter, RunHistory};
 const MAX_EVENTS: u32 = 1000;
 /// In a note about the first failure of a distributed run. Each of its instances has the same note.
 const FIRST_FAILURE: &str = " failed first, ";
-/// A note that matters for a whole run contains one of these (see the agent's notes): its results are incomplete, or it says
-/// what failed first.
-const RUN_NOTE_WORDS: [&str; 3] = ["kept", "incomplete", FIRST_FAILURE];
+/// A note that matters for a whole run contains one of these (see the agent's notes): its results are incomplete, its data asset
+/// has changed, or it says what failed first.
+const RUN_NOTE_WORDS: [&str; 4] = ["kept", "incomplete", "changed since this version", FIRST_FAILURE];
 /// For an array run, missing results are reported for this many elements at most.
 const MAX_ELEMENTS: u32 = 10;
 

@@ -59,7 +59,8 @@ fn every_way_to_an_output_has_the_files_of_all_instances() -> Result<()> {
         assert_eq!(files(&cluster, &format!("{name}/steps/write/named/one"))?, "one:0\n");
     }
     assert_eq!(at_address(&cluster, "fresh-write")?.succeeded()?.stdout, whole);
-    printed(&cluster, "model register m --run fresh-write --output-name o")?;
+    let registered = typed(&cluster, "model register m --run fresh-write --output-name o")?.succeeded()?;
+    assert!(registered.stderr.contains("`rows.instance-1`"), "{registered}");
     for (line, directory) in [
         ("model download m --out model", "model"),
         ("data cp azureml://jobs/fresh-write/outputs/o copy", "copy"),
@@ -86,6 +87,8 @@ fn the_output_of_an_array_has_a_directory_for_each_element() -> Result<()> {
     };
     for name in ["fresh", "reused"] {
         assert_eq!(passed_on(&cluster, name, &array("3,7"))?, "3/o:3 7/o:7\n");
+        printed(&cluster, &format!("run download {name}-write --out {name}"))?;
+        assert_eq!(files(&cluster, name)?, "named/o/3/o:3 named/o/7/o:7\n");
         assert_eq!(at_address(&cluster, &format!("{name}-write"))?.succeeded()?.stdout, "3/o:3 7/o:7\n");
         assert_eq!(at_address(&cluster, &format!("{name}-write[7]"))?.succeeded()?.stdout, "o:7\n");
     }

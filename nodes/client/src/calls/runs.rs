@@ -184,6 +184,11 @@ impl Client {
         self.outputs_of_attempt(name, element, None)
     }
 
+    /// The outputs of an array, each with a directory for every element that has ended.
+    pub fn outputs_of_all_elements(&self, name: &str) -> Result<OutputList, ClientError> {
+        self.get(&format!("/runs/{}/outputs", segment(name)), &[("all_elements", "true".to_owned())])
+    }
+
     /// Servers of earlier releases ignore `attempt`; the answer names the attempt only if they do not.
     pub fn outputs_of_attempt(
         &self,

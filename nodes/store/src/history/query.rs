@@ -191,26 +191,26 @@ impl RunHistory {
             .read(|db| db.prepare_cached(&query)?.query_row([fence.0], rows::attempt).optional())?)
     }
 
-    /// The accepted attempts of a run whose reports contain one of two words: up to `limit`, sorted by element.
+    /// The accepted attempts of a run whose reports contain one of these words: up to `limit`, sorted by element.
     ///
     /// # Errors
     /// When the database cannot be read.
     pub fn accepted_attempts_with_words(
         &self,
         run: RunId,
-        words: &[&str; 3],
+        words: &[&str; 4],
         limit: u32,
     ) -> Result<Vec<AttemptRow>, HistoryError> {
         // Reports are stored in MessagePack, which keeps text as plain bytes.
         let query = format!(
             "SELECT {} FROM attempts WHERE run = ?1 AND ended IS NOT NULL AND reason IS NULL \
-             AND (instr(report, ?2) > 0 OR instr(report, ?3) > 0 OR instr(report, ?4) > 0) \
-             ORDER BY element LIMIT ?5",
+             AND (instr(report, ?2) > 0 OR instr(report, ?3) > 0 OR instr(report, ?4) > 0 OR instr(report, ?5) > 0) \
+             ORDER BY element LIMIT ?6",
             rows::ATTEMPT_COLUMNS
         );
         let words = words.map(str::as_bytes);
         Ok(self.inner.readers.read(|db| {
-            let values = (run.0, words[0], words[1], words[2], limit);
+            let values = (run.0, words[0], words[1], words[2], words[3], limit);
             db.prepare_cached(&query)?.query_map(values, rows::attempt)?.collect()
         })?)
     }

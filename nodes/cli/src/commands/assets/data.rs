@@ -6,6 +6,7 @@ use super::file::{AssetFile, folder_of};
 use super::kind::KindCommands;
 use super::standard;
 use super::subcommands::{AssetAction, ParsedAction, parse_as};
+use crate::commands::run::download::note_caveats_at;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
@@ -124,6 +125,7 @@ impl AssetAction for DataSubcommand {
         let client = &global.client()?;
         match *self {
             DataSubcommand::Register { name, path, kind, description } => {
+                note_caveats_at(client, &path)?;
                 let definition =
                     json!(DataDefinition { kind, path, description, ..DataDefinition::default() });
                 let before = client.asset(AssetKind::DATA, &name, LATEST);
@@ -162,7 +164,10 @@ impl AssetAction for DataSubcommand {
                 }
                 Ok(())
             }
-            DataSubcommand::Cp { from, to } => copy::run(&from, &to, format, client),
+            DataSubcommand::Cp { from, to } => {
+                note_caveats_at(client, &from)?;
+                copy::run(&from, &to, format, client)
+            }
             DataSubcommand::Rm { path } => {
                 let address = in_datastore(&path);
                 // The server takes a path without files for removed.

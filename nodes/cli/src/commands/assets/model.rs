@@ -4,7 +4,7 @@ use super::file::{AssetFile, folder_of};
 use super::kind::KindCommands;
 use super::standard::{self, NamedVersion};
 use super::subcommands::{AssetAction, ParsedAction, parse_as};
-use crate::commands::run::download::{list_blob, mark_new_folder};
+use crate::commands::run::download::{list_blob, mark_new_folder, note_caveats_at};
 use crate::commands::run::names::{NameUse, resolve_tracked_name};
 use crate::commands::run::show::tracked;
 use crate::commands::run::tracked::is_unknown_run;
@@ -256,6 +256,7 @@ impl ModelRegisterArgs {
         } else if Path::new(&path).join("MLmodel").is_file() {
             definition["type"] = "mlflow_model".into();
         }
+        note_caveats_at(client, definition["path"].as_str().unwrap_or_default())?;
         let before = client.asset(AssetKind::MODEL, &self.name, LATEST);
         let file = AssetFile::new(AssetKind::MODEL, None, definition);
         let view = with_local_files(file, Path::new(""))?.send(&self.name, client)?;

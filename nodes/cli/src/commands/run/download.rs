@@ -15,9 +15,9 @@ use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::RunDetails;
+use tidegate_api::{OutputList, RunDetails, TrackedRun};
 use tidegate_client::{Client, ClientError, ServerBlobs};
-use tidegate_spec::{ArrayIndices, PipelineDocument};
+use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 #[derive(Clone, Debug, Args)]
@@ -55,7 +55,7 @@ impl RunDownloadArgs {
         let found = self.find(client, &run, &folder)?;
         Self::write(client, &found, &folder)?;
         self.report(&run, &found, &remote_outputs(client, &run)?);
-        client.run_status(&self.name)?.notes.iter().for_each(note);
+        note_caveats(client, &run)?;
         format.print(
             &found,
             |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
@@ -125,6 +125,15 @@ impl RunDownloadArgs {
         Ok(())
     }
 
+    fn selection(&self) -> OutputSelection<'_> {
+        match &self.output_name {
+            Some(name) => OutputSelection::Named(name),
+            None if self.checkpoint && !self.all => OutputSelection::Nothing,
+            None if self.all => OutputSelection::All,
+            None => OutputSelection::Default,
+        }
+    }
+
     /// Selects the outputs to download, and the folder for each.
     fn find(
         &self,
@@ -132,25 +141,22 @@ impl RunDownloadArgs {
         run: &RunDetails,
         folder: &Path,
     ) -> Result<Vec<DownloadOutput>, CliError> {
-        let wanted = match &self.output_name {
-            Some(name) => OutputSelection::Named(name),
-            None if self.checkpoint && !self.all => OutputSelection::Nothing,
-            None if self.all => OutputSelection::All,
-            None => OutputSelection::Default,
-        };
+        let wanted = self.selection();
         let (mut found, mut names) = (Vec::new(), BTreeSet::new());
         let (name, indices, mut told) = (&run.summary.name, ArrayIndices::of_job(&run.job), false);
         // Attempts share what they log.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
-        let logged = if with_logged { logged_runs(client, name)? } else { Vec::new() };
-        let (own, started): (Vec<_>, Vec<_>) = logged.into_iter().partition(is_own);
-        let own: BTreeMap<_, _> = own.iter().map(|run| (run.element, run)).collect();
-        if !started.is_empty() {
-            let list = format!("tidegate run list --job {name}{}", client.workspace_option());
-            note(format_args!(
-                "it has started more runs, which are downloaded by their ids; `{list}` shows them"
+        let own = if with_logged { own_logged_runs(client, name)? } else { BTreeMap::new() };
+        let mut of_each = wanted;
+        if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
+            found.extend(wanted.of_element(
+                OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? },
+                None,
+                folder,
+                &mut names,
             ));
+            of_each = OutputSelection::Nothing;
         }
         for (element, place) in self.places(client, run, folder)? {
             if let Some(run) = own.get(&element).or(own.get(&None)) {
@@ -174,7 +180,7 @@ impl RunDownloadArgs {
                 ));
                 told = true;
             }
-            found.extend(wanted.of_element(list, element, &place, &mut names));
+            found.extend(of_each.of_element(list, element, &place, &mut names));
         }
         if run.summary.steps.is_some() && !PipelineDocument::is_sweep(&run.job) {
             found.extend(self.find_of_steps(client, name, folder)?);
@@ -256,9 +262,11 @@ impl RunDownloadArgs {
         }
         remote.values().filter(|_| self.output_name.is_none()).for_each(note);
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();
-        for output in found.iter().map(|found| &found.output) {
+        for DownloadOutput { output, element, .. } in found {
+            let has_all = element.is_none() && run.summary.parent.is_some();
+            let elements = if has_all { run.summary.elements.completed } else { 1 };
             let sum = sums.entry(&output.name).or_default();
-            *sum = (sum.0 + 1, sum.1 + output.files, sum.2 + output.bytes);
+            *sum = (sum.0 + elements, sum.1 + output.files, sum.2 + output.bytes);
         }
         for (output, (elements, files, bytes)) in sums {
             let of = match self.element {
@@ -279,6 +287,52 @@ impl RunDownloadArgs {
         {
             note(format_args!("not all of its {count} instances have completed, so files may be missing"));
         }
+    }
+}
+
+/// The MLflow runs of a job's elements. A note mentions those that its command has started.
+fn own_logged_runs(client: &Client, name: &str) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
+    let (own, started): (Vec<_>, Vec<_>) = logged_runs(client, name)?.into_iter().partition(is_own);
+    if !started.is_empty() {
+        let list = format!("tidegate run list --job {name}{}", client.workspace_option());
+        note(format_args!(
+            "it has started more runs, which are downloaded by their ids; `{list}` shows them"
+        ));
+    }
+    Ok(own.into_iter().map(|run| (run.element, run)).collect())
+}
+
+/// Such a step has only combined outputs once it is reused, and its files must arrive at the same paths either way.
+fn is_array_step(client: &Client, run: &RunDetails) -> Result<bool, CliError> {
+    let is_array = !run.job["tidegate"]["array"].is_null() && run.job["outputs"][SHARDS].is_null();
+    match run.summary.parent.as_ref().filter(|_| is_array) {
+        Some(parent) => Ok(client.run_status(parent)?.is_pipeline),
+        None => Ok(false),
+    }
+}
+
+/// Prints what is missing or doubtful in the outputs of a run.
+fn note_caveats(client: &Client, run: &RunDetails) -> Result<(), ClientError> {
+    let name = &run.summary.name;
+    let notes = if PipelineDocument::is_sweep(&run.job) {
+        crate::follow::trials::best(client, name, 1)?.notes
+    } else if run.summary.steps.is_some() {
+        run.notes.clone()
+    } else {
+        client.run_status(name)?.notes
+    };
+    notes.iter().for_each(note);
+    Ok(())
+}
+
+/// The same for the run of an address `azureml://jobs/RUN/…`. Other addresses have no caveats.
+pub(crate) fn note_caveats_at(client: &Client, address: &str) -> Result<(), ClientError> {
+    let name = address.strip_prefix("azureml://jobs/").and_then(|rest| rest.split(['/', '[']).next());
+    let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(()) };
+    match client.run(name, None) {
+        // It may be the id of an MLflow run. If not, using the address reports that.
+        Err(error) if is_unknown_run(&error) => Ok(()),
+        run => note_caveats(client, &run?),
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) struct DownloadOutput {
     pub(super) output: OutputView,
     /// Number of the element if the run is an array.
     #[serde(skip_serializing_if = "Option::is_none")]
-    element: Option<u32>,
+    pub(super) element: Option<u32>,
     #[serde(rename = "folder")]
     pub(super) place: PathBuf,
     /// A job may name an output `checkpoint` too.
