@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::FieldForm::{self, Address, Custom, Each, Id, Map, Or, ReadOnly, Same, Text, Unless, With};
 use super::ids::unpacked;
 use super::jobs::{ENTRY, LIMITS, OUTPUT, POLICY, RUN, sampling};
-use super::{FieldReader, FieldTable, FieldWriter, LABELS, RESOURCE, entries, set, take, text_of, value_of};
+use super::{FieldReader, FieldTable, FieldWriter, LABELS, RESOURCE, entries, set, take, text_of};
 use crate::pipeline::PipelineDocument;
 use crate::serving::read_conda_text;
 
@@ -107,10 +107,13 @@ fn reference(to: FieldWriter<'_>, collection: &str, value: &Value) -> Value {
     format!("azureml:{}", to.id(collection, value).trim_start_matches("azureml:")).into()
 }
 
-/// They are a list in JSON. For a step that it has fetched, the client encodes that text once more.
+/// They are a list in JSON. For a step that it has fetched, the client encodes that text several times more.
 fn read_partition_keys(_: &mut FieldReader<'_>, body: &Value) -> Value {
-    let decoded = value_of(&text_of(body));
-    value_of(&text_of(&decoded))
+    let mut keys = body.clone();
+    while let Some(Ok(decoded)) = keys.as_str().map(serde_json::from_str::<Value>) {
+        keys = decoded;
+    }
+    keys
 }
 
 /// The client's own hash says nothing about the component.
