@@ -183,7 +183,6 @@ fn deploying_again_keeps_the_settings_and_a_rollback_undoes_it() -> Result<()> {
     assert_eq!(model()?, "one");
     cluster.tidegate(["deploy", "chat", "--", "false"])?.ended_with(1)?;
     assert!(said(&cluster, "endpoint rollback chat")?.stderr.contains("false -> python3 server.py"));
-    said(&cluster, "deploy chat:1")?;
     assert!(!said(&cluster, "deploy chat --instances 1 --no-key")?.stdout.contains("tgk_"));
     assert_eq!(model()?, "one");
     assert_eq!(cluster.json(["endpoint", "invoke", "chat", "--path", "/a", "--body", "{}"])?["path"], "/a");

@@ -10,7 +10,7 @@ use crate::routes::assets::kind::{AssetCall, KindHandler};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{post, web};
 use serde_json::{Value, json};
-use tidegate_api::EndpointStatus;
+use tidegate_api::{EndpointStatus, MODEL_PROPERTY};
 use tidegate_reconcile::assets::{added, command, owners};
 use tidegate_reconcile::schedules::stored::user_created;
 use tidegate_reconcile::serving::stored::CLEARED;
@@ -43,6 +43,12 @@ pub(crate) async fn roll_back(
     let mut keys: Value = serde_json::from_slice(&former.definition).map_err(internal)?;
     keys["pinned"]["owner"] = caller.user().into();
     keys["pinned"]["owner_created"] = json!(user_created(&app.controller, caller.user()));
+    // With `@latest`, the next change of a setting would bring back the model that is rolled back here.
+    if let Some(model) = keys["pinned"]["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str()
+        && keys["model"].is_string()
+    {
+        keys["model"] = format!("azureml:{model}").into();
+    }
     let definition = serde_json::to_vec(&keys).map_err(internal)?;
     let put = AssetChange::Put { version: None, definition, blobs: former.blobs.clone() };
     let (version, _) = added(app.ask(&caller, key, command(asset.clone(), put)).await?)?;
