@@ -103,6 +103,11 @@ fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<
     let tasks = "JobID|State|NodeList\nA_3|PENDING|None assigned\nA_5|CANCELLED|None assigned\n";
     let expected = format!("{tasks}{flow}{flow}  flow PD\n flow2 PD\n3:0\nPARTITION\ndefault*\n");
     says(&printed(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
+    let lines = "tidegate submit -n other --set tidegate.hold=true -- true >&2; scancel -u admin -n flow2
+        squeue -ho '%j %R'; scancel --me; squeue -ho %j; SBATCH_QOS=long sbatch --test-only --wrap true >&2";
+    let said = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(said.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
+    says(&said.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
     for (line, named) in [
         ("squeue --start", "`--start`"),
         ("squeue -o %Q", "`%Q`"),

@@ -28,6 +28,7 @@ const TOOLS: [(&str, &str); 5] = [
     ("sinfo", "pool list"),
     ("srun", "submit"),
 ];
+const SCANCEL_FILTERS: [&str; 3] = ["user", "me", "name"];
 /// How far back ended jobs are listed, unless they are asked for by ID or name.
 const RECENT_MILLIS: u64 = 24 * 3600 * 1000;
 
@@ -100,8 +101,14 @@ struct SacctArgs {
 
 #[derive(Debug, Args)]
 struct ScancelArgs {
-    #[arg(required = true, value_delimiter = ',')]
+    #[arg(value_delimiter = ',', required_unless_present_any = SCANCEL_FILTERS, conflicts_with_all = SCANCEL_FILTERS)]
     jobs: Vec<String>,
+    #[arg(short, long)]
+    user: Option<String>,
+    #[arg(long)]
+    me: bool,
+    #[arg(short, long)]
+    name: Vec<String>,
     #[command(flatten)]
     _clusters: jobs::SlurmClusters,
 }
@@ -209,13 +216,33 @@ impl ScancelArgs {
             Ok(())
         };
         let mut result = Ok(());
-        for job in &self.jobs {
+        let jobs = if self.jobs.is_empty() { self.matching_scripts(client)? } else { self.jobs };
+        for job in &jobs {
             if let Err(error) = cancel(SlurmJobId::read(job)) {
                 note(format_args!("scancel: job {job} was not cancelled"));
                 result = result.and(Err(error));
             }
         }
         result
+    }
+
+    /// A filter spares the runs that Slurm would not have, such as a notebook or a pipeline.
+    fn matching_scripts(&self, client: &Client) -> Result<Vec<String>, CliError> {
+        let listing = SlurmListing { names: &self.name, is_only_own: true, since: None, has_nodes: false };
+        let user = self.user.clone().filter(|_| !self.me);
+        let mut jobs = SlurmJobFilter::of_user(user).find(client, &listing)?;
+        jobs.dedup_by_key(|job| job.run.name.clone());
+        let mut scripts = Vec::new();
+        for name in jobs.iter().map(|job| &job.run.name) {
+            if client.run(name, None)?.job["tidegate"]["slurm"].is_object() {
+                scripts.push(name.clone());
+            } else {
+                note(format_args!(
+                    "scancel: run {name} is no batch script, so it continues; `scancel {name}` ends it"
+                ));
+            }
+        }
+        Ok(scripts)
     }
 }
 

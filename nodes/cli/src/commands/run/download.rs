@@ -259,6 +259,11 @@ impl RunDownloadArgs {
         } else if found.is_empty() && remote.is_empty() {
             let yet = if run.summary.state.is_over() { "" } else { " yet" };
             note(format_args!("run {name} has no output files{yet}"));
+            if let Some(directory) =
+                run.job["tidegate"]["slurm"]["chdir"].as_str().filter(|path| path.starts_with('/'))
+            {
+                note(format_args!("its script works in place, so its files are in {directory}"));
+            }
         }
         remote.values().filter(|_| self.output_name.is_none()).for_each(note);
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();

@@ -5,13 +5,13 @@ use crate::error::CliError;
 use crate::output;
 use tidegate_api::{RunState, Timestamp};
 
-pub(super) const SQUEUE_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %N";
+pub(super) const SQUEUE_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 pub(super) const SACCT_FIELDS: &str = "JobID,JobName,Partition,State,ExitCode";
 
 type FieldValue = fn(&SlurmJob) -> String;
 
 /// The letter, the heading and the value of each field of `squeue`.
-const OF_SQUEUE: [(char, &str, FieldValue); 9] = [
+const OF_SQUEUE: [(char, &str, FieldValue); 10] = [
     ('i', "JOBID", id),
     ('j', "NAME", |job| job_name(&job.run).clone()),
     ('P', "PARTITION", |job| job.run.pool.clone()),
@@ -20,6 +20,7 @@ const OF_SQUEUE: [(char, &str, FieldValue); 9] = [
     ('t', "ST", |job| job.state()[1].to_owned()),
     ('M', "TIME", elapsed),
     ('D', "NODES", |job| job.index.map_or(job.run.count, |_| 1).to_string()),
+    ('R', "NODELIST(REASON)", |job| job.element.node.clone().unwrap_or_else(|| format!("({})", reason(job)))),
     ('N', "NODELIST", |job| job.element.node.clone().unwrap_or_default()),
 ];
 
@@ -39,11 +40,15 @@ const OF_SACCT: [(&str, i16, FieldValue); 11] = [
     }),
     ("Elapsed", 10, elapsed),
     ("NodeList", 15, |job| job.element.node.as_deref().unwrap_or("None assigned").to_owned()),
-    ("Reason", 22, |job| if job.run.held { "JobHeldUser" } else { "None" }.to_owned()),
+    ("Reason", 22, reason),
 ];
 
 fn id(job: &SlurmJob) -> String {
     job.index.map_or_else(|| job.run.name.clone(), |index| format!("{}_{index}", job.run.name))
+}
+
+fn reason(job: &SlurmJob) -> String {
+    if job.run.held { "JobHeldUser" } else { "None" }.to_owned()
 }
 
 fn elapsed(job: &SlurmJob) -> String {
@@ -119,7 +124,7 @@ impl SlurmColumns {
     }
 
     pub(super) fn has_nodes(&self) -> bool {
-        self.columns.iter().any(|column| column.heading.eq_ignore_ascii_case("nodelist"))
+        self.columns.iter().any(|column| column.heading.to_lowercase().starts_with("nodelist"))
     }
 
     pub(super) fn print(&self, jobs: &[SlurmJob], has_headings: bool) -> Result<(), CliError> {

@@ -124,6 +124,10 @@ pub(super) struct SlurmListing<'a> {
 }
 
 impl SlurmJobFilter {
+    pub(super) fn of_user(user: Option<String>) -> Self {
+        Self { jobs: Vec::new(), user, _clusters: SlurmClusters { _clusters: None } }
+    }
+
     pub(super) fn find(
         &self,
         client: &Client,

@@ -68,6 +68,13 @@ impl SbatchArgs {
         };
         // Mistakes are reported without a server.
         let as_written = call.convert_text(&text, name)?;
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SBATCH_"))
+        {
+            crate::output::note(format_args!(
+                "warning: ${} has no effect here; give the option itself",
+                name.display()
+            ));
+        }
         let client = global.client()?;
         if let Some(value) = directory::in_place(&client, &as_written.keys)? {
             if !submit.dry_run {
