@@ -313,6 +313,11 @@ impl State {
         self.drained_pools.get(&pool).map(String::as_str)
     }
 
+    /// Whether the cluster has a drain that outlasts a restart.
+    pub fn drain_persists(&self) -> bool {
+        self.drain.is_some_and(|drain| drain.persists)
+    }
+
     /// Whether the scheduler may choose this pool for a run: it is neither drained nor being deleted.
     pub(crate) fn may_choose_pool(&self, pool: PoolId) -> bool {
         self.pool(pool).is_some_and(|pool| !pool.deleting) && self.pool_drain(pool).is_none()

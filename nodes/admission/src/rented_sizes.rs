@@ -3,6 +3,7 @@
 use crate::error::AdmissionError;
 use crate::request::CommandRequest;
 use crate::serverless::suitable_sizes;
+use std::collections::BTreeSet;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
 use tidegate_scheduler::command::PoolSettings;
@@ -91,7 +92,16 @@ impl RentedSizes {
 
     pub(crate) fn why_none(&self, job: &CommandJob, capacity: &Resources) -> String {
         let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
-        let wanted: Vec<&SizeOffer> = offers.filter(|offer| is_wanted(offer, job)).collect();
+        let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job)).collect();
+        if let Some(model) = job.tidegate.require.get(GPU_LABEL)
+            && self.failures.is_empty()
+            && !offers.clone().any(|offer| offer.has_gpu_model(model))
+        {
+            let known: BTreeSet<&str> = offers.filter_map(|offer| offer.gpu_model.as_deref()).collect();
+            let known =
+                if known.is_empty() { "no model".to_owned() } else { Vec::from_iter(known).join(", ") };
+            return format!("no provider offers the GPU model {model:.64}; their sizes name {known}");
+        }
         if let Some(first) = wanted.first().filter(|_| wanted.iter().all(|offer| !offer.has_default_image)) {
             return format!(
                 "no default image works on {}; create a pool of this size with a `tidegate.image`, and submit to it",

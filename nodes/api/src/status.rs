@@ -30,6 +30,9 @@ pub struct StatusView {
     pub controllers: Vec<ControllerView>,
     /// `true` while the leader starts no new runs and releases all nodes.
     pub draining: bool,
+    /// Whether the drain outlasts a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drain_persists: bool,
     /// `true` while a restored cluster has not taken over: it touches no worker and no VM.
     #[serde(default)]
     pub standby: bool,

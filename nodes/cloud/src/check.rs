@@ -117,6 +117,9 @@ impl CloudAccount {
 
     fn check_quota(&self, pools: &[(PoolSettings, String)]) -> Vec<CheckFinding> {
         let limits = match self.limits() {
+            Ok(limits) if limits.is_empty() => {
+                return vec![CheckFinding::of("quota", Ok("the cloud names no limits".into()))];
+            }
             Ok(limits) => limits,
             Err(failure) => {
                 return vec![CheckFinding::warning("quota", format!("it cannot be read: {failure}"))];

@@ -87,6 +87,9 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     if (ahead > 0 || coming < lacks) && (needs_nodes || !may_not_start) {
         growth_limits(&state, present.moment(), found.pool, pool, lacks, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
+    } else if !may_not_start && state.rentals().pool(found.pool).is_some() {
+        // The VM that is booting takes minutes, and will probably fail as the last one did.
+        of_growth.extend(failed_boot(pool, present.now()));
     }
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
@@ -435,14 +438,7 @@ pub(super) fn growth_limits(
         reasons.extend(exhausted.into_iter().map(|exhausted| quota(state, exhausted, lacks, needed)));
         reasons.extend(leaving_quota(state, id, pool));
     }
-    if let Some(error) = &pool.last_failure {
-        reasons.push(Blocker::BootFailed {
-            pool: settings.name.clone(),
-            error: error.clone(),
-            failures: pool.boot_failures,
-            retry_in_ms: pool.retry_at.since(now.time).0,
-        });
-    }
+    reasons.extend(failed_boot(pool, now.time));
     if let Some((source, scarce)) = state.scarce().of(pool) {
         let (region, family) = match source {
             Source::Family { region, family, .. } => (region.clone(), Some(family.clone())),
@@ -452,6 +448,15 @@ pub(super) fn growth_limits(
         let retry_in_ms = scarce.retry_at.since(now.time).0;
         reasons.push(Blocker::Scarce { region, family, error, retry_in_ms });
     }
+}
+
+fn failed_boot(pool: &Pool, now: Millis) -> Option<Blocker> {
+    Some(Blocker::BootFailed {
+        pool: pool.settings.name.clone(),
+        error: pool.last_failure.clone()?,
+        failures: pool.boot_failures,
+        retry_in_ms: pool.retry_at.since(now).0,
+    })
 }
 
 /// Nodes of other pools that are being given up, so that this pool can use their quota.

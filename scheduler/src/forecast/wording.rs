@@ -388,13 +388,16 @@ impl Blocker {
         match self {
             Blocker::BootFailed { pool, error, failures, retry_in_ms } => write!(
                 f,
-                "pool {pool} could not get a node{}; last error: {error}; next try in {}",
+                "pool {pool} could not get a node{}; last error: {error}; {}",
                 if *failures > 1 {
                     format!(" {} in a row", times((*failures).into()))
                 } else {
                     String::new()
                 },
-                span_in_words(*retry_in_ms)
+                match *retry_in_ms {
+                    0 => "it tries again".to_owned(),
+                    pause => format!("next try in {}", span_in_words(pause)),
+                }
             ),
             Blocker::Scarce { region, family: Some(family), error, retry_in_ms } => write!(
                 f,

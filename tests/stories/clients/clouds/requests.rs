@@ -119,6 +119,12 @@ fn requests_to_azure_fit_the_account() -> Result<()> {
     let job = cluster.job("command: 'true'\ncompute: v100\n")?;
     let said = cluster.tidegate(["submit", &job, "--gpus", "H100:8"])?.ended_with(3)?;
     ensure!(said.stderr.contains("V100-32GB, not H100"), "{said}");
+    let said = format!("{:#}", serverless_pool(&cluster, "B200:8").err().context("there is no B200")?);
+    ensure!(said.contains("their sizes name A10, A100-40GB"), "{said}");
+    cloud.set(json!({"needs_tag": null}))?;
+    pool(&cluster, "spent", json!({"size": "Standard_D2s_v5", "tidegate": {"max_monthly_cost": 0}}))?;
+    let said = cluster.tidegate(["provider", "check", "sky", "--vm", "spent"])?.ended_with(1)?.stdout;
+    ensure!(said.contains("none was rented: pool spent has spent"), "{said}");
     for (gpus, size) in [("8", "ND96asr_v4"), ("H100:8", "ND96isr_H100_v5"), ("V100:8", "ND40rs_v2")] {
         ensure!(serverless_pool(&cluster, gpus)? == format!("serverless-sky-Standard_{size}"), "{gpus}");
     }

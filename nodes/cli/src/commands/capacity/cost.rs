@@ -77,7 +77,8 @@ pub(super) fn spending(it: &SpendingView) -> [String; 2] {
     let of = |(spent, most): (f64, Option<f64>)| {
         dollars(spent) + &most.map(|most| format!(" of {}", dollars(most))).unwrap_or_default()
     };
-    [(it.hourly_cost, it.max_hourly_cost), (it.monthly_cost, it.max_monthly_cost)].map(of)
+    let cap = if it.stop_at_limit { " (cap)" } else { "" };
+    [of((it.hourly_cost, it.max_hourly_cost)), of((it.monthly_cost, it.max_monthly_cost)) + cap]
 }
 
 /// The cost of a run.

@@ -29,7 +29,7 @@ impl DrainArgs {
         } else {
             String::new()
         };
-        let or_restart = if self.persist { "" } else { " or a restart" };
+        let or_restart = if status.drain_persists { "" } else { " or a restart" };
         note(format_args!(
             "the server is drained: no run starts until `tidegate resume`{or_restart}; {runs} and {nodes} still have to end{kept}"
         ));

@@ -31,9 +31,10 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
 fn table(server: &str, status: &StatusView) -> String {
     let leads = if status.leader { "leads" } else { "answers" };
     let refusing = status.refusing.as_ref().map(|reason| format!("new runs are refused: {reason}"));
-    let draining = status
-        .draining
-        .then(|| "no more runs start until `tidegate resume`, and nodes are released when idle".to_owned());
+    let persists = if status.drain_persists { "; a restart does not end this" } else { "" };
+    let draining = status.draining.then(|| {
+        format!("no more runs start until `tidegate resume`, and nodes are released when idle{persists}")
+    });
     pairs([
         ("server", Some(server.to_owned())),
         ("version", Some(status.version.clone())),

@@ -1,6 +1,7 @@
 //! `tidegate run hold`, `release`, `set`, `move` and `delete`.
 
 use super::tracked::{is_unknown_run, runs_of};
+use crate::commands::capacity::cost::spent;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
@@ -22,6 +23,16 @@ pub(crate) struct RunNamesArgs {
     pub(super) names: Vec<String>,
 }
 
+/// The monthly limit that keeps a run from starting, as far as the user may see it.
+fn spent_limit(client: &Client, run: &str) -> Option<String> {
+    let pool = client.pool(&client.run(run, None).ok()?.summary.pool).ok()?;
+    if let Some(spent) = spent(&pool.rental.as_ref()?.spending) {
+        return Some(format!("pool {} {spent}", pool.name));
+    }
+    let account = client.providers().ok()?.items.into_iter().find(|account| account.name == pool.provider)?;
+    Some(format!("provider {} {}", account.name, spent(&account.spending)?))
+}
+
 impl RunNamesArgs {
     pub(crate) fn hold(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
@@ -38,6 +49,11 @@ impl RunNamesArgs {
         self.change(format, client, |name| {
             client.release_run(name)?;
             note(format_args!("run {name} is released"));
+            if let Some(limit) = spent_limit(client, name) {
+                note(format_args!(
+                    "warning: {limit}; raise its `max_monthly_cost`, or wait for the next month"
+                ));
+            }
             Ok(())
         })
     }

@@ -45,6 +45,7 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
                 term: leader.term,
                 controllers: controllers::views(core),
                 draining: leader.is_draining,
+                drain_persists: state.drain_persists(),
                 standby: state.is_standby(),
                 applied: state.applied(),
                 uptime_seconds: process.uptime_seconds,

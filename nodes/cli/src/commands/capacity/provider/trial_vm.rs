@@ -1,6 +1,6 @@
 //! `provider check --vm` rents one VM, and tests it with a run.
 
-use crate::commands::capacity::cost::dollars;
+use crate::commands::capacity::cost::{dollars, spent};
 use crate::error::CliError;
 use crate::output::note;
 use crate::table::span;
@@ -33,6 +33,10 @@ pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec
         pool.workspace == workspace && pool.provider == provider && pool.name.eq_ignore_ascii_case(wanted)
     };
     let original = client.pools()?.items.into_iter().find(is_wanted);
+    // The copy of the pool would begin its month anew.
+    if let Some(spent) = original.as_ref().and_then(|pool| spent(&pool.rental.as_ref()?.spending)) {
+        return Ok(vec![finding("VM", "failed", format!("none was rented: pool {wanted} {spent}"))]);
+    }
     let name = format!("check-{provider}-{:04x}", std::process::id() & 0xffff);
     let mut file = match original.clone() {
         Some(pool) => {
