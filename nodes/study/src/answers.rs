@@ -74,6 +74,9 @@ impl Study {
                 answer.caveats.extend(caution::other_hardware(&best.scenario, trace));
             }
         }
+        answer
+            .caveats
+            .extend(self.trace_without_size().and_then(|trace| too_few_gpus(trace, inquiry.offers)));
         Ok(answer)
     }
 
@@ -151,8 +154,23 @@ fn guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes) -> Vec<String
             caution::runs(chosen.len()),
             Vec::from_iter(models).join(" or ")
         ));
+        let pools: BTreeSet<&str> = trace.jobs.iter().filter_map(|job| job.pool.as_deref()).collect();
+        if let Some(pool) = pools.into_iter().find(|pool| sizes.has_gpu_model(pool)) {
+            let column = trace.reading.columns_used.iter().find(|used| used.field == "pool");
+            let column = column.map_or("COLUMN", |used| used.column.as_str());
+            caveats.push(format!("If {pool} is the model of its runs, say `--columns gpu_model={column}`."));
+        }
     }
     caveats
+}
+
+/// Says so if no size that may be chosen has as many GPUs as some jobs had on one node.
+fn too_few_gpus(trace: &Workload, offers: &[OfferedSize]) -> Option<String> {
+    let needed = trace.jobs.iter().map(|job| job.needs.gpu_milli.div_ceil(1000)).max()?;
+    let chosen = offers.iter().filter(|offer| offer.can_be_chosen);
+    let most = chosen.map(|offer| offer.size.capacity.gpu_milli / 1000).max()?;
+    (needed > most)
+        .then(|| format!("Runs have up to {needed} GPUs on a node, and these sizes at most {most}."))
 }
 
 /// What the commands of a choice cannot know.

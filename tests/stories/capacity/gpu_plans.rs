@@ -55,7 +55,7 @@ fn h100_jobs_get_h100s_for_all_their_hours_at_the_price_of_those_hours() -> Resu
     // Each day a VM boots for 1 to 4 minutes, works for 20 hours, and is idle for a little over 2 minutes.
     let minutes_a_day = week / 7.0 / 98.32 * 60.0;
     assert!((1203.0..1206.2).contains(&minutes_a_day), "{minutes_a_day}");
-    assert_has(&plan(&trace, &[BUY, "--details"])?, &["tidegate pool apply", "pay from a discount of"]);
+    assert_has(&plan(&trace, &[BUY, "--details"])?, &["tidegate pool apply", "cheaper from a discount of"]);
     Ok(())
 }
 
@@ -70,6 +70,20 @@ fn each_job_keeps_its_model_or_the_answer_says_that_it_does_not() -> Result<()> 
 }
 
 #[test]
+fn an_answer_says_what_it_lacks_to_choose_the_right_gpus() -> Result<()> {
+    let mixed = sacct(&["cpu=4,gres/gpu:h100=1", "cpu=4,gres/gpu:rtx_3090=1"]);
+    assert_has(&plan(&mixed, &[BUY])?, &["10 runs had RTX3090, but get T4"]);
+    let untyped = "submit_time,duration,gpus,partition\n0,600,8,gpu-h100\n";
+    assert_has(&plan(untyped, &[BUY])?, &["`--columns gpu_model=partition`"]);
+    assert_has(&plan(untyped, &[BUY, "--columns", "gpu_model=partition"])?, &["1 x ND96isr_H100_v5"]);
+    assert_has(
+        &plan(untyped, &[BUY, "--sizes", "T4"])?,
+        &["up to 8 GPUs on a node, and these sizes at most 4"],
+    );
+    Ok(())
+}
+
+#[test]
 fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> {
     let trace = sacct(&[SERVER, SERVER]);
     for [option, size] in [["--sizes", "ec2"], ["--sizes", "ec2:h100"], ["--size", "p5.48xlarge"]] {
@@ -77,7 +91,7 @@ fn sizes_are_named_by_model_by_cloud_and_as_servers_of_ones_own() -> Result<()> 
     }
     let own = plan(&trace, &[BUY, "--size", "own:H100:8", "--prices", "prices.yml"])?;
     assert_has(&own, &["2 x H100:8 owned, $14,"]);
-    assert_has(&plan(&trace, &[BUY, "--size", "H100:8", "--spot"])?, &["pay from a discount of"]);
+    assert_has(&plan(&trace, &[BUY, "--size", "H100:8", "--spot"])?, &["cheaper from a discount of"]);
     let unknown = plan_with(&[("jobs.txt", &trace)], &["--trace", "jobs.txt", BUY, "--sizes", "H900"])?;
     assert_has(&unknown.ended_with(2)?.stderr, &["H100-80GB"]);
     Ok(())

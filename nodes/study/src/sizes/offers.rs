@@ -3,7 +3,7 @@
 use super::{Sizes, own, with_price};
 use crate::error::PlanError;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_planner::gpu_model::{GpuMatch, canonical};
+use tidegate_planner::gpu_model::{GpuMatch, canonical, compare};
 use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
 use tidegate_planner::workload::Workload;
@@ -23,6 +23,15 @@ impl Sizes {
         // Sizes with an FPGA have a model and no GPU.
         let all = of_ec2.chain(of_azure).map(|size| self.priced(size));
         all.filter(|size| has_gpus(size) || size.gpu_model.is_none()).collect()
+    }
+
+    /// Whether either cloud has GPUs of this name.
+    pub(crate) fn has_gpu_model(&self, name: &str) -> bool {
+        let wanted = canonical(name);
+        [&self.azure, &self.ec2].into_iter().any(|cloud| {
+            let mut models = cloud.sizes().filter_map(|size| cloud.gpu_model(&size.name));
+            models.any(|model| compare(&wanted, model) > GpuMatch::Other)
+        })
     }
 
     /// Both clouds. EC2 comes first if any of these sizes is its own.
@@ -106,7 +115,8 @@ impl Sizes {
         // Jobs that name no model have run on the same cluster as the others.
         let is_named = |size: &PricedSize| models.iter().any(|model| has(size, model));
         let most = sizes.iter().filter(|size| is_named(size)).map(|size| size.capacity.gpu_milli).max();
-        if most >= workload.jobs.iter().map(|job| job.needs.gpu_milli).max() {
+        let has_all = models.iter().all(|model| sizes.iter().any(|size| has(size, model)));
+        if has_all && most >= workload.jobs.iter().map(|job| job.needs.gpu_milli).max() {
             sizes.retain(|size| !has_gpus(size) || is_named(size));
         }
         Ok(sizes)

@@ -121,9 +121,12 @@ pub(super) fn break_even(simulations: &mut Simulations<'_>, plan: &Scenario) -> 
     };
     let discount = (1.0 - at_list_prices(&dedicated)? / at_list_prices(&spot)?).max(0.0);
     let mut text = if discount < 1.0 {
-        format!("Spot VMs without a known price pay from a discount of {}", value(Unit::Part, discount))
+        format!(
+            "The spot price is unknown. Spot VMs are cheaper from a discount of {}",
+            value(Unit::Part, discount)
+        )
     } else {
-        "Spot VMs pay at no discount, since some runs would never end".to_owned()
+        "No discount makes spot VMs cheaper, since some runs would never end".to_owned()
     };
     let assumed = [
         (!low_priority::is_known(&evicted)).then_some("a VM is evicted after 10 hours on average"),

@@ -66,7 +66,7 @@ impl fmt::Display for LargestRuns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size =
             format!("{} {}{}", number(self.from as f64), self.unit, if self.from == 1 { "" } else { "s" });
-        let runs = format!("{} largest runs, with {size} or more,", number(self.runs as f64));
+        let runs = format!("largest runs, with {size} or more,");
         let [most, all] = [self.p90_wait_seconds, self.worst_wait_seconds].map(span);
         match (self.runs, self.not_started) {
             (1, 0) => write!(f, "The largest run, with {size}, waits {all}."),
