@@ -135,7 +135,7 @@ fn merge(target: &mut Value, changes: &Value) {
 fn number(call: &ArmCall, key: &str, usual: usize, most: usize) -> ApiResult<usize> {
     let given = call.query(key).map_or(Some(usual), |text| text.parse().ok());
     given
-        .filter(|it| (1..=most).contains(it))
+        .filter(|value| (1..=most).contains(value))
         .ok_or_else(|| bad_request(format!("`{key}` is a number from 1 to {most}")))
 }
 

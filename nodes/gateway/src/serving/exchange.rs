@@ -296,7 +296,11 @@ impl Exchange {
                         }
                         return Ok((stream, instance));
                     }
-                    None => asked.iter_mut().filter(|it| it.0 == instance.0.fence).for_each(|it| it.1 = Some(Instant::now() + AFTER_REFUSAL)),
+                    None => {
+                        for (_, again) in asked.iter_mut().filter(|(fence, _)| *fence == instance.0.fence) {
+                            *again = Some(Instant::now() + AFTER_REFUSAL);
+                        }
+                    }
                 },
                 () = sleep(LOOK_AGAIN) => {}
             }
@@ -320,7 +324,7 @@ impl Exchange {
                 ),
             ));
         }
-        let is_coming = now.instances.iter().any(|it| it.phase() > Some(InstancePhase::Stopping));
+        let is_coming = now.instances.iter().any(|instance| instance.phase() > Some(InstancePhase::Stopping));
         let mut counts = now.meter.counts();
         if !is_coming && counts.woken.is_none_or(|last| last.elapsed() > Duration::from_secs(1)) {
             counts.woken = Some(Instant::now());

@@ -182,7 +182,11 @@ fn route(
     request: &HttpRequest,
 ) -> ApiResult<(Chosen, Vec<Chosen>)> {
     let find = |name: &str| {
-        table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()).cloned()
+        table
+            .deployments
+            .get(&endpoint.deployment_key(name))
+            .filter(|deployment| !deployment.stored.is_deleted())
+            .cloned()
     };
     let of = &endpoint.key.name;
     if let Some(wanted) = request.headers().get(DEPLOYMENT_HEADER) {
@@ -194,8 +198,8 @@ fn route(
     let mut shares: Vec<(Chosen, u32)> =
         endpoint.traffic.iter().filter_map(|(name, share)| Some((find(name)?, *share))).collect();
     // One that has never been ready leaves its share to those that have.
-    if shares.iter().any(|(it, _)| it.stored.ledger.proven.is_some()) {
-        shares.retain(|(it, _)| it.stored.ledger.proven.is_some());
+    if shares.iter().any(|(deployment, _)| deployment.stored.ledger.proven.is_some()) {
+        shares.retain(|(deployment, _)| deployment.stored.ledger.proven.is_some());
     }
     let mut left = rand::random_range(0..shares.iter().map(|(_, share)| share).sum::<u32>().max(1));
     let chosen =

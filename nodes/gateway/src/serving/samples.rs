@@ -22,12 +22,17 @@ pub(super) struct RequestSample {
 impl RequestSample {
     /// `None` for a request that is not sampled.
     pub(super) fn draw(of: &StoredDeployment, head: &HttpRequest, body: &[u8]) -> Option<RequestSample> {
-        let spec = of.serving().spec.collector.as_ref().filter(|it| rand::random_bool(it.sampling_rate))?;
+        let spec = of
+            .serving()
+            .spec
+            .collector
+            .as_ref()
+            .filter(|collector| rand::random_bool(collector.sampling_rate))?;
         let time = tidegate_api::format_wall(tidegate_controller::wall());
         let mut record = json!({"time": time, "endpoint": of.endpoint.name, "deployment": of.name, "path": head.path_and_query});
         let headers = head.headers.iter().filter(|(name, _)| spec.headers.contains(name));
         let headers: Map<_, _> =
-            headers.map(|(name, it)| (name.clone(), String::from_utf8_lossy(&it.0).into())).collect();
+            headers.map(|(name, value)| (name.clone(), String::from_utf8_lossy(&value.0).into())).collect();
         if !headers.is_empty() {
             record["headers"] = headers.into();
         }
@@ -44,7 +49,7 @@ impl RequestSample {
     }
 
     pub(super) fn add(&mut self, piece: &[u8]) {
-        if let Some(answer) = self.answer.as_mut().filter(|it| it.len() <= BODY_BYTES) {
+        if let Some(answer) = self.answer.as_mut().filter(|answer| answer.len() <= BODY_BYTES) {
             answer.extend(piece);
         }
     }

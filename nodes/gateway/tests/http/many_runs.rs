@@ -51,7 +51,7 @@ fn a_list_and_its_count_agree() {
     let newest = server.get("/runs?details=true&limit=1").json();
     let reasons = server.get("/runs/b/explain").json()["reasons"].take();
     assert!(
-        reasons.as_array().unwrap().iter().any(|it| it["text"] == newest["items"][0]["wait_reason"]),
+        reasons.as_array().unwrap().iter().any(|reason| reason["text"] == newest["items"][0]["wait_reason"]),
         "{newest}"
     );
 }

@@ -251,7 +251,7 @@ fn aliases_and_stages_move_and_searches_find_them() {
         let list =
             ask(&server, &format!("GET model-versions/search?{}", query.replace(' ', "%20")), Value::Null);
         let versions = list["model_versions"].as_array().into_iter().flatten();
-        versions.map(|it| it[field].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+        versions.map(|version| version[field].as_str().unwrap()).collect::<Vec<_>>().join(" ")
     };
     change("POST registered-models/create", json!({}));
     for version in ["1", "2", "3"] {
@@ -356,7 +356,7 @@ fn each_call_adds_one_version_while_the_leader_changes() {
         if status != 429 {
             return answer["model_version"]["version"]
                 .as_str()
-                .and_then(|it| it.parse::<u32>().ok())
+                .and_then(|text| text.parse::<u32>().ok())
                 .ok_or(answer)
                 .unwrap();
         }

@@ -72,7 +72,8 @@ impl BatchEndpoint {
 
     fn lacks(&self, deployment: Option<&str>) -> ApiError {
         let (name, known) = (&self.key.name, self.deployments().join(", "));
-        let what = deployment.map_or("default deployment".to_owned(), |it| format!("deployment {it:.100}"));
+        let what =
+            deployment.map_or("default deployment".to_owned(), |wanted| format!("deployment {wanted:.100}"));
         let known = if known.is_empty() { "none".to_owned() } else { known };
         not_found(format!("batch endpoint {name} has no {what}; it has: {known}"))
     }
@@ -285,7 +286,7 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
         let (name, version) = named.split_once([':', '@']).unwrap_or((named, LATEST));
         let key = AssetKey::new(&endpoint.key.workspace, AssetKind::COMPONENT, name);
         let (_, found) =
-            super::locate(&endpoint.assets, &key, version).map_err(|it| it.at("job.component"))?;
+            super::locate(&endpoint.assets, &key, version).map_err(|problem| problem.at("job.component"))?;
         job["component"] = serde_json::from_slice(&found.definition).map_err(internal)?;
     }
     let document = PipelineDocument::from_json(job.clone());
@@ -300,7 +301,9 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
     let steps = admitted.plan.map(|plan| plan.steps).unwrap_or_default();
     let shards = steps.iter().map(|step| &step.job).find(|job| job.outputs.contains_key(SHARDS));
     let shards = shards.ok_or_else(|| internal("a parallel job has no shards"))?;
-    for (name, input) in job["inputs"].as_object_mut().into_iter().flatten().filter(|it| it.1.is_object()) {
+    for (name, input) in
+        job["inputs"].as_object_mut().into_iter().flatten().filter(|(_, input)| input.is_object())
+    {
         *input = json!(shards.inputs.get(name));
     }
     if !job["task"]["environment"].is_null() {
@@ -324,7 +327,7 @@ async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> Api
     }
     let Some((model, _memory)) = app.admission.read_tree(digest).await? else { return Ok(()) };
     let folder =
-        model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|it| it.len());
+        model.files().filter_map(|(path, ..)| path.strip_suffix("MLmodel")).min_by_key(|folder| folder.len());
     if folder.is_none() && job["task"]["entry_script"].is_null() {
         return Err(bad_request(
             "this model has no file `MLmodel`, so it needs a scoring script; add `code_configuration`",

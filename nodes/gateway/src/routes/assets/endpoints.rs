@@ -121,8 +121,8 @@ pub(crate) async fn remove(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (table, endpoint) = owned(&app, &caller, &scope.name(), &name).await?;
-    for it in table.deployments_of(&endpoint).filter(|it| !it.stored.is_deleted()) {
-        let mark = command(it.stored.key.clone(), label(DELETED, Some(String::new())));
+    for deployment in table.deployments_of(&endpoint).filter(|deployment| !deployment.stored.is_deleted()) {
+        let mark = command(deployment.stored.key.clone(), label(DELETED, Some(String::new())));
         app.controller.ask_leader(None, mark.requested_by(caller.requester())).await?;
     }
     app.ask(&caller, key, command(endpoint.key.clone(), AssetChange::Delete { version: None })).await?;

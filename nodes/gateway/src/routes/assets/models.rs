@@ -105,7 +105,7 @@ pub(crate) fn move_alias(alias: &str, version: &str) -> ApiResult<AssetChange> {
     }
     if alias
         .strip_prefix(['v', 'V'])
-        .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|it| it.is_ascii_digit()))
+        .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_digit()))
     {
         return Err(bad_request(format!("Version alias name '{alias}' is reserved.")));
     }

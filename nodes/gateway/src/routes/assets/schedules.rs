@@ -72,7 +72,7 @@ pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQue
     let mut all = Vec::new();
     for (name, _) in assets.of_kind(&workspace, AssetKind::SCHEDULE) {
         let schedule = StoredSchedule::load(&app.controller, &key_of(&scope, name)).await?;
-        all.extend(schedule.map(|it| it.status(&app.controller)));
+        all.extend(schedule.map(|schedule| schedule.status(&app.controller)));
     }
     Ok(HttpResponse::Ok().json(Page::whole(all)))
 }
@@ -207,7 +207,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let Some(keys) = wanted.definition.as_object_mut() else { return Ok(()) };
     let is_new = owned(app, caller, asset).await?.is_none();
     let trigger = keys.get("trigger").and_then(|trigger| Trigger::from_json(trigger).ok());
-    if is_new && trigger.is_some_and(|it| it.times_after(now(), now()).next().is_none()) {
+    if is_new && trigger.is_some_and(|trigger| trigger.times_after(now(), now()).next().is_none()) {
         let why = "no time of this trigger is to come; check its days and its `end_time`";
         return Err(bad_request(why).at("definition.trigger"));
     }
@@ -227,7 +227,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
         let overrides = std::mem::replace(job, job_of_run(app, &asset.workspace, &named).await?);
         let mut inputs = overrides["inputs"].as_object().into_iter().flat_map(|all| all.keys());
         if let Some(name) =
-            inputs.find(|it| job["inputs"].get(it.as_str()).is_none() && job["component"].is_null())
+            inputs.find(|input| job["inputs"].get(input.as_str()).is_none() && job["component"].is_null())
         {
             return Err(bad_request("the run has no such input")
                 .at(format!("definition.create_job.inputs.{name:.100}")));
@@ -252,7 +252,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
 pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
     let wrong =
         || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
-    let name = named.as_str().and_then(|it| it.strip_prefix("azureml:")).ok_or_else(wrong)?;
+    let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(wrong)?;
     let (workspace, name) = (workspace.to_owned(), name.chars().take(300).collect::<String>());
     let found = app.read(move |core| {
         core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))

@@ -56,8 +56,11 @@ async fn read(call: &ArmCall, kind: AssetKind) -> ApiResult<(Assets, AssetKey)> 
 }
 
 fn container(call: &ArmCall, collection: &dyn ArmCollection, name: &str, asset: &Asset) -> ApiResult<Value> {
-    let latest =
-        asset.versions().iter().rfind(|it| !it.labels.contains_key(ARCHIVED)).or(asset.version(LATEST));
+    let latest = asset
+        .versions()
+        .iter()
+        .rfind(|version| !version.labels.contains_key(ARCHIVED))
+        .or(asset.version(LATEST));
     let keys = latest.map(|latest| keys_of(collection, latest)).transpose()?.unwrap_or_default();
     let properties = json!({
         "latestVersion": latest.map(|latest| &latest.version),
@@ -119,8 +122,8 @@ async fn versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     }
     let versions = locate(&assets, &key, LATEST)?.0.versions();
     // Archiving must not break the jobs that name `@latest`.
-    let takes_any =
-        call.query("listViewType").is_none() && versions.iter().all(|it| it.labels.contains_key(ARCHIVED));
+    let takes_any = call.query("listViewType").is_none()
+        && versions.iter().all(|version| version.labels.contains_key(ARCHIVED));
     let is_wanted = |version: &&AssetVersion| {
         (takes_any || is_listed(&call, version.labels.contains_key(ARCHIVED)))
             && call.query("stage").is_none_or(|wanted| stage(version).eq_ignore_ascii_case(wanted))
@@ -281,7 +284,7 @@ async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) 
 /// The name of the folder that the model `azureml:NAME:VERSION` was made of, if the SDK has registered it.
 pub(super) async fn model_folder(call: &ArmCall, model: &Value) -> ApiResult<Option<String>> {
     let Some((name, version)) =
-        model.as_str().and_then(|it| it.strip_prefix("azureml:")?.split_once([':', '@']))
+        model.as_str().and_then(|text| text.strip_prefix("azureml:")?.split_once([':', '@']))
     else {
         return Ok(None);
     };

@@ -125,7 +125,7 @@ async fn find(call: &ArmCall) -> ApiResult<(FacadeBlob, HttpResponseBuilder)> {
         .app
         .listings
         .get_mut(call.caller.user())
-        .filter(|last| download_of(call).is_some_and(|it| it == last.0))
+        .filter(|last| download_of(call).is_some_and(|download| download == last.0))
         .and_then(|mut last| last.1.remove(&name));
     let found = match listed {
         Some(blob) => Some(blob),

@@ -125,7 +125,7 @@ async fn outputs(call: ArmCall) -> ApiResult {
         .outputs
         .iter()
         .chain(remote.into_iter().flat_map(|all| all.keys()))
-        .filter(|it| *it != "default")
+        .filter(|output| *output != "default")
     {
         view["outputs"][output] =
             json!({"assetId": blob::view::output_uri(name, output), "type": "uri_folder"});

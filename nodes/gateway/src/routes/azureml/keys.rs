@@ -53,8 +53,8 @@ async fn key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult
 
 async fn list(call: ArmCall) -> ApiResult {
     match owned(&call.app, &call.caller, &call.workspace, call.part("name")).await {
-        Ok((_, it)) => ok(
-            json!({"primaryKey": key(&call, &it, "primary").await?, "secondaryKey": key(&call, &it, "secondary").await?}),
+        Ok((_, endpoint)) => ok(
+            json!({"primaryKey": key(&call, &endpoint, "primary").await?, "secondaryKey": key(&call, &endpoint, "secondary").await?}),
         ),
         // Other contributors may call the endpoint, but get nothing that outlasts their role.
         Err(problem) if problem.status == 403 => ok(json!({"primaryKey": ticket(&call)?.0})),

@@ -76,7 +76,8 @@ pub(super) fn deployment_name(call: &ArmCall) -> String {
 
 pub(super) async fn deployment_status(call: &ArmCall, name: &str) -> ApiResult<DeploymentStatus> {
     let (endpoint, name) = name.split_once('.').unwrap_or((name, ""));
-    let found = status(call, endpoint).await?.deployments.into_iter().find(|it| it.name == name);
+    let found =
+        status(call, endpoint).await?.deployments.into_iter().find(|deployment| deployment.name == name);
     found.ok_or_else(|| not_found(format!("endpoint {endpoint} has no deployment {name:.100}")))
 }
 
@@ -99,8 +100,12 @@ async fn deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
 
 async fn list_deployments(call: ArmCall) -> ApiResult {
     let EndpointStatus { name, deployments, .. } = status(&call, call.part("name")).await?;
-    list_of(&call, deployments.iter().map(|it| format!("{name}.{}", it.name)).collect(), deployment_view)
-        .await
+    list_of(
+        &call,
+        deployments.iter().map(|deployment| format!("{name}.{}", deployment.name)).collect(),
+        deployment_view,
+    )
+    .await
 }
 
 async fn show_deployment(call: ArmCall) -> ApiResult {

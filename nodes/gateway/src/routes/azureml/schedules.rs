@@ -27,7 +27,12 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: ArmCall) -> ApiResult {
     let all = call.get::<Page<ScheduleStatus>>("/schedules:status").await?.items.into_iter();
-    list_of(&call, all.filter(|it| is_listed(&call, it.paused)).map(|it| it.name).collect(), view).await
+    list_of(
+        &call,
+        all.filter(|schedule| is_listed(&call, schedule.paused)).map(|schedule| schedule.name).collect(),
+        view,
+    )
+    .await
 }
 
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {

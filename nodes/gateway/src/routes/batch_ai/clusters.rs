@@ -180,21 +180,21 @@ pub(super) async fn usages(call: ArmCall) -> ApiResult {
     let user = call.caller.user().to_owned();
     let pools = call.app.read(move |core| {
         let all = core.state().pools().map(|(_, pool)| &pool.settings);
-        all.filter(|it| {
-            it.region == region && core.state().users().role(&user, Some(&it.workspace)).is_some()
+        all.filter(|settings| {
+            settings.region == region && core.state().users().role(&user, Some(&settings.workspace)).is_some()
         })
         .count()
     });
     let mut all = vec![usage("Clusters", "Clusters", pools.await? as u64, None)];
     for (tier, word) in [("dedicated", "Dedicated"), ("low_priority", "LowPriority")] {
         let (families, whole): (Vec<_>, Vec<_>) =
-            quotas.iter().filter(|it| it.tier == tier).partition(|it| it.family.is_some());
+            quotas.iter().filter(|quota| quota.tier == tier).partition(|quota| quota.family.is_some());
         let total = format!("Total Cluster {word} Regional vCPUs");
         all.push(usage(
             &total,
             &total,
-            families.iter().map(|it| it.used).sum(),
-            whole.first().and_then(|it| it.limit),
+            families.iter().map(|quota| quota.used).sum(),
+            whole.first().and_then(|quota| quota.limit),
         ));
         for quota in families {
             let family = quota.family.as_deref().unwrap_or_default();

@@ -29,7 +29,10 @@ pub(super) async fn list(call: ArmCall) -> ApiResult {
     let stores = call.get::<Page<Value>>("/datastores").await?.items;
     page(
         &call,
-        stores.iter().filter_map(|it| Some(view(&call, it, records.remove(it["name"].as_str()?)?))).collect(),
+        stores
+            .iter()
+            .filter_map(|store| Some(view(&call, store, records.remove(store["name"].as_str()?)?)))
+            .collect(),
     )
 }
 
@@ -99,7 +102,7 @@ pub(super) async fn delete(call: ArmCall) -> ApiResult {
 /// The files stay, and so does a datastore that was there before.
 pub(super) async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
     if let Some(store) =
-        datastore(call, name).await?.filter(|it| it["definition"]["description"] == DESCRIPTION)
+        datastore(call, name).await?.filter(|store| store["definition"]["description"] == DESCRIPTION)
     {
         let target = format!(
             "/datastores/{}/versions/{}",

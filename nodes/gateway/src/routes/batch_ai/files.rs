@@ -52,14 +52,14 @@ async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     let (prefix, suffix, kept) = if is_logs {
         (text(&given["stdOutErrPathPrefix"]), LOGS, "logs".to_owned())
     } else {
-        let found = items(&given["outputDirectories"]).find(|it| it["id"] == id);
+        let found = items(&given["outputDirectories"]).find(|directory| directory["id"] == id);
         let found = found.ok_or_else(|| missing("OutputDirectory", id))?;
         (text(&found["pathPrefix"]), text(&found["pathSuffix"]), format!("outputs/{id}"))
     };
     let (first, rest) = prefix.split_once('/').unwrap_or((prefix, ""));
     let is_first =
-        |it: &&Value| first.replace(['{', '}'], "") == format!("$AZ_BATCHAI_INPUT_{}", text(&it["id"]));
-    let first = items(&given["inputDirectories"]).find(is_first).map_or(first, |it| text(&it["path"]));
+        |input: &&Value| first.replace(['{', '}'], "") == format!("$AZ_BATCHAI_INPUT_{}", text(&input["id"]));
+    let first = items(&given["inputDirectories"]).find(is_first).map_or(first, |input| text(&input["path"]));
     let path = plain(&format!("{first}/{rest}/{}/{suffix}/{below}", job.record.segment));
     let mount = path.match_indices('/').find_map(|(at, _)| {
         Some((
@@ -95,9 +95,9 @@ async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
 async fn in_datastore(call: &ArmCall, address: &str) -> ApiResult<OutputFiles> {
     let target = format!("/data-files?path={}&limit={}", escape(address), u32::MAX);
     let listing: DataListing = optional(call.get(&target).await)?.unwrap_or_default();
-    let file = |it: DataEntry| {
-        let query = format!("address={}", escape(&format!("{address}/{}", it.path)));
-        (it.path.clone(), (it, query))
+    let file = |entry: DataEntry| {
+        let query = format!("address={}", escape(&format!("{address}/{}", entry.path)));
+        (entry.path.clone(), (entry, query))
     };
     Ok(listing.items.into_iter().filter(|_| !listing.is_file).map(file).collect())
 }
@@ -163,12 +163,12 @@ pub(super) async fn download(call: ArmCall) -> ApiResult {
         _ => return call.respond(Method::GET, &target, &Value::Null).await,
     };
     let size = match call.query("address") {
-        Some(it) => call
-            .get::<DataListing>(&format!("/data-files?path={}", escape(it)))
+        Some(address) => call
+            .get::<DataListing>(&format!("/data-files?path={}", escape(address)))
             .await?
             .items
             .iter()
-            .map(|it| it.size)
+            .map(|entry| entry.size)
             .sum(),
         None => length(&call, &target).await?,
     };

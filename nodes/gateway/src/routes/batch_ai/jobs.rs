@@ -71,8 +71,9 @@ async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResu
         let failed =
             call.get::<Page<ElementView>>(&format!("/runs/{}/elements?state=Failed", run.name)).await?.items;
         // The other nodes were stopped by a signal.
-        if let Some(first) =
-            failed.into_iter().min_by_key(|it| it.exit_code.is_none_or(|code| !(1..128).contains(&code)))
+        if let Some(first) = failed
+            .into_iter()
+            .min_by_key(|element| element.exit_code.is_none_or(|code| !(1..128).contains(&code)))
         {
             (code, result) = (first.exit_code, first.result);
         }
@@ -99,7 +100,7 @@ pub(super) async fn of_experiment(
     limit: usize,
     cursor: Option<&str>,
 ) -> ApiResult<Page<RunSummary>> {
-    let cursor = cursor.map(|it| format!("&cursor={}", escape(it))).unwrap_or_default();
+    let cursor = cursor.map(|cursor| format!("&cursor={}", escape(cursor))).unwrap_or_default();
     let mut page: Page<RunSummary> =
         call.get(&format!("/runs?tag={KEY}&experiment={}&limit={limit}{cursor}", escape(name))).await?;
     page.items.retain(|run| run.name.starts_with(&format!("{name}--")));
@@ -126,7 +127,7 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
 pub(super) async fn put(call: ArmCall) -> ApiResult {
     let run = run_name(&call)?;
     let [subscription, group, experiment, name] =
-        ["subscription", "group", "experiment", "name"].map(|it| call.part(it));
+        ["subscription", "group", "experiment", "name"].map(|segment| call.part(segment));
     let segment =
         format!("{subscription}/{group}/workspaces/{}/experiments/{experiment}/jobs/{name}", call.workspace);
     let (job, mut warnings) = needs::accepted(BatchAiTranslation::of_job(&call.body, &run, &segment))?;

@@ -12,10 +12,11 @@ use tidegate_spec::{BatchAiNeeds, BatchAiTranslation, DatastoreSpec, SpecError};
 pub(super) fn accepted(
     read: Result<BatchAiTranslation, SpecError>,
 ) -> ApiResult<(BatchAiTranslation, Vec<String>)> {
-    let it = read.map_err(|error| bad_spec("", &[error]))?;
-    let (refused, warnings): (Vec<_>, Vec<_>) = it.notes.iter().cloned().partition(SpecError::is_unsupported);
+    let translation = read.map_err(|error| bad_spec("", &[error]))?;
+    let (refused, warnings): (Vec<_>, Vec<_>) =
+        translation.notes.iter().cloned().partition(SpecError::is_unsupported);
     if refused.is_empty() {
-        Ok((it, warnings.iter().map(ToString::to_string).collect()))
+        Ok((translation, warnings.iter().map(ToString::to_string).collect()))
     } else {
         Err(bad_spec("", &refused))
     }
@@ -52,7 +53,7 @@ async fn store(
 ) -> ApiResult<()> {
     let BatchAiNeeds { mut secrets, login, datastores } = needs;
     if let Some(login) = login {
-        if call.get::<Page<SecretView>>("/secrets").await?.items.iter().any(|it| it.name == login.0) {
+        if call.get::<Page<SecretView>>("/secrets").await?.items.iter().any(|secret| secret.name == login.0) {
             warnings.push(format!(
                 "the workspace's secret {} takes the place of the registry's password",
                 login.0
@@ -65,7 +66,7 @@ async fn store(
     for (name, mut definition) in datastores {
         if let Some(known) = file_servers::datastore(call, &name).await? {
             BatchAiNeeds::check_existing(&name, &definition, &known["definition"])
-                .map_err(|it| bad_spec("", &[it]))?;
+                .map_err(|error| bad_spec("", &[error]))?;
             warnings.push(format!("the datastore {name} exists, so the account's key is not used"));
             continue;
         }

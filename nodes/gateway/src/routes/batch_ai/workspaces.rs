@@ -19,14 +19,16 @@ async fn names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> 
     let users = call.app.controller.users();
     let own =
         users.get(call.caller.user()).into_iter().flat_map(|user| user.roles.workspaces.keys().cloned());
-    Ok(known.into_iter().map(|it| it.name).chain(own).collect())
+    Ok(known.into_iter().map(|workspace| workspace.name).chain(own).collect())
 }
 
 /// `None` if it was deleted. Tidegate's own workspace then stays.
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
     let record = records::all(call, name, WORKSPACE).await?.remove(name).unwrap_or_default();
-    let group =
-        Some(call.part("group")).filter(|it| !it.is_empty()).or(record["group"].as_str()).unwrap_or(GROUP);
+    let group = Some(call.part("group"))
+        .filter(|group| !group.is_empty())
+        .or(record["group"].as_str())
+        .unwrap_or(GROUP);
     let id = format!(
         "/subscriptions/{}/resourceGroups/{group}/{PROVIDER}/workspaces/{name}",
         call.part("subscription")

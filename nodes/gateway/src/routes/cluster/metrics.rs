@@ -76,30 +76,30 @@ impl MetricSeries {
         *known = known.min(value);
     }
 
-    fn add_own(&mut self, it: &VitalsView) {
+    fn add_own(&mut self, vitals: &VitalsView) {
         self.add(
             "build_info",
-            &[("controller", &format!("c{}", it.controller)), ("version", &it.version)],
+            &[("controller", &format!("c{}", vitals.controller)), ("version", &vitals.version)],
             1.0,
         );
-        self.add("has_leader", &[], it.leader.is_some().into());
-        self.add("is_leader", &[], (it.leader == Some(it.controller)).into());
-        self.add("clock_timestamp_seconds", &[], it.clock as f64);
-        self.add("raft_term", &[], it.term as f64);
-        self.add("raft_applied_index", &[], it.applied as f64);
-        if let Some(disk) = it.disk {
+        self.add("has_leader", &[], vitals.leader.is_some().into());
+        self.add("is_leader", &[], (vitals.leader == Some(vitals.controller)).into());
+        self.add("clock_timestamp_seconds", &[], vitals.clock as f64);
+        self.add("raft_term", &[], vitals.term as f64);
+        self.add("raft_applied_index", &[], vitals.applied as f64);
+        if let Some(disk) = vitals.disk {
             self.add("disk_free_bytes", &[], disk.free_bytes as f64);
             self.add("disk_size_bytes", &[], disk.total_bytes as f64);
         }
         for (kind, expires) in [
-            ("controller", it.certificate_expires),
-            ("https", it.https_certificate_expires.or(it.https_problem.as_ref().map(|_| 0))),
+            ("controller", vitals.certificate_expires),
+            ("https", vitals.https_certificate_expires.or(vitals.https_problem.as_ref().map(|_| 0))),
         ] {
             if let Some(expires) = expires {
                 self.add("certificate_expiry_timestamp_seconds", &[("kind", kind)], expires as f64);
             }
         }
-        for (kind, count) in &it.events {
+        for (kind, count) in &vitals.events {
             self.add("events_total", &[("kind", kind)], *count as f64);
         }
     }
@@ -114,15 +114,15 @@ impl MetricSeries {
         }
     }
 
-    fn add_members(&mut self, it: &VitalsView) {
-        self.add("refusing", &[], it.refusing.is_some().into());
-        self.add("draining", &[], it.draining.into());
-        for other in it.controllers.iter().filter(|other| other.role != ControllerRole::Leaving) {
+    fn add_members(&mut self, vitals: &VitalsView) {
+        self.add("refusing", &[], vitals.refusing.is_some().into());
+        self.add("draining", &[], vitals.draining.into());
+        for other in vitals.controllers.iter().filter(|other| other.role != ControllerRole::Leaving) {
             let labels = [("controller", &*format!("c{}", other.id))];
             self.add("controller_up", &labels, (other.heard == Some(true)).into());
             self.add("controller_lag_entries", &labels, other.lag.unwrap_or_default() as f64);
         }
-        for (node, machine) in it.nodes.iter().filter_map(|node| Some((node, node.machine.as_deref()?))) {
+        for (node, machine) in vitals.nodes.iter().filter_map(|node| Some((node, node.machine.as_deref()?))) {
             let labels = [("workspace", &*node.workspace), ("pool", &node.pool), ("machine", machine)];
             self.add(
                 "machine_up",
@@ -140,12 +140,12 @@ impl MetricSeries {
         }
     }
 
-    fn add_capacity(&mut self, it: &VitalsView) {
+    fn add_capacity(&mut self, vitals: &VitalsView) {
         let mut nodes = std::collections::HashMap::new();
-        for node in &it.nodes {
+        for node in &vitals.nodes {
             *nodes.entry((&node.workspace, &node.pool, node.state)).or_insert(0.0) += 1.0;
         }
-        for pool in &it.pools {
+        for pool in &vitals.pools {
             let labels = [("workspace", &*pool.workspace), ("pool", &pool.name)];
             for state in STATES {
                 let count = nodes.get(&(&pool.workspace, &pool.name, state)).copied().unwrap_or_default();
@@ -159,14 +159,14 @@ impl MetricSeries {
                 self.add_spending(&[("scope", "pool"), labels[0], labels[1]], &rental.spending);
             }
         }
-        for provider in &it.providers {
+        for provider in &vitals.providers {
             let label = ("provider", &*provider.name);
             self.add("provider_up", &[label], provider.problem.is_none().into());
             self.add("provider_longest_deletion_seconds", &[label], provider.longest_deletion_s as f64);
             self.add("provider_vms", &[label], provider.vms.into());
             self.add_spending(&[("scope", "provider"), label], &provider.spending);
         }
-        for (quota, limit) in it.quotas.iter().filter_map(|quota| Some((quota, quota.limit?))) {
+        for (quota, limit) in vitals.quotas.iter().filter_map(|quota| Some((quota, quota.limit?))) {
             let [family, workspace, team] = [&quota.family, &quota.workspace, &quota.team]
                 .map(|text| text.as_deref().unwrap_or_default());
             let labels = [
@@ -190,14 +190,14 @@ impl MetricSeries {
     }
 }
 
-fn render(it: &VitalsView) -> String {
+fn render(vitals: &VitalsView) -> String {
     let mut all = MetricSeries::default();
-    all.add_own(it);
-    all.add_reconcilers(it);
+    all.add_own(vitals);
+    all.add_reconcilers(vitals);
     // From one controller alone, so that sums are right.
-    if it.leader == Some(it.controller) {
-        all.add_members(it);
-        all.add_capacity(it);
+    if vitals.leader == Some(vitals.controller) {
+        all.add_members(vitals);
+        all.add_capacity(vitals);
     }
     let family = |(name, help): (&str, &str)| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };

@@ -74,7 +74,7 @@ fn cluster(core: &Core, controller: &Controller) -> VitalsView {
         draining: leader.is_draining,
         standby: core.state().is_standby(),
         controllers: controllers::views(core),
-        nodes: state.nodes().filter_map(|(id, it)| node(core, controller, id, it)).collect(),
+        nodes: state.nodes().filter_map(|(id, stored)| node(core, controller, id, stored)).collect(),
         pools: state.pools().map(|(id, pool)| pools::view(core, id, pool)).collect(),
         ..VitalsView::default()
     }

@@ -86,7 +86,7 @@ impl MlflowCall {
         number.map_err(|_| {
             // Programs look for the words that the server of their client's release has.
             let client = self.request.headers().get(USER_AGENT);
-            invalid(if client.is_some_and(|it| it.as_bytes().starts_with(b"mlflow-python-client/2.")) {
+            invalid(if client.is_some_and(|agent| agent.as_bytes().starts_with(b"mlflow-python-client/2.")) {
                 format!("Model version must be an integer, got '{text:.100}'")
             } else {
                 format!("Parameter 'version' must be an integer, got '{text:.100}'.")

@@ -52,8 +52,9 @@ pub(crate) async fn follow(
             never = app.controller.follow_phases() => match never {},
         }
     });
-    let events =
-        stream::poll_fn(move |context| receiver.poll_recv(context).map(|it| it.map(Ok::<_, Infallible>)));
+    let events = stream::poll_fn(move |context| {
+        receiver.poll_recv(context).map(|event| event.map(Ok::<_, Infallible>))
+    });
     let mut response = HttpResponse::Ok();
     Ok(response
         .content_type("text/event-stream")

@@ -122,7 +122,7 @@ fn view(state: &State, event: &Event, only: Option<&str>) -> Option<EventView> {
 
 fn of_run(state: &State, what: &What, count: u32) -> Option<(&'static str, String)> {
     let of = |element: Option<u32>| {
-        element.filter(|_| count > 1).map_or(String::new(), |it| format!(" (element {it})"))
+        element.filter(|_| count > 1).map_or(String::new(), |element| format!(" (element {element})"))
     };
     Some(match what {
         What::Canceled { from, to, .. } if to - from == 1 => {

@@ -96,7 +96,8 @@ fn columns(names: [&str; 4], samples: Vec<(u64, SampleValues)>, usual_pause: u64
         points.extend(gap.map(|last| (last + 1, [None; 4])));
         points.push((at, values));
     }
-    let column = |(at, name): (usize, &str)| (name.to_owned(), points.iter().map(|(_, it)| it[at]).collect());
+    let column =
+        |(at, name): (usize, &str)| (name.to_owned(), points.iter().map(|(_, values)| values[at]).collect());
     let values = names.into_iter().enumerate().map(column).collect();
     SeriesView { times: points.iter().map(|(at, _)| *at).collect(), values }
 }

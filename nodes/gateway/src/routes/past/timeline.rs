@@ -88,7 +88,7 @@ impl Timeline {
         history.scan_events(EventFilter::Run(slot.run), None, |event| {
             match event.what {
                 What::Held { held, .. } => holds.push((event.wall, held)),
-                What::Retried { element, .. } if element.is_none_or(|it| it == slot.element) => {
+                What::Retried { element, .. } if element.is_none_or(|retried| retried == slot.element) => {
                     retries.push(event.wall);
                 }
                 _ => {}

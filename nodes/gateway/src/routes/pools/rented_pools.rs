@@ -51,7 +51,7 @@ pub(super) async fn command(
     // A size keeps what it offered at first.
     let known_size = known_size.filter(|known| known.name == size.name);
     let mut size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
-    if let Some(count) = rented.accelerator.as_ref().and_then(|it| it.count) {
+    if let Some(count) = rented.accelerator.as_ref().and_then(|accelerator| accelerator.count) {
         size.capacity.gpu_milli = count * 1000;
     }
     let image = match (rented.image.clone(), former) {

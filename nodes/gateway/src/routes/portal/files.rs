@@ -89,7 +89,7 @@ async fn file(app: &App, headers: &HeaderMap, name: &str, files: PortalFiles) ->
         COMPRESSED
             .entry(digest)
             .or_try_insert_with(|| gzip(&content, Compression::best()))
-            .map(|it| it.clone())
+            .map(|cached| cached.clone())
     });
     Ok(response.insert_header((header::CONTENT_ENCODING, "gzip")).body(packed.await?))
 }

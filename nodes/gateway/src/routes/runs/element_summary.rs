@@ -56,7 +56,8 @@ fn ranges(elements: &Elements, step: u32) -> Vec<ElementRange> {
     let mut ranges: Vec<ElementRange> = Vec::new();
     for from in (0..elements.count()).step_by(step as usize) {
         let to = from.saturating_add(step).min(elements.count());
-        let worst = (from..to).map(state).max_by_key(|state| BY_SEVERITY.iter().position(|it| it == state));
+        let worst =
+            (from..to).map(state).max_by_key(|state| BY_SEVERITY.iter().position(|ranked| ranked == state));
         match (ranges.last_mut(), worst) {
             (Some(last), Some(state)) if last.state == state => last.to = to,
             (_, state) => ranges.extend(state.map(|state| ElementRange { from, to, state })),

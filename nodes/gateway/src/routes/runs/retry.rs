@@ -33,10 +33,10 @@ fn advice(state: &State, which: &RunSelector) -> Option<String> {
     let below = if asked.ending()? == Ending::Completed { state.descendants(id) } else { vec![id] };
     let trees = state.trees();
     below.into_iter().filter(|run| trees.trial(*run).is_some()).find_map(|run| {
-        let trial = state.run(run).filter(|it| it.ending() != Some(Ending::Completed))?;
-        let mut above = trees.ancestors(run).filter_map(|it| state.run(it));
-        let sweep = above.next().filter(|it| it.ending() == Some(Ending::Completed))?;
-        let whole = above.filter(|it| !it.takes_children()).last()?;
+        let trial = state.run(run).filter(|trial| trial.ending() != Some(Ending::Completed))?;
+        let mut above = trees.ancestors(run).filter_map(|ancestor| state.run(ancestor));
+        let sweep = above.next().filter(|sweep| sweep.ending() == Some(Ending::Completed))?;
+        let whole = above.filter(|ancestor| !ancestor.takes_children()).last()?;
         Some(format!(
             "trial {} cannot be retried: sweep {} has completed without it, and run {} has gone on with that result; \
              submit the file of {2} again",

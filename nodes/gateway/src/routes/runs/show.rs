@@ -138,7 +138,7 @@ fn maker(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
 fn describe_plan(details: &mut RunDetails, plan: &PipelinePlan) {
     details.summary.steps = Some(plan.children());
     for (name, from) in &plan.outputs {
-        if from.output.as_ref().is_some_and(|it| plan.steps[from.step].remote_output(it).is_some()) {
+        if from.output.as_ref().is_some_and(|output| plan.steps[from.step].remote_output(output).is_some()) {
             details.remote_outputs.push(name.clone());
         }
     }

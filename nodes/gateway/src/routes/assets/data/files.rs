@@ -151,8 +151,9 @@ pub(crate) async fn content(
     let Some(first) = arriving.recv().await else {
         return end.await.map(|()| HttpResponse::Ok().content_type(BINARY).finish());
     };
-    let end = stream::once(end)
-        .filter_map(|end| std::future::ready(end.err().map(|it| Err(io::Error::other(it.to_string())))));
+    let end = stream::once(end).filter_map(|end| {
+        std::future::ready(end.err().map(|problem| Err(io::Error::other(problem.to_string()))))
+    });
     let body = stream::iter([first]).chain(body_of(arriving)).map(Ok).chain(end);
     Ok(HttpResponse::Ok().content_type(BINARY).streaming(body))
 }
@@ -180,7 +181,7 @@ pub(crate) async fn copy(
         (_, true) => return Err(bad_request("the directory must have one file").at("is_file")),
         (_, false) => None,
     };
-    let is_top = |it| matches!(it, DataAddress::Datastore { path, .. } | DataAddress::Bucket { path, .. } if path.is_empty());
+    let is_top = |address| matches!(address, DataAddress::Datastore { path, .. } | DataAddress::Bucket { path, .. } if path.is_empty());
     if let Some(name) =
         file.as_ref().filter(|_| to.ends_with('/') || DataAddress::parse(&to).is_some_and(is_top))
     {

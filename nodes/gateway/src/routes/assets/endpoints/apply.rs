@@ -153,13 +153,13 @@ async fn complete_endpoint(
     check_name(&asset.name)?;
     let spec = EndpointSpec::from_json(keys).map_err(|error| bad_spec("definition.", &[error]))?;
     let table = app.serving.refresh(&app.controller).await?;
-    let known = table.endpoints.get(asset).map(|it| &*it.stored);
+    let known = table.endpoints.get(asset).map(|routed| &*routed.stored);
     require_owner(app, caller, asset).await?;
     require_upgraded(app, keys, "/tidegate").await?;
     if let Some(keys) = keys.as_object_mut() {
         keys.retain(|key, _| ![TRAFFIC, MIRROR, "$schema", "name"].contains(&key.as_str()));
         // Controllers of machine version 3 look for the owner here.
-        keys.insert("owner".to_owned(), known.map_or(caller.user(), |it| &it.owner).into());
+        keys.insert("owner".to_owned(), known.map_or(caller.user(), |endpoint| &endpoint.owner).into());
     }
     traffic_labels(&spec, &table, known, true)
 }
@@ -175,18 +175,22 @@ pub(super) fn traffic_labels(
     for (key, shares) in [(TRAFFIC, &wanted.traffic), (MIRROR, &wanted.mirror_traffic)] {
         let Some(shares) = shares else { continue };
         let text = json!(shares).to_string();
-        if known.and_then(|it| it.asset.labels().get(key)) == Some(&text) {
+        if known.and_then(|endpoint| endpoint.asset.labels().get(key)) == Some(&text) {
             // A request that is repeated must give the same command, or its idempotency key is refused.
             labels.extend((!is_from_file).then(|| (key.to_owned(), Some(text))));
             continue;
         }
         for (name, endpoint) in shares.keys().filter_map(|name| Some((name, known?))) {
             let of = &endpoint.key.name;
-            match table.deployments.get(&endpoint.deployment_key(name)).filter(|it| !it.stored.is_deleted()) {
+            match table
+                .deployments
+                .get(&endpoint.deployment_key(name))
+                .filter(|deployment| !deployment.stored.is_deleted())
+            {
                 None if !is_from_file => {
                     return Err(Refusal::unknown_asset(&endpoint.deployment_key(name), None).into());
                 }
-                Some(it) if it.stored.is_broken() => {
+                Some(deployment) if deployment.stored.is_broken() => {
                     let why = format!(
                         "deployment {name} fails to start, so it gets no traffic; `tidegate endpoint logs {of} -d {name}` says why"
                     );
@@ -212,13 +216,13 @@ async fn complete_deployment(
     let spec = DeploymentSpec::from_json(keys, None).map_err(|error| bad_spec("definition.", &[error]))?;
     let (table, endpoint) = owned(app, caller, &asset.workspace, of).await?;
     require_upgraded(app, keys, "/tidegate/spread").await?;
-    let known = table.deployments.get(asset).map(|it| &it.stored);
-    if known.is_some_and(|it| it.is_deleted()) {
+    let known = table.deployments.get(asset).map(|routed| &routed.stored);
+    if known.is_some_and(|stored| stored.is_deleted()) {
         return Err(conflict(format!(
             "deployment {name} is being deleted; apply it again when its instances have stopped"
         )));
     }
-    if let Some(data) = spec.collector.as_ref().and_then(|it| it.data.as_ref()) {
+    if let Some(data) = spec.collector.as_ref().and_then(|collector| collector.data.as_ref()) {
         check_name(data).map_err(|problem| problem.at("definition.data_collector"))?;
     }
     let mut job = spec.job.clone();
@@ -248,7 +252,9 @@ async fn complete_deployment(
     }
     let one = |key: &str, value: Value| [(key.to_owned(), Some(value.to_string()))].into();
     Ok(match known {
-        Some(it) if it.ledger.failure.is_some() => (asset.clone(), one(CLEARED, json!(it.ledger.failed_at))),
+        Some(stored) if stored.ledger.failure.is_some() => {
+            (asset.clone(), one(CLEARED, json!(stored.ledger.failed_at)))
+        }
         // The first deployment gets the requests, unless the traffic was set.
         None if !endpoint.asset.labels().contains_key(TRAFFIC) => {
             (endpoint.key.clone(), one(TRAFFIC, json!({name: 100})))

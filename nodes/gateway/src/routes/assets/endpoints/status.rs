@@ -34,7 +34,7 @@ const FAMILIES: [(&str, &str, &str); 7] = [
 #[get("/api/v1/endpoints:status")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
     let (table, workspace) = (app.serving.refresh(&app.controller).await?, scope.name());
-    let all = table.endpoints.values().filter(|it| it.stored.key.workspace == workspace);
+    let all = table.endpoints.values().filter(|routed| routed.stored.key.workspace == workspace);
     Ok(HttpResponse::Ok()
         .json(Page::whole(all.map(|routed| endpoint(&app, &table, &routed.stored)).collect())))
 }
@@ -81,8 +81,8 @@ fn endpoint(app: &App, table: &RoutingTable, stored: &StoredEndpoint) -> Endpoin
     }
 }
 
-fn deployment(app: &App, it: &RoutedDeployment) -> DeploymentStatus {
-    let (stored, counts) = (&it.stored, it.meter.counts().clone());
+fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
+    let (stored, counts) = (&routed.stored, routed.meter.counts().clone());
     let instance = |instance: &RoutedInstance| {
         let was_ready = instance.link.as_ref().is_some_and(|link| link.was_ready());
         Some(InstanceView {
@@ -97,21 +97,21 @@ fn deployment(app: &App, it: &RoutedDeployment) -> DeploymentStatus {
     };
     let serving = stored.serving();
     let mut warnings = app.controller.stall_warnings(&StallSubject::asset(&stored.key));
-    warnings.extend(shared_node_warning(it));
+    warnings.extend(shared_node_warning(routed));
     DeploymentStatus {
         name: stored.name.clone(),
-        state: state(it),
+        state: state(routed),
         model: serving.pinned.job.property(&format!("{MODEL_PROPERTY}model")).map(str::to_owned),
         min_instances: serving.spec.scale.min,
         max_instances: serving.spec.scale.max,
-        instances: it.instances.iter().filter_map(instance).collect(),
+        instances: routed.instances.iter().filter_map(instance).collect(),
         last_run: stored.ledger.last_run.clone(),
         failure: stored.ledger.failure.clone(),
         collected_data: stored.collected_data(),
         requests: counts.total(),
         errors: errors(&counts),
         mean_latency_micros: counts.latency.as_micros() as u64 / counts.total().max(1),
-        waiting: it.meter.waiting.load(Ordering::Relaxed),
+        waiting: routed.meter.waiting.load(Ordering::Relaxed),
         warnings,
     }
 }
@@ -128,16 +128,16 @@ fn shared_node_warning(deployment: &RoutedDeployment) -> Option<String> {
     })
 }
 
-fn state(it: &RoutedDeployment) -> DeploymentState {
-    let (stored, latest) = (&it.stored, it.stored.latest());
-    let live = || it.instances.iter().filter(|it| it.phase() > Some(InstancePhase::Stopping));
-    let ready = live().filter(|it| it.phase() == Some(InstancePhase::Ready)).count() as u32;
+fn state(routed: &RoutedDeployment) -> DeploymentState {
+    let (stored, latest) = (&routed.stored, routed.stored.latest());
+    let live = || routed.instances.iter().filter(|instance| instance.phase() > Some(InstancePhase::Stopping));
+    let ready = live().filter(|instance| instance.phase() == Some(InstancePhase::Ready)).count() as u32;
     let (scale, is_proven) = (latest.spec.scale, stored.ledger.proven == Some(latest.build));
     if stored.is_deleted() {
         DeploymentState::Deleting
     } else if stored.is_rejected() || ready == 0 && stored.ledger.failures > 2 && scale.min > 0 {
         DeploymentState::Failed
-    } else if live().any(|it| it.build != latest.build) {
+    } else if live().any(|instance| instance.build != latest.build) {
         DeploymentState::Updating
     } else if live().next().is_none() && (scale.max == 0 || scale.min == 0 && is_proven) {
         DeploymentState::Idle
@@ -157,11 +157,11 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
     let mut add = |family: usize, suffix: &str, labels: &str, value: f64| {
         lines[family] += &format!("tidegate_endpoint_{}{suffix}{{{labels}}} {value}\n", FAMILIES[family].0);
     };
-    let refused = table.endpoints.iter().map(|(key, it)| (labels(key, ""), &it.meter, None));
+    let refused = table.endpoints.iter().map(|(key, routed)| (labels(key, ""), &routed.meter, None));
     let served = table
         .deployments
         .values()
-        .map(|it| (labels(&it.stored.endpoint, &it.stored.name), &it.meter, Some(it)));
+        .map(|routed| (labels(&routed.stored.endpoint, &routed.stored.name), &routed.meter, Some(routed)));
     for (labels, meter, deployment) in refused.chain(served) {
         let counts = meter.counts().clone();
         let RequestCounts { by_status, within, latency, cold, dropped_samples, .. } = &counts;

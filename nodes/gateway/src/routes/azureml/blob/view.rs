@@ -105,8 +105,11 @@ pub(super) async fn below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlo
         (ARTIFACT_STORE, ["Outputs", run, output, ..]) => {
             let outputs: OutputList =
                 call.get(&format!("/runs/{}/outputs?all_elements=true", escape(run))).await?;
-            let stored =
-                outputs.items.iter().find(|it| it.name == *output).map(|it| format!("tree:{}", it.tree));
+            let stored = outputs
+                .items
+                .iter()
+                .find(|item| item.name == *output)
+                .map(|item| format!("tree:{}", item.tree));
             at(call, &top(3), &stored.unwrap_or(format!("azureml://jobs/{run}/outputs/{output}")), name)
                 .await?
         }
@@ -197,7 +200,7 @@ async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<V
     for folder in outputs
         .items
         .into_iter()
-        .filter(|it| it.name == "default")
+        .filter(|item| item.name == "default")
         .chain(logged.into_iter().flat_map(|page| page.items))
     {
         let top =

@@ -82,11 +82,11 @@ pub(super) fn read(
         query::parse_query::<&str>(text).map_err(|error| invalid(format!("Syntax Error: {error}")))?;
     let operations = document.definitions.iter().filter_map(|definition| match definition {
         Definition::Operation(OperationDefinition::SelectionSet(set)) => Some((None, "Query", &[][..], set)),
-        Definition::Operation(OperationDefinition::Query(it)) => {
-            Some((it.name, "Query", &it.variable_definitions[..], &it.selection_set))
+        Definition::Operation(OperationDefinition::Query(operation)) => {
+            Some((operation.name, "Query", &operation.variable_definitions[..], &operation.selection_set))
         }
-        Definition::Operation(OperationDefinition::Mutation(it)) => {
-            Some((it.name, "Mutation", &it.variable_definitions[..], &it.selection_set))
+        Definition::Operation(OperationDefinition::Mutation(operation)) => {
+            Some((operation.name, "Mutation", &operation.variable_definitions[..], &operation.selection_set))
         }
         _ => None,
     });
@@ -182,13 +182,13 @@ impl<'a> QueryExpansion<'_, 'a> {
                     self.add_field(kind, field, wanted)?;
                     continue;
                 }
-                Selection::InlineFragment(it) if it.directives.is_empty() => {
-                    (it.type_condition.as_ref(), &it.selection_set)
+                Selection::InlineFragment(fragment) if fragment.directives.is_empty() => {
+                    (fragment.type_condition.as_ref(), &fragment.selection_set)
                 }
                 Selection::FragmentSpread(spread) if spread.directives.is_empty() => {
                     let found = self.definitions.iter().find_map(|definition| match definition {
-                        Definition::Fragment(it) if it.name == spread.fragment_name => {
-                            Some((Some(&it.type_condition), &it.selection_set))
+                        Definition::Fragment(fragment) if fragment.name == spread.fragment_name => {
+                            Some((Some(&fragment.type_condition), &fragment.selection_set))
                         }
                         _ => None,
                     });

@@ -42,8 +42,8 @@ pub(super) async fn definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<
     if source.starts_with("models://") && !source.starts_with("models:///") {
         return Err(wrong(source, "Registered model sources must use the active model registry."));
     }
-    let is_version = |it: &ModelReference| {
-        source.starts_with("models:/") && !it.name.strip_prefix("m-").is_some_and(is_id)
+    let is_version = |reference: &ModelReference| {
+        source.starts_with("models:/") && !reference.name.strip_prefix("m-").is_some_and(is_id)
     };
     match ModelReference::parse(source).filter(is_version) {
         Some(wanted) => copy(call, given, &wanted).await,
@@ -97,12 +97,13 @@ async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefini
         return Err(TrackingRefusal::Unknown(ItemKind::Model, id.clone()).into());
     }
     let all = || [&holder, &model, &run].into_iter().flatten();
-    let run_id = all().find_map(|it| it.run.clone());
-    if all().any(|it| it.run.is_some() && it.run != run_id) {
+    let run_id = all().find_map(|named| named.run.clone());
+    if all().any(|named| named.run.is_some() && named.run != run_id) {
         return Err(not_contained(source, "run_id"));
     }
     // A run may keep its artifacts elsewhere.
-    let place = holder.as_ref().map(|it| it.item.location.as_str()).filter(|_| scheme != "mlflow-artifacts");
+    let place =
+        holder.as_ref().map(|holder| holder.item.location.as_str()).filter(|_| scheme != "mlflow-artifacts");
     let mut definition = ModelDefinition::default();
     if place.unwrap_or(source).starts_with("mlflow-artifacts:") {
         match from_artifacts(&call.app, &call.caller, &call.workspace, source, &mut definition).await {
@@ -110,7 +111,7 @@ async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefini
             done => done?,
         }
     }
-    let job = all().find_map(|it| Some(it.item.job.as_ref()?.name.clone()));
+    let job = all().find_map(|named| Some(named.item.job.as_ref()?.name.clone()));
     let known = match definition.lineage.take() {
         Some(known) => known,
         None => lineage_of_job(&call.app, &call.workspace, job).await?,
@@ -147,7 +148,9 @@ async fn named(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult
     let key = run_key(&call.app, &call.workspace, id).await?;
     let all = call
         .app
-        .read(|core| core.state().workspaces().map(|it| it.name.to_string()).collect::<Vec<_>>())
+        .read(|core| {
+            core.state().workspaces().map(|workspace| workspace.name.to_string()).collect::<Vec<_>>()
+        })
         .await?;
     call.query(move |history, own| {
         let found = history.with_values(history.tracked(own, kind, &key)?.into_iter().collect())?.pop();
@@ -199,7 +202,7 @@ fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResul
         return Err(coded(500, "INTERNAL_ERROR", text));
     }
     let contains = |folder: &Path| folder.is_absolute() && local_path(source).starts_with(folder);
-    if leaves || !holder.is_some_and(|it| contains(local_path(&it.item.location))) {
+    if leaves || !holder.is_some_and(|holder| contains(local_path(&holder.item.location))) {
         let why = format!(
             "To use a local path as a model version source, the {field} request parameter has to be specified and the local \
              path has to be contained within the artifact directory of the run specified by the {field}."

@@ -43,8 +43,8 @@ fn tags(labels: &Labels) -> Value {
 
 pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
     let aliases = model.versions().iter();
-    let aliases =
-        aliases.flat_map(|it| labels_below(&it.labels, ALIAS).map(|(alias, _)| (alias, &it.version)));
+    let aliases = aliases
+        .flat_map(|version| labels_below(&version.labels, ALIAS).map(|(alias, _)| (alias, &version.version)));
     let aliases = aliases.collect::<BTreeMap<_, _>>().into_iter();
     Ok(json!({
         "name": name,
@@ -178,7 +178,8 @@ pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
         let (models, next) = page.cut(found(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
-        let models = models.into_iter().map(|(name, it)| model(name, it)).collect::<ApiResult<Vec<_>>>();
+        let models =
+            models.into_iter().map(|(name, asset)| model(name, asset)).collect::<ApiResult<Vec<_>>>();
         models.map(|models| json!({"registered_models": models, "next_page_token": next}))
     });
     answer(list.await?)
@@ -190,12 +191,13 @@ pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
         let models = assets.of_kind(&workspace, AssetKind::MODEL);
-        let mut all: Vec<_> =
-            models.flat_map(|(name, model)| model.versions().iter().map(move |it| (name, it))).collect();
+        let mut all: Vec<_> = models
+            .flat_map(|(name, model)| model.versions().iter().map(move |version| (name, version)))
+            .collect();
         all.compact_sort_by_key(|&(name, version)| (name, Reverse(model::number(version))));
         let (versions, next) = page.cut(found(all.into_iter(), search, of_version));
         let versions =
-            versions.into_iter().map(|(name, it)| version(name, it)).collect::<ApiResult<Vec<_>>>();
+            versions.into_iter().map(|(name, stored)| version(name, stored)).collect::<ApiResult<Vec<_>>>();
         versions.map(|versions| json!({"model_versions": versions, "next_page_token": next}))
     });
     answer(list.await?)

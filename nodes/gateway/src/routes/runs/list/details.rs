@@ -41,7 +41,9 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     for (_, run) in runs.iter_mut() {
         run.warnings = app.controller.stall_warnings(&StallSubject::run(&run.workspace, &run.name));
     }
-    let waits = |run: &RunSummary| run.elements.queued > 0 || run.children.is_some_and(|it| it.queued > 0);
+    let waits = |run: &RunSummary| {
+        run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
+    };
     let waiting = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED);
     let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
     let Some(&first) = ids.first() else { return Ok(()) };
@@ -64,8 +66,9 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
         run.waits_for = reasons.iter().filter_map(kind).collect();
         // That the nodes are full is true of most queues; why no others come tells more.
-        let telling =
-            reasons.iter().rfind(|it| !matches!(it, Blocker::Capacity { .. } | Blocker::Queue { .. }));
+        let telling = reasons
+            .iter()
+            .rfind(|reason| !matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. }));
         run.wait_reason = telling.or(reasons.first()).map(|reason| match reason {
             Blocker::Queue { .. } if is_capped => format!("at least {reason}"),
             _ => forecast::in_workspace(&reason.to_string(), &run.workspace),

@@ -80,7 +80,7 @@ impl RunFilterQuery {
     /// An empty list stands for all states.
     pub(crate) fn states(&self) -> ApiResult<Vec<RunState>> {
         let states =
-            self.state.iter().flat_map(|text| text.split(',')).map(|it| RunState::from_str(it.trim()));
+            self.state.iter().flat_map(|text| text.split(',')).map(|word| RunState::from_str(word.trim()));
         states.collect::<Result<_, _>>().map_err(|error| ApiError::from(error).at("state"))
     }
 
