@@ -65,7 +65,8 @@ pub(crate) async fn attend(
 async fn right_lost(app: &App, (caller, permit): (&Caller, &Permit), run: &(String, String)) -> ApiError {
     loop {
         sleep(RECHECK_INTERVAL).await;
-        let (user, (workspace, run)) = (caller.user().to_owned(), run.clone());
+        let user = caller.user().to_owned();
+        let (workspace, run) = run.clone();
         let check = async {
             permit.check().await?;
             Ok(app.read(move |core| core.state().may_enter(&user, &workspace, &run)).await??)

@@ -60,7 +60,8 @@ impl Guard {
 
     /// Refuses a request for another server, or from a foreign page.
     pub(crate) fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
-        let (host, origin) = (single_value(headers, header::HOST)?, single_value(headers, header::ORIGIN)?);
+        let host = single_value(headers, header::HOST)?;
+        let origin = single_value(headers, header::ORIGIN)?;
         self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))
     }
 
@@ -117,7 +118,8 @@ impl Guard {
 /// Returns the header's value. A repeated header is refused, because two readers could use different values.
 fn single_value(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiError> {
     let mut values = headers.get_all(&name);
-    let (first, second) = (values.next(), values.next());
+    let first = values.next();
+    let second = values.next();
     let refuse = |what: &str| Err(bad_request(format!("the header `{name}` {what}")));
     match (first, second) {
         (_, Some(_)) => refuse("is given twice; send it once"),

@@ -63,7 +63,8 @@ where
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
     let server = server.listen("https", listener, move || {
-        let (acceptor, stopping) = (acceptor.clone(), stopping.clone());
+        let acceptor = acceptor.clone();
+        let stopping = stopping.clone();
         let app = app().into_factory().map_err(|error| error.into().error_response());
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {

@@ -164,7 +164,8 @@ mod tests {
         let mut given = headers(&["mine"]);
         ensure(&Method::POST, &mut given).unwrap();
         assert_eq!(read(&given).unwrap(), Some(IdempotencyKey::of(b"mine")));
-        let (mut one, mut two) = (headers(&[]), headers(&[]));
+        let mut one = headers(&[]);
+        let mut two = headers(&[]);
         for headers in [&mut one, &mut two] {
             ensure(&Method::DELETE, headers).unwrap();
         }
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_key_always_gives_the_same_run_names() {
-        let (one, two) = (IdempotencyKey::of(b"one"), IdempotencyKey::of(b"two"));
+        let one = IdempotencyKey::of(b"one");
+        let two = IdempotencyKey::of(b"two");
         assert_eq!(one.run_name(0), IdempotencyKey::of(b"one").run_name(0));
         assert!(one.run_name(0) != one.run_name(1) && one.run_name(0) != two.run_name(0));
     }

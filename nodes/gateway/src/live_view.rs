@@ -18,7 +18,8 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// Number of a run's children by state. `None` for a command that has none.
 pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
-    let (state, mut counts) = (core.state(), ElementCounts::default());
+    let state = core.state();
+    let mut counts = ElementCounts::default();
     for child in state.trees().children(run).filter_map(|child| state.run(child)) {
         *match vocabulary::run_state(core, child) {
             RunState::Queued => &mut counts.queued,

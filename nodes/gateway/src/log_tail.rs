@@ -117,7 +117,8 @@ impl RunLogTail {
 
     /// Runs until the log is complete, the client disconnects or leadership changes.
     pub(crate) async fn run(self) {
-        let (controller, to) = (self.app.controller.clone(), self.to.clone());
+        let controller = self.app.controller.clone();
+        let to = self.to.clone();
         let last = tokio::select! {
             biased;
             ended = self.send_all() => match ended {
@@ -182,7 +183,10 @@ impl RunLogTail {
     async fn send_live(&mut self, node: NodeId, fence: Fence) -> Result<bool, TailStop> {
         if let Some(lines) = self.lines {
             match self.find_live_lines(node, fence, lines).await {
-                Ok(start) => (self.skip, self.lines) = (start, None),
+                Ok(start) => {
+                    self.skip = start;
+                    self.lines = None;
+                }
                 Err(error) => return self.retry_later(fence, Some(error)).await,
             }
         }
@@ -272,7 +276,8 @@ impl RunLogTail {
         }
         let offset = self.start_attempt(attempt.fence, log.as_ref().map_or(0, |log| log.written)).await?;
         let Some(log) = log else { return Ok(()) };
-        let (mut from, end) = (resume_at(&log, offset), self.stored_end(&log));
+        let mut from = resume_at(&log, offset);
+        let end = self.stored_end(&log);
         if from >= end {
             return Ok(());
         }

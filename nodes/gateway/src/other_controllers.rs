@@ -12,7 +12,8 @@ use tidegate_scheduler::{Core, Refusal};
 
 /// Adds the header to a successful answer for a user, if the request has it.
 pub(crate) async fn tell<B>(response: &mut ServiceResponse<B>) {
-    let (request, name) = (response.request(), HeaderName::from_static(CONTROLLERS_HEADER));
+    let request = response.request();
+    let name = HeaderName::from_static(CONTROLLERS_HEADER);
     let is_wanted = request.headers().contains_key(&name)
         && response.status().is_success()
         && request.extensions().contains::<Caller>();

@@ -64,7 +64,8 @@ pub(crate) async fn receive<E: Display>(
     if most > limit {
         return Err(too_long());
     }
-    let (mut bytes, mut taken) = (Vec::new(), None);
+    let mut bytes = Vec::new();
+    let mut taken = None;
     while let Some(piece) = body.next().await {
         let piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
         let length = bytes.len() + piece.len();

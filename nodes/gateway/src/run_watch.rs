@@ -25,7 +25,8 @@ pub(crate) struct RunWatcher {
 
 impl RunWatcher {
     pub(crate) fn new(controller: &Controller, run: RunId) -> RunWatcher {
-        let (events, phases) = (controller.watch_events(), controller.watch_phases());
+        let events = controller.watch_events();
+        let phases = controller.watch_phases();
         RunWatcher { events, phases, controller: controller.clone(), run, last: Instant::now() }
     }
 

@@ -154,7 +154,8 @@ impl Gateway {
         if config.token.is_empty() {
             return Err(io::Error::new(ErrorKind::InvalidInput, "clients need a token, and there is none"));
         }
-        let (url, secure) = (socket.url(), socket.is_secure());
+        let url = socket.url();
+        let secure = socket.is_secure();
         let GatewaySocket { listener, address, https, startup_responder } = socket;
         let https_files = https.files.clone();
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));

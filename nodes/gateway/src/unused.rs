@@ -38,7 +38,8 @@ pub(crate) async fn notes(app: &App, run: &LiveRun) -> Result<Vec<String>, ApiEr
         return Ok(Vec::new());
     }
     let is_long = move |attempt: &HistoryAttempt| millis(attempt) >= least_ms;
-    let (id, count) = (run.id, run.count);
+    let id = run.id;
+    let count = run.count;
     let attempts = history_view::query(app, move |history| {
         let mut all = Vec::new();
         for element in 0..count.min(MAX_ELEMENTS) {
@@ -100,7 +101,8 @@ fn gpu_note(attempts: &[&HistoryAttempt]) -> Option<(String, &'static str)> {
         all.extend((!loads.is_empty()).then_some(loads));
     }
     let busy = |loads: &[f64]| loads.iter().filter(|load| **load >= IDLE_PERCENT).count();
-    let (held, used) = (all.iter().map(Vec::len).max()?, all.iter().map(|loads| busy(loads)).max()?);
+    let held = all.iter().map(Vec::len).max()?;
+    let used = all.iter().map(|loads| busy(loads)).max()?;
     let highest = all.iter().flatten().copied().fold(0.0, f64::max).floor();
     let check = "check that the program computes on the GPU and does not wait for its data, or ask for none";
     match (held, used) {

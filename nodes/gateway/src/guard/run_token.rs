@@ -34,10 +34,12 @@ pub(crate) async fn check_below(
     is_parent: bool,
 ) -> ApiResult<()> {
     let Some(fence) = caller.attempt() else { return Ok(()) };
-    let (workspace, named) = (workspace.to_owned(), named.unwrap_or_default().to_owned());
+    let workspace = workspace.to_owned();
+    let named = named.unwrap_or_default().to_owned();
     let look = move |core: &Core| {
         let state = core.state();
-        let (own, named) = (state.attempt(fence)?.slot.run, state.find_run(&workspace, &named)?.0);
+        let own = state.attempt(fence)?.slot.run;
+        let named = state.find_run(&workspace, &named)?.0;
         Some((is_parent && named == own) || state.trees().ancestors(named).any(|run| run == own))
     };
     match app.read(look).await? {

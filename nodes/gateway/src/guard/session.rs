@@ -102,7 +102,8 @@ impl Sessions {
         if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= CODES_OF_USER) {
             self.codes.remove(oldest);
         }
-        let (code, grant) = (format!("{:032x}", rand::random::<u128>()), grant.lasting(CODE_LIFETIME));
+        let code = format!("{:032x}", rand::random::<u128>());
+        let grant = grant.lasting(CODE_LIFETIME);
         let expires = grant.expires;
         self.codes.insert(Digest::of(code.as_bytes()), grant);
         (code, expires)
@@ -143,12 +144,14 @@ mod tests {
     #[test]
     fn keys_and_tickets_expire_and_do_not_stand_for_each_other() {
         let of_cluster = || Sessions::new(watch::channel(Arc::new(ClusterCa::create("c").unwrap())).1);
-        let (sessions, others) = (of_cluster(), of_cluster());
+        let sessions = of_cluster();
+        let others = of_cluster();
         let over =
             SessionGrant { user: "ann".into(), token: Digest::of(b""), expires: wall(), read_only: false };
         let valid = over.clone().lasting(SESSION_LIFETIME);
         let opens = |at: &Sessions, key: &str| matches!(at.of(Some(&format!("Bearer {key}"))), Ok(Some(_)));
-        let (key, ticket) = (sessions.key(&valid).unwrap(), sessions.ticket(&valid, "/a").unwrap());
+        let key = sessions.key(&valid).unwrap();
+        let ticket = sessions.ticket(&valid, "/a").unwrap();
         assert!(opens(&sessions, &key) && sessions.open_ticket(&ticket).is_ok());
         assert!(!opens(&others, &key) && !opens(&sessions, &sessions.key(&over).unwrap()));
         assert!(!opens(&sessions, &format!("{KEY_PREFIX}{ticket}")));

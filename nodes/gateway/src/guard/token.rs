@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn only_the_right_token_is_accepted() {
-        let (token, users) = (ServerToken::new("s3cret"), Users::default());
+        let token = ServerToken::new("s3cret");
+        let users = Users::default();
         for right in ["Bearer s3cret", "bearer s3cret"] {
             assert_eq!(token.user(Some(right), &users).as_deref(), Ok(SERVER_USER));
         }

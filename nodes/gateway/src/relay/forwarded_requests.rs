@@ -60,7 +60,9 @@ async fn serve(
 ) {
     let routes = LocalRoutes::new(app.clone());
     while let Some(forwarded) = receiver.recv().await {
-        let (app, routes, from) = (app.clone(), routes.clone(), forwarded.from);
+        let app = app.clone();
+        let routes = routes.clone();
+        let from = forwarded.from;
         actix_rt::spawn(async move {
             let answered = match from {
                 RequestOrigin::Controller(_) => answer(&routes, forwarded, local_address).await,

@@ -59,7 +59,8 @@ async fn admit(
 ) -> Result<RequestHead, ApiError> {
     let (owner, workspace) = owner_of_attempt(app, node, fence).await?;
     // A request that names another workspace then has two, and is refused.
-    let (own, query) = (format!("workspace={workspace}"), head.path_and_query.split_once('?'));
+    let own = format!("workspace={workspace}");
+    let query = head.path_and_query.split_once('?');
     if !query.is_some_and(|(_, query)| query.split('&').any(|pair| pair == own)) {
         let separator = if query.is_some() { '&' } else { '?' };
         head.path_and_query.push_str(&format!("{separator}{own}"));

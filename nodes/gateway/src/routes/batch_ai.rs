@@ -110,7 +110,8 @@ fn name<'a>(call: &'a ArmCall, part: &str) -> ApiResult<&'a str> {
 
 /// The id of what is at a path such as `clusters/gpu` in the request's workspace.
 fn id(call: &ArmCall, path: &str) -> String {
-    let (subscription, group) = (call.part("subscription"), call.part("group"));
+    let subscription = call.part("subscription");
+    let group = call.part("group");
     format!(
         "/subscriptions/{subscription}/resourceGroups/{group}/{PROVIDER}/workspaces/{}/{path}",
         call.workspace

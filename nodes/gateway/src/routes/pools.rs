@@ -197,7 +197,9 @@ pub(crate) async fn drain(
     scope: web::Query<WorkspaceQuery>,
     why: JsonBody<DrainReason>,
 ) -> ApiResult {
-    let (workspace, pool, reason) = (scope.name(), name.into_inner(), why.into_inner().0.reason);
+    let workspace = scope.name();
+    let pool = name.into_inner();
+    let reason = why.into_inner().0.reason;
     let command = ClientCommand::DrainPool { workspace: workspace.clone(), pool: pool.clone(), reason };
     app.ask(&caller, key, command).await?;
     answer(&app, workspace, pool).await
@@ -215,7 +217,8 @@ pub(crate) async fn resume(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (workspace, pool) = (scope.name(), name.into_inner());
+    let workspace = scope.name();
+    let pool = name.into_inner();
     let command = ClientCommand::ResumePool { workspace: workspace.clone(), pool: pool.clone() };
     app.ask(&caller, key, command).await?;
     answer(&app, workspace, pool).await
@@ -412,7 +415,8 @@ mod tests {
     fn an_existing_pool_keeps_the_capacity_of_its_size() {
         let settings = |name: &str, vcpu| {
             let capacity = Resources { vcpu, memory_mib: 131_072, gpu_milli: 0 };
-            let (size, family) = ("Standard_E16-4as_v5".into(), "standardEASv5Family".into());
+            let size = "Standard_E16-4as_v5".into();
+            let family = "standardEASv5Family".into();
             PoolSettings::new(name, VmSize { name: size, family, capacity, hourly_price_micros: 1 }, 3)
         };
         let command = ClientCommand::ApplyPool(Box::new(settings("old", 16)));

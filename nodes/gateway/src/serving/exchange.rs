@@ -69,7 +69,8 @@ impl Drop for AskedInstance {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        let (meter, latency) = (&self.deployment.meter, self.latency.unwrap_or_else(|| self.began.elapsed()));
+        let meter = &self.deployment.meter;
+        let latency = self.latency.unwrap_or_else(|| self.began.elapsed());
         meter.open.fetch_sub(1, Relaxed);
         meter.waiting.fetch_sub(self.slot.is_none().into(), Relaxed);
         meter.count(self.status.0, latency);
@@ -90,7 +91,8 @@ impl Exchange {
         let room = limits.queue + limits.concurrency * deployment.ready().count() as u32;
         let earlier = deployment.meter.open.fetch_add(1, Relaxed);
         deployment.meter.waiting.fetch_add(1, Relaxed);
-        let (began, status) = (Instant::now(), (CALLER_LEFT, 0));
+        let began = Instant::now();
+        let status = (CALLER_LEFT, 0);
         let mut new =
             Exchange { app, deployment, limits, began, latency: None, status, slot: None, sample: None };
         if earlier >= room {
@@ -134,7 +136,8 @@ impl Exchange {
         let FromInstance::Answer(answer) = first else {
             return Err(self.fail(502, "gave a malformed answer"));
         };
-        (self.latency, self.status.1) = (Some(self.began.elapsed()), answer.status);
+        self.latency = Some(self.began.elapsed());
+        self.status.1 = answer.status;
         Ok(answer)
     }
 
@@ -156,7 +159,8 @@ impl Exchange {
         self.take_slot((stream, instance), head, body);
         let first = self.next().await?;
         if first == FromInstance::Declined {
-            (self.slot, self.sample) = (None, None);
+            self.slot = None;
+            self.sample = None;
             self.deployment.meter.waiting.fetch_add(1, Relaxed);
         }
         Ok(first)
@@ -256,8 +260,10 @@ impl Exchange {
 
     /// Asks the instance with the least to do. If that has no slot at once, a second one is asked too, and any that becomes free.
     async fn reserve(&mut self) -> ApiResult<(BulkStream, AskedInstance)> {
-        let (app, began) = (self.app.clone(), Instant::now());
-        let (mut asks, mut last_cold) = (FuturesUnordered::new(), None);
+        let app = self.app.clone();
+        let began = Instant::now();
+        let mut asks = FuturesUnordered::new();
+        let mut last_cold = None;
         // With the time from which an instance may be asked again.
         let mut asked: Vec<(Fence, Option<Instant>)> = Vec::new();
         loop {
@@ -309,7 +315,8 @@ impl Exchange {
 
     /// Refuses a request for which no instance will come in time, and otherwise asks the leader for one.
     fn wait_for_start(&mut self, now: &RoutedDeployment, since: Instant) -> ApiResult<()> {
-        let (stored, limit) = (&now.stored, self.limits.start_wait_ms);
+        let stored = &now.stored;
+        let limit = self.limits.start_wait_ms;
         let see = || format!("`tidegate endpoint show {}` says more", stored.endpoint.name);
         if stored.is_deleted() || stored.serving().spec.scale.max == 0 {
             return Err(self.fail(503, format!("is stopped; {}", see())));
@@ -332,7 +339,8 @@ impl Exchange {
                 version: None,
                 labels: [(WOKEN.to_owned(), Some(String::new()))].into(),
             };
-            let (controller, wake) = (self.app.controller.clone(), command(stored.key.clone(), change));
+            let controller = self.app.controller.clone();
+            let wake = command(stored.key.clone(), change);
             // Without a leader this fails, and the request asks again in a second.
             actix_rt::spawn(async move { controller.ask_leader(None, wake).await });
         }

@@ -133,7 +133,8 @@ impl AdmittedCall<'_> {
         for mut copy in
             mirrors.into_iter().filter_map(|mirror| Exchange::enter(self.app.clone(), mirror).ok())
         {
-            let (head, body) = (head.clone(), body.clone());
+            let head = head.clone();
+            let body = body.clone();
             // Its failures show in the metrics of its deployment.
             actix_rt::spawn(async move {
                 copy.send(head, &body).await?;

@@ -49,7 +49,8 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<AuditQuery>) -> 
     let cursor = query.cursor.as_deref().map(HistoryCursor::from_str).transpose();
     let start = cursor.map_err(|error| bad_request(error.to_string()))?;
     let read = move |history: &RunHistory| {
-        let (mut next, mut items) = (start, Vec::new());
+        let mut next = start;
+        let mut items = Vec::new();
         loop {
             // No more rows than are still wanted, so that the next page begins after the last one.
             let wanted = u32::try_from(limit - items.len()).unwrap_or(u32::MAX);

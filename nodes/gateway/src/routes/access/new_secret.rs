@@ -22,7 +22,8 @@ pub(crate) async fn store<T>(
     subject: &str,
     make: impl AsyncFn(String) -> ApiResult<(ClientCommand, T)>,
 ) -> ApiResult<T> {
-    let (ca, today) = (app.controller.authority(), wall().0 / DAY_MICROS);
+    let ca = app.controller.authority();
+    let today = wall().0 / DAY_MICROS;
     // The first request may have come yesterday, or to a controller whose clock is ahead.
     for day in [today, today.saturating_sub(1), today + 1] {
         let seed = [&key.request().0[..], format!("{day} {} {subject}", caller.user()).as_bytes()].concat();

@@ -119,7 +119,9 @@ pub(crate) async fn create(
         workspaces: workspaces.into_iter().map(|workspace| (workspace, role)).collect(),
     };
     let add = |token| {
-        let (name, roles, unix_user) = (name.clone(), roles.clone(), unix_user.clone());
+        let name = name.clone();
+        let roles = roles.clone();
+        let unix_user = unix_user.clone();
         UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime }
     };
     let made = new_token(&app, &caller, key, &name, add).await?;
@@ -139,7 +141,8 @@ pub(crate) async fn set_role(
     scope: web::Query<RoleScope>,
     wanted: JsonBody<RolePut>,
 ) -> ApiResult {
-    let (name, RolePut { role, workspace }) = (name.into_inner(), wanted.into_inner().0);
+    let name = name.into_inner();
+    let RolePut { role, workspace } = wanted.into_inner().0;
     let workspace = workspace.or(scope.into_inner().workspace);
     match &workspace {
         None => require_cluster_owner(&app, &caller)?,
@@ -196,7 +199,8 @@ pub(crate) async fn set_limit(
     name: web::Path<String>,
     wanted: JsonBody<RequestLimit>,
 ) -> ApiResult {
-    let (name, RequestLimit { requests_per_second }) = (name.into_inner(), wanted.into_inner().0);
+    let name = name.into_inner();
+    let RequestLimit { requests_per_second } = wanted.into_inner().0;
     check_rate(requests_per_second)?;
     change(&app, &caller, UserChange::SetRate { name: name.clone(), requests_per_second }).await?;
     answer(&app, caller, &name).await
@@ -215,7 +219,8 @@ pub(crate) async fn set_unix_user(
     name: web::Path<String>,
     wanted: JsonBody<UnixUserPut>,
 ) -> ApiResult {
-    let (name, UnixUserPut { unix_user }) = (name.into_inner(), wanted.into_inner().0);
+    let name = name.into_inner();
+    let UnixUserPut { unix_user } = wanted.into_inner().0;
     change(&app, &caller, UserChange::SetUnixUser { name: name.clone(), unix_user }).await?;
     answer(&app, caller, &name).await
 }

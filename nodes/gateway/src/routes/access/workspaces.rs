@@ -38,7 +38,8 @@ pub(crate) async fn put(
     name: web::Path<String>,
     wanted: JsonBody<WorkspaceLimits>,
 ) -> ApiResult {
-    let (workspace, WorkspaceLimits { max_running, max_open }) = (name.into_inner(), wanted.into_inner().0);
+    let workspace = name.into_inner();
+    let WorkspaceLimits { max_running, max_open } = wanted.into_inner().0;
     let limits = RunLimits { max_running, max_open };
     app.ask(&caller, key, ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }).await?;
     let found = app

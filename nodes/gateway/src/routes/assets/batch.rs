@@ -71,7 +71,8 @@ impl BatchEndpoint {
     }
 
     fn lacks(&self, deployment: Option<&str>) -> ApiError {
-        let (name, known) = (&self.key.name, self.deployments().join(", "));
+        let name = &self.key.name;
+        let known = self.deployments().join(", ");
         let what =
             deployment.map_or("default deployment".to_owned(), |wanted| format!("deployment {wanted:.100}"));
         let known = if known.is_empty() { "none".to_owned() } else { known };

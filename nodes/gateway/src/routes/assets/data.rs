@@ -73,7 +73,8 @@ pub(crate) async fn lineage(
     path: web::Path<(String, String)>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let ((name, version), workspace) = (path.into_inner(), scope.name());
+    let (name, version) = path.into_inner();
+    let workspace = scope.name();
     app.admission.await_published(&workspace).await?;
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let (_, found) = super::locate(&assets, &AssetKey::new(&workspace, AssetKind::DATA, &name), &version)?;

@@ -61,7 +61,8 @@ pub(crate) async fn set(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<ModelChange>,
 ) -> ApiResult {
-    let ((name, version), mut wanted) = (path.into_inner(), wanted.into_inner().0);
+    let (name, version) = path.into_inner();
+    let mut wanted = wanted.into_inner().0;
     let asset = AssetKey::new(&scope.name(), AssetKind::MODEL, &name);
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let version = locate(&assets, &asset, &version)?.1.version.clone();

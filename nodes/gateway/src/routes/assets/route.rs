@@ -86,7 +86,8 @@ impl HttpServiceFactory for KindRoute {
 
 impl OpenApiFactory for KindRoute {
     fn paths(&self) -> Paths {
-        let (mut paths, (method, operation)) = (Paths::new(), self.operation());
+        let mut paths = Paths::new();
+        let (method, operation) = self.operation();
         paths.add_path_operation(self.path(), vec![method], operation);
         paths
     }

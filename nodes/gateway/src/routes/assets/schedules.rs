@@ -68,7 +68,8 @@ impl KindHandler for ScheduleKind {
 ))]
 #[get("/api/v1/schedules:status")]
 pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
-    let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
+    let workspace = scope.name();
+    let assets = app.read(|core| core.state().assets().clone()).await?;
     let mut all = Vec::new();
     for (name, _) in assets.of_kind(&workspace, AssetKind::SCHEDULE) {
         let schedule = StoredSchedule::load(&app.controller, &key_of(&scope, name)).await?;
@@ -253,7 +254,8 @@ pub(crate) async fn job_of_run(app: &App, workspace: &str, named: &Value) -> Api
     let wrong =
         || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
     let name = named.as_str().and_then(|text| text.strip_prefix("azureml:")).ok_or_else(wrong)?;
-    let (workspace, name) = (workspace.to_owned(), name.chars().take(300).collect::<String>());
+    let workspace = workspace.to_owned();
+    let name = name.chars().take(300).collect::<String>();
     let found = app.read(move |core| {
         core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))
     });

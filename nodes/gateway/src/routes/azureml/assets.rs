@@ -189,7 +189,8 @@ fn body_of(
     more: Value,
 ) -> Value {
     let name = call.part("name");
-    (keys["name"], keys["version"]) = (name.into(), version.into());
+    keys["name"] = name.into();
+    keys["version"] = version.into();
     // The SDK takes anything but a URL for a local directory.
     if let Some(digest) = keys["build"]["path"].as_str().and_then(|path| path.strip_prefix("tree:")) {
         keys["build"]["path"] = folder_uri(digest, "context").into();
@@ -232,7 +233,8 @@ async fn put(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
         let path = format!("{}/{}/versions/{version}", collection.kind().plural, call.part("name"));
         return ok(resource(&call, &path, json!({"properties": call.body["properties"]})));
     }
-    let (mut labels, version) = (archived(&call), call.part("version"));
+    let mut labels = archived(&call);
+    let version = call.part("version");
     labels.extend(collection.prepare(&call, &mut keys).await?);
     if is_known(&call, collection, &keys).await? {
         collection.update(&call, &keys).await?;

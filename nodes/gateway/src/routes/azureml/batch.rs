@@ -36,7 +36,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let ((keys, added), path) = (latest(call, ENDPOINTS, name).await?, format!("batchEndpoints/{name}"));
+    let (keys, added) = latest(call, ENDPOINTS, name).await?;
+    let path = format!("batchEndpoints/{name}");
     let more = json!({
         "scoringUri": format!("{}{}/{path}/jobs", call.origin(), scope(call)),
         "defaults": {"deploymentName": keys["defaults"]["deployment_name"]},
@@ -73,7 +74,8 @@ async fn default(call: &ArmCall) -> ApiResult<String> {
 
 /// The default comes last, since it can only be deleted last.
 async fn deployments(call: &ArmCall) -> ApiResult<Vec<String>> {
-    let (default, mut all) = (default(call).await?, names(call, DEPLOYMENTS).await?);
+    let default = default(call).await?;
+    let mut all = names(call, DEPLOYMENTS).await?;
     all.retain(|name| name.split('.').next() == Some(call.part("name")));
     all.compact_sort_by_key(|name| *name == default);
     Ok(all)
@@ -102,7 +104,8 @@ async fn show_deployment(call: ArmCall) -> ApiResult {
 
 async fn put_deployment(call: ArmCall) -> ApiResult {
     let mut keys = references::read(&call, RestKind::BatchDeployment, &call.body).await?.keys;
-    (keys["name"], keys["endpoint_name"]) = (call.part("deployment").into(), call.part("name").into());
+    keys["name"] = call.part("deployment").into();
+    keys["endpoint_name"] = call.part("name").into();
     let file = BatchDeploymentFile::from_json(&keys).map_err(|error| bad_spec("", &[error]))?;
     let mut definition = Value::Object(file.labels);
     definition["job"] = file.job.json;
@@ -119,7 +122,8 @@ async fn delete_deployment(call: ArmCall) -> ApiResult {
 
 /// Submits the deployment's job as a run, since the route of invocations takes only inputs.
 async fn invoke(call: ArmCall) -> ApiResult {
-    let (endpoint, wanted) = (call.part("name"), &call.body["properties"]);
+    let endpoint = call.part("name");
+    let wanted = &call.body["properties"];
     let chosen = match call.request.headers().get(DEPLOYMENT_HEADER) {
         Some(name) => format!("{endpoint}.{}", String::from_utf8_lossy(name.as_bytes())),
         None => default(&call).await?,
@@ -198,7 +202,8 @@ fn job_view(call: &ArmCall, name: &str, state: RunState) -> Value {
 
 async fn list_jobs(call: ArmCall) -> ApiResult {
     let page = jobs::runs(&call, &format!("&tag=endpoint%3D{}", escape(call.part("name")))).await?;
-    let (wanted, mut items) = (call.part("deployment"), Vec::new());
+    let wanted = call.part("deployment");
+    let mut items = Vec::new();
     for run in page.items.iter().filter(|run| run.parent.is_none()) {
         if wanted.is_empty()
             || call.get::<Value>(&format!("/runs/{}", escape(&run.name))).await?["tags"]["deployment"]

@@ -37,8 +37,8 @@ async fn show(call: ArmCall) -> ApiResult {
 }
 
 async fn put(call: ArmCall) -> ApiResult {
-    let (path, mut keys) =
-        (named(&call, "pools"), references::read(&call, RestKind::Compute, &call.body).await?.keys);
+    let path = named(&call, "pools");
+    let mut keys = references::read(&call, RestKind::Compute, &call.body).await?.keys;
     // Azure's body has no place for the provider, the team or the policy.
     if let Some(known) = optional(call.get::<PoolView>(&path).await)? {
         let mut own = known.file()["tidegate"].take();

@@ -41,7 +41,8 @@ fn is_in_azure(keys: &Value) -> bool {
 }
 
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (keys, path) = (keys_of(call, name).await?, format!("datastores/{name}"));
+    let keys = keys_of(call, name).await?;
+    let path = format!("datastores/{name}");
     if is_in_azure(&keys) {
         return Ok(written(call, &path, (RestKind::Datastore, &keys), json!({"isDefault": false})));
     }
@@ -58,8 +59,8 @@ async fn show(call: ArmCall) -> ApiResult {
 }
 
 async fn put(call: ArmCall) -> ApiResult {
-    let (name, mut keys) =
-        (call.part("name"), references::read(&call, RestKind::Datastore, &call.body).await?.keys);
+    let name = call.part("name");
+    let mut keys = references::read(&call, RestKind::Datastore, &call.body).await?.keys;
     if name == ARTIFACT_STORE {
         return Err(bad_request(format!("{name} is part of every workspace; choose another name")));
     }

@@ -39,7 +39,8 @@ fn view(job: &AzureJob) -> Value {
 
 async fn details(call: ArmCall) -> ApiResult {
     let job = AzureJob::find(&call, call.part("name")).await?;
-    let (mut view, run) = (view(&job), &job.run.summary);
+    let mut view = view(&job);
+    let run = &job.run.summary;
     let submitted = run.submitted_at.as_ref().and_then(Timestamp::micros).unwrap_or_default();
     if run.state.is_over() && wall().0.abs_diff(submitted) < SHORTEST_JOB_MICROS {
         view["status"] = json!(RunState::Finalizing);
@@ -79,7 +80,8 @@ async fn children(call: ArmCall) -> ApiResult {
 }
 
 async fn update(call: ArmCall) -> ApiResult {
-    let (known, body) = (AzureJob::find(&call, call.part("name")).await?.labels(), &call.body);
+    let known = AzureJob::find(&call, call.part("name")).await?.labels();
+    let body = &call.body;
     let changed = |key: &'static str| {
         let known = &known[key];
         body[key]

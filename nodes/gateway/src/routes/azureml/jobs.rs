@@ -47,7 +47,8 @@ pub(super) struct AzureJob {
 impl AzureJob {
     pub(super) async fn find(call: &ArmCall, name: &str) -> ApiResult<AzureJob> {
         let mut run: RunDetails = call.get(&format!("/runs/{}", escape(name))).await?;
-        let (key, workspace) = (run_key(&call.app, &call.workspace, name).await?, call.workspace.clone());
+        let key = run_key(&call.app, &call.workspace, name).await?;
+        let workspace = call.workspace.clone();
         let tags = history_view::query(&call.app, move |history| {
             let found = history
                 .with_values(history.tracked(&workspace, ItemKind::Run, &key)?.into_iter().collect())?;

@@ -17,8 +17,8 @@ const LIMIT: usize = 16 << 20;
 /// What the route of logs returns for a query, up to the limit.
 pub(super) async fn read(call: &ArmCall, run: &str, query: &str) -> ApiResult<Vec<u8>> {
     let target = format!("/runs/{}/logs?{query}", escape(run));
-    let (mut body, mut bytes) =
-        (call.respond(Method::GET, &target, &Value::Null).await?.into_body(), Vec::new());
+    let mut body = call.respond(Method::GET, &target, &Value::Null).await?.into_body();
+    let mut bytes = Vec::new();
     while bytes.len() < LIMIT
         && let Some(piece) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await
     {
@@ -39,7 +39,9 @@ pub(super) async fn whole(call: &ArmCall, run: &RunSummary, element: u32) -> Api
     }
     let stream = async |name| read(call, &run.name, &format!("stream={name}&element={element}")).await;
     // In this sequence, nothing that was printed before the end of stderr is missing.
-    let (stderr, stdout, order) = (stream("stderr").await?, stream("stdout").await?, stream("order").await?);
+    let stderr = stream("stderr").await?;
+    let stdout = stream("stdout").await?;
+    let order = stream("order").await?;
     let mut log = merge([&stdout, &stderr], &String::from_utf8_lossy(&order));
     if stdout.len().max(stderr.len()) == LIMIT {
         log.extend(
@@ -57,7 +59,8 @@ fn merge(streams: [&[u8]; 2], order: &str) -> Vec<u8> {
         let (stdout, stderr) = line.split_once(' ')?;
         Some([stdout.parse().ok()?, stderr.parse().ok()?])
     });
-    let (mut log, mut done) = (Vec::new(), [0, 0]);
+    let mut log = Vec::new();
+    let mut done = [0, 0];
     for mark in marks.chain([streams.map(<[u8]>::len)]) {
         for ((stream, done), end) in streams.iter().zip(&mut done).zip(mark) {
             let end = usize::clamp(end, *done, stream.len());

@@ -34,7 +34,8 @@ pub(super) async fn status(call: &ArmCall, name: &str) -> ApiResult<EndpointStat
 }
 
 async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
-    let (status, (keys, added)) = (status(call, name).await?, latest(call, "endpoints", name).await?);
+    let status = status(call, name).await?;
+    let (keys, added) = latest(call, "endpoints", name).await?;
     let more = json!({
         "scoringUri": format!("{}{}", call.origin(), status.scoring_path),
         "traffic": status.traffic, "mirrorTraffic": status.mirror_traffic,
@@ -53,8 +54,8 @@ async fn show(call: ArmCall) -> ApiResult {
 }
 
 async fn put(call: ArmCall) -> ApiResult {
-    let (name, mut keys) =
-        (call.part("name"), references::read(&call, RestKind::OnlineEndpoint, &call.body).await?.keys);
+    let name = call.part("name");
+    let mut keys = references::read(&call, RestKind::OnlineEndpoint, &call.body).await?.keys;
     if optional(status(&call, name).await)?.is_some_and(|known| !known.deployments.is_empty()) {
         // The SDK leaves out shares of zero, so an empty map takes all traffic away.
         let mut shares = |key| Some(remove(&mut keys, key)).filter(Value::is_object).unwrap_or(json!({}));
@@ -113,8 +114,8 @@ async fn show_deployment(call: ArmCall) -> ApiResult {
 }
 
 async fn put_deployment(call: ArmCall) -> ApiResult {
-    let (name, mut keys) =
-        (deployment_name(&call), references::read(&call, RestKind::OnlineDeployment, &call.body).await?.keys);
+    let name = deployment_name(&call);
+    let mut keys = references::read(&call, RestKind::OnlineDeployment, &call.body).await?.keys;
     if let Some(folder) = assets::model_folder(&call, &keys["model"]).await? {
         keys["model"] = json!({"path": keys["model"], "folder": folder});
     }

@@ -23,7 +23,9 @@ pub(super) async fn read(call: &ArmCall, kind: RestKind, body: &Value) -> ApiRes
         None
     };
     read_rest(kind, body, &mut count).map_err(|error| bad_spec("", &[error]))?;
-    let (mut found, mut bytes, limit) = (BTreeMap::new(), 0, call.app.config.limits.json);
+    let mut found = BTreeMap::new();
+    let mut bytes = 0;
+    let limit = call.app.config.limits.json;
     for (reference, count) in uses {
         let Some(value) = resolve(call, &reference).await? else { continue };
         bytes += count * value.to_string().len();

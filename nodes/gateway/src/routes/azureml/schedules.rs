@@ -53,7 +53,8 @@ async fn show(call: ArmCall) -> ApiResult {
 }
 
 async fn put(call: ArmCall) -> ApiResult {
-    let (path, wanted) = (named(&call, "schedules"), &call.body["properties"]);
+    let path = named(&call, "schedules");
+    let wanted = &call.body["properties"];
     let known = optional(call.get::<ScheduleStatus>(&format!("{path}/status")).await)?;
     let is_paused = wanted["isEnabled"] == false;
     let is_switched = known.as_ref().is_some_and(|known| known.paused) != is_paused;

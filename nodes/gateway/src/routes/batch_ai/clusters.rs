@@ -29,7 +29,8 @@ async fn find(call: &ArmCall) -> ApiResult<PoolView> {
 }
 
 fn view(call: &ArmCall, pool: &PoolView, record: Option<Value>) -> Value {
-    let (record, nodes) = (record.unwrap_or_default(), &pool.nodes);
+    let record = record.unwrap_or_default();
+    let nodes = &pool.nodes;
     let present = nodes.idle + nodes.running + nodes.unusable + nodes.drained;
     let (least, most) =
         if pool.provider == "static" { (present, present) } else { (pool.min_instances, pool.max_instances) };
@@ -170,8 +171,8 @@ pub(super) async fn usages(call: ArmCall) -> ApiResult {
         let limit = limit.map_or(json!(UNLIMITED), Value::from);
         json!({"unit": "Count", "currentValue": used, "limit": limit, "name": {"value": name, "localizedValue": words}})
     };
-    let (mut quotas, mut region) =
-        (call.get::<Page<QuotaView>>("/quotas").await?.items, read_region(Some(call.part("location"))));
+    let mut quotas = call.get::<Page<QuotaView>>("/quotas").await?.items;
+    let mut region = read_region(Some(call.part("location")));
     // Clusters that are made here are in the default region, whatever the location of their workspace.
     if quotas.iter().all(|quota| quota.region != region) {
         region = read_region(None);

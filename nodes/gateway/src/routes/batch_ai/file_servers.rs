@@ -18,7 +18,8 @@ pub(super) async fn datastore(call: &ArmCall, name: &str) -> ApiResult<Option<Va
 }
 
 fn view(call: &ArmCall, store: &Value, record: Value) -> Value {
-    let (name, store) = (store["name"].as_str().unwrap_or_default(), &store["definition"]);
+    let name = store["name"].as_str().unwrap_or_default();
+    let store = &store["definition"];
     let mount = json!({"mountPoint": store["path"], "fileServerInternalIP": store.get("server").or(store.get("host"))});
     resource(&id(call, &format!("fileServers/{name}")), record, json!({"mountSettings": mount}))
 }

@@ -29,8 +29,10 @@ type OutputFiles = BTreeMap<String, (DataEntry, String)>;
 pub(super) async fn list(call: ArmCall) -> ApiResult {
     let job = jobs::find(&call).await?;
     let lifetime = Duration::from_mins(number(&call, "linkexpiryinminutes", 60, 600)? as u64);
-    let (guard, grant) = (&call.app.guard, call.grant(true, lifetime)?);
-    let (path, run) = (call.request.path().rsplit_once('/').unwrap_or_default().0, &job.run.summary);
+    let guard = &call.app.guard;
+    let grant = call.grant(true, lifetime)?;
+    let path = call.request.path().rsplit_once('/').unwrap_or_default().0;
+    let run = &job.run.summary;
     let view = |(file, query): (DataEntry, String)| {
         if file.is_folder {
             return Ok(json!({"name": file.path, "fileType": "directory"}));
@@ -47,7 +49,8 @@ pub(super) async fn list(call: ArmCall) -> ApiResult {
 
 async fn find(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     let id = call.query("outputdirectoryid").ok_or_else(|| bad_request("`outputdirectoryid` is missing"))?;
-    let (given, below) = (json!(job.record.properties), plain(call.query("directory").unwrap_or_default()));
+    let given = json!(job.record.properties);
+    let below = plain(call.query("directory").unwrap_or_default());
     let is_logs = id.eq_ignore_ascii_case(LOGS);
     let (prefix, suffix, kept) = if is_logs {
         (text(&given["stdOutErrPathPrefix"]), LOGS, "logs".to_owned())
@@ -104,7 +107,8 @@ async fn in_datastore(call: &ArmCall, address: &str) -> ApiResult<OutputFiles> {
 
 /// Of two files with one name, that of the earlier node is listed.
 async fn in_run(call: &ArmCall, job: &BatchAiJob, folder: &str) -> ApiResult<OutputFiles> {
-    let (run, mut files) = (&job.run.summary, OutputFiles::new());
+    let run = &job.run.summary;
+    let mut files = OutputFiles::new();
     for element in (0..run.count).rev() {
         let tree = call
             .get::<Vec<TreeEntry>>(&format!("/runs/{}/outputs/default?element={element}", run.name))
@@ -131,8 +135,8 @@ async fn in_run(call: &ArmCall, job: &BatchAiJob, folder: &str) -> ApiResult<Out
 async fn logs(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     let mut files = OutputFiles::new();
     for stream in ["stdout", "stderr"].into_iter().filter(|_| !job.run.attempts.is_empty()) {
-        let (path, size) =
-            (format!("{stream}{}.txt", job.record.first_log), length(call, &log_target(job, stream)).await?);
+        let path = format!("{stream}{}.txt", job.record.first_log);
+        let size = length(call, &log_target(job, stream)).await?;
         files.insert(
             path.clone(),
             (DataEntry { path, is_folder: false, size, modified: None }, format!("log={stream}")),

@@ -52,7 +52,8 @@ pub(super) async fn find(call: &ArmCall) -> ApiResult<BatchAiJob> {
 }
 
 async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResult<Value> {
-    let (mut notes, run) = (run.notes, run.summary);
+    let mut notes = run.notes;
+    let run = run.summary;
     let (state, error) = match run.state {
         RunState::Queued => ("queued", None),
         RunState::Preparing
@@ -65,8 +66,8 @@ async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResu
         RunState::Failed => ("failed", Some("JobFailed")),
         RunState::Canceled => ("failed", Some("JobTerminated")),
     };
-    let (mut code, mut result) =
-        (run.exit_code.or((run.state == RunState::Completed).then_some(0)), run.result);
+    let mut code = run.exit_code.or((run.state == RunState::Completed).then_some(0));
+    let mut result = run.result;
     if run.state == RunState::Failed && run.count > 1 {
         let failed =
             call.get::<Page<ElementView>>(&format!("/runs/{}/elements?state=Failed", run.name)).await?.items;
@@ -75,7 +76,8 @@ async fn view(call: &ArmCall, BatchAiJob { run, record }: BatchAiJob) -> ApiResu
             .into_iter()
             .min_by_key(|element| element.exit_code.is_none_or(|code| !(1..128).contains(&code)))
         {
-            (code, result) = (first.exit_code, first.result);
+            code = first.exit_code;
+            result = first.result;
         }
     }
     notes.insert(0, result.unwrap_or_else(|| run.state.to_string()));
@@ -157,7 +159,8 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     let answer =
         needs::send_with(&call, needs, &mut warnings, call.send(Method::POST, "/runs", &request)).await?;
     let job = find(&call).await?;
-    let (pool, nodes) = (clusters::pool(&call, &job.run.summary.pool).await?, job.run.summary.count);
+    let pool = clusters::pool(&call, &job.run.summary.pool).await?;
+    let nodes = job.run.summary.count;
     if let Some(pool) = pool.filter(|pool| pool.provider != "static" && pool.max_instances < nodes) {
         warnings.push(format!("the job waits until cluster {} may have {nodes} nodes", pool.name));
     }

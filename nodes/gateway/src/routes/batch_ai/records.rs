@@ -16,7 +16,8 @@ const MAX_BYTES: usize = 32 << 10;
 
 /// The records of one kind, by name. Each is a map.
 pub(super) async fn all(call: &ArmCall, workspace: &str, kind: &str) -> ApiResult<BTreeMap<String, Value>> {
-    let (workspace, prefix) = (workspace.to_owned(), tag(kind, ""));
+    let workspace = workspace.to_owned();
+    let prefix = tag(kind, "");
     history_view::query(&call.app, move |history| {
         let item = history.tracked(&workspace, ItemKind::Experiment, DEFAULT_EXPERIMENT)?;
         let found = history.with_values(item.into_iter().collect())?;

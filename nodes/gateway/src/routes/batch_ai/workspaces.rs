@@ -132,7 +132,8 @@ pub(super) async fn delete_experiment(call: ArmCall) -> ApiResult {
 }
 
 async fn remove_experiment(call: &ArmCall, name: &str) -> ApiResult<()> {
-    let (mut runs, mut cursor) = (Vec::new(), None);
+    let mut runs = Vec::new();
+    let mut cursor = None;
     loop {
         let page = jobs::of_experiment(call, name, 1000, cursor.as_deref()).await?;
         runs.extend(page.items);

@@ -53,7 +53,8 @@ async fn answer(app: &App) -> ApiResult {
     let agreed = agreed.await?;
     let mut held = app.controller.watch_authority();
     let follows = held.wait_for(|ca| {
-        let (own, is_renewing) = (ca.fingerprint().0, ca.former().is_some());
+        let own = ca.fingerprint().0;
+        let is_renewing = ca.former().is_some();
         match agreed {
             (Some(new), _) => own == new.0,
             (None, Some(present)) => own == present.0 && !is_renewing,
@@ -79,7 +80,8 @@ pub(super) async fn view(app: &App) -> Result<AuthorityView, ApiError> {
 }
 
 fn renewal_view(core: &Core, renewal: &Renewal, held: &ClusterCa) -> RenewalView {
-    let (state, leader) = (core.state(), core.leader_status());
+    let state = core.state();
+    let leader = core.leader_status();
     let controllers = state.controllers_behind().map(|id| MemberView {
         name: id.to_string(),
         machine: None,

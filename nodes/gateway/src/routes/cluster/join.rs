@@ -146,7 +146,8 @@ fn check_length(request: &str) -> Result<(), ApiError> {
 
 /// Those of this controller's file, with the shared keys as the cluster has them. Agents of earlier releases get only these.
 fn machine_settings(app: &App) -> serde_json::Value {
-    let (mut settings, shared) = (app.config.machine_settings.clone(), app.controller.settings());
+    let mut settings = app.config.machine_settings.clone();
+    let shared = app.controller.settings();
     if settings.is_object() {
         settings["environments"] = shared.environments().into();
         settings["log_limit_mib"] = shared.log_limit_mib().into();
@@ -161,7 +162,8 @@ async fn member(app: &App, joined: JoinedMachine) -> Result<MachineMember, ApiEr
         let cards = core.state().controllers().map(|(_, controller)| &controller.card);
         cards.filter(|card| !card.http.is_empty()).map(|card| card.http.clone()).collect()
     });
-    let (workspace, pool) = (joined.workspace.clone(), joined.pool.clone());
+    let workspace = joined.workspace.clone();
+    let pool = joined.pool.clone();
     let provider = app.read(move |core| {
         let state = core.state();
         let found = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &pool));

@@ -33,7 +33,8 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
     };
     let view = app
         .read(move |core| {
-            let (state, leader) = (core.state(), core.leader_status());
+            let state = core.state();
+            let leader = core.leader_status();
             let queues = state.pools().filter_map(|(id, _)| core.index().queue(id));
             StatusView {
                 version: process.version,

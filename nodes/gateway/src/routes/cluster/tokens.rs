@@ -35,7 +35,8 @@ const MAX_SERVERS: usize = 16;
 ))]
 #[get("/api/v1/tokens")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
-    let (now, only) = (wall(), scope.into_inner().workspace);
+    let now = wall();
+    let only = scope.into_inner().workspace;
     let views = app
         .read(move |core| {
             let tokens = core.state().machines().tokens();

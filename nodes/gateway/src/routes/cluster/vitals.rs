@@ -27,7 +27,8 @@ pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {
 
 pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     let is_confirmed = app.refresh_users().await;
-    let (controller, files) = (app.controller.clone(), app.https_files.clone());
+    let controller = app.controller.clone();
+    let files = app.https_files.clone();
     let https = move || files.map(|(certificate, key)| WebIdentity::load(&certificate, &key));
     let (own, https) = on_thread(move || (controller.vitals(), https())).await;
     let controller = app.controller.clone();
@@ -64,7 +65,8 @@ fn disk((free_bytes, total_bytes): (u64, u64)) -> DiskView {
 }
 
 fn cluster(core: &Core, controller: &Controller) -> VitalsView {
-    let (state, leader) = (core.state(), core.leader_status());
+    let state = core.state();
+    let leader = core.leader_status();
     VitalsView {
         controller: core.id().0,
         leader: core.leader().map(|leader| leader.0),
@@ -81,7 +83,8 @@ fn cluster(core: &Core, controller: &Controller) -> VitalsView {
 }
 
 fn node(core: &Core, controller: &Controller, id: NodeId, node: &Node) -> Option<NodeVitalsView> {
-    let (cluster, (state, reason)) = (core.state(), node_state(core, id, node));
+    let cluster = core.state();
+    let (state, reason) = node_state(core, id, node);
     let pool = &cluster.pool(node.pool)?.settings;
     let agent = controller.node_sample(id).and_then(|sample| sample.vitals.clone());
     let machine = cluster.machines().node(id).filter(|_| cluster.is_own_machine(id));

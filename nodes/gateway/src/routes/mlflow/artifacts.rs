@@ -71,7 +71,8 @@ async fn list(call: MlflowCall) -> ApiResult {
 }
 
 pub(super) async fn list_of_item(call: MlflowCall, field: &str) -> ApiResult {
-    let (path, item) = (call.path(field)?, call.holder().await?);
+    let path = call.path(field)?;
+    let item = call.holder().await?;
     let files =
         files_below(&call.app, &call.workspace, &joined(&served_path(&item.location)?, &path)).await?;
     answer(json!({"root_uri": item.location, "files": entries(&files, &path)}))
@@ -153,7 +154,8 @@ async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
     if path.is_empty() {
         return Err(invalid("Invalid path"));
     }
-    let (app, limit) = (&call.app, call.app.config.limits.blob);
+    let app = &call.app;
+    let limit = call.app.config.limits.blob;
     let put = |reader| app.controller.blobs().put_stream(reader, None, limit);
     let (digest, size) = store_body(app, &call.request, body, ("an artifact", limit), put).await?;
     call.confirm(kind, &key, TrackingChange::PutFile(StoredFile { path, digest, size })).await

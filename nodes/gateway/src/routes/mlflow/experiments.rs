@@ -51,7 +51,8 @@ fn view((experiment, values): &(TrackedItem, ItemValues)) -> Value {
 }
 
 async fn create(call: MlflowCall) -> ApiResult {
-    let (name, location) = (call.required("name")?.to_owned(), call.filled("artifact_location")?);
+    let name = call.required("name")?.to_owned();
+    let location = call.filled("artifact_location")?;
     let texts = check::texts(ValueKind::Tag, &call, "tags")?;
     check::experiment_name(&name)?;
     let new =
@@ -106,7 +107,8 @@ fn value((experiment, values): &(TrackedItem, ItemValues), key: &SearchKey) -> O
 }
 
 async fn search(call: MlflowCall) -> ApiResult {
-    let (is_deleted, page) = (call.view("view_type")?, call.page(1000, 50_000)?);
+    let is_deleted = call.view("view_type")?;
+    let page = call.page(1000, 50_000)?;
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
     let order = SearchOrder::parse(&call.texts("order_by")?, &SCHEMA)?;
     call.answer_from(move |history, workspace| {
@@ -149,7 +151,8 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
 }
 
 async fn rename(call: MlflowCall) -> ApiResult {
-    let (id, name) = (call.required("experiment_id")?, call.required("new_name")?);
+    let id = call.required("experiment_id")?;
+    let name = call.required("new_name")?;
     check::experiment_name(name)?;
     call.confirm(
         Experiment,
@@ -170,6 +173,7 @@ async fn set_tag(call: MlflowCall) -> ApiResult {
 }
 
 async fn delete_tag(call: MlflowCall) -> ApiResult {
-    let (id, key) = (call.required("experiment_id")?, call.required("key")?);
+    let id = call.required("experiment_id")?;
+    let key = call.required("key")?;
     call.confirm(Experiment, id, TrackingChange::DeleteTag(key.to_owned())).await
 }

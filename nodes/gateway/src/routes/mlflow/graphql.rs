@@ -29,7 +29,8 @@ pub(super) async fn answer(call: MlflowCall) -> ApiResult {
         Ok(operation) => operation,
         Err(error) => return Ok(json_response(json!({"data": null, "errors": [error.detail]}).to_string())),
     };
-    let (mut data, mut errors) = (Vec::new(), Vec::new());
+    let mut data = Vec::new();
+    let mut errors = Vec::new();
     let mut bytes = 0;
     for field in &wanted {
         let json = match select(&call, kind, field, &RawFields::new(), &mut bytes).await {
@@ -84,37 +85,26 @@ async fn select(
 ) -> ApiResult<String> {
     count(bytes, &field.key)?;
     let argument = |name| field.arguments.get(name).cloned().unwrap_or_default();
-    let (key, answer) = (
-        snake_case(&field.name),
-        match (of, field.name.as_str()) {
-            (_, "__typename") => return Ok(json!(of).to_string()),
-            (_, "apiError") => return Ok("null".to_owned()),
-            (_, "test" | "testMutation") => {
-                return shape(
-                    call,
-                    field,
-                    Some(&json!({"output": argument("inputString")}).to_string()),
-                    bytes,
-                )
+    let key = snake_case(&field.name);
+    let answer = match (of, field.name.as_str()) {
+        (_, "__typename") => return Ok(json!(of).to_string()),
+        (_, "apiError") => return Ok("null".to_owned()),
+        (_, "test" | "testMutation") => {
+            return shape(call, field, Some(&json!({"output": argument("inputString")}).to_string()), bytes)
                 .await;
-            }
-            ("Query" | "Mutation", name) => {
-                return shape(call, field, Some(&ask(call, name, argument("input")).await?), bytes).await;
-            }
-            ("MlflowRunExtension", name @ ("experiment" | "modelVersions")) => {
-                let info: Value =
-                    object.get("info").map_or("{}", |info| info.get()).parse().map_err(internal)?;
-                let filter = format!("run_id = {}", info["run_id"]);
-                let route =
-                    if name == "experiment" { "mlflowGetExperiment" } else { "mlflowSearchModelVersions" };
-                Some(
-                    ask(call, route, json!({"experiment_id": info["experiment_id"], "filter": filter}))
-                        .await?,
-                )
-            }
-            _ => None,
-        },
-    );
+        }
+        ("Query" | "Mutation", name) => {
+            return shape(call, field, Some(&ask(call, name, argument("input")).await?), bytes).await;
+        }
+        ("MlflowRunExtension", name @ ("experiment" | "modelVersions")) => {
+            let info: Value = object.get("info").map_or("{}", |info| info.get()).parse().map_err(internal)?;
+            let filter = format!("run_id = {}", info["run_id"]);
+            let route =
+                if name == "experiment" { "mlflowGetExperiment" } else { "mlflowSearchModelVersions" };
+            Some(ask(call, route, json!({"experiment_id": info["experiment_id"], "filter": filter})).await?)
+        }
+        _ => None,
+    };
     let linked: Option<RawFields<'_>> =
         answer.as_deref().map(serde_json::from_str).transpose().map_err(internal)?;
     let json = linked.as_ref().unwrap_or(object).get(key.as_str()).map(|json| json.get());
@@ -147,8 +137,8 @@ async fn shape(
         // GraphQL has no NaN and no infinity, which are texts here.
         "Float" => json.filter(|json| !json.starts_with('"')).unwrap_or("null").to_owned(),
         kind => {
-            let (object, mut parts) =
-                (serde_json::from_str(json.unwrap_or("{}")).map_err(internal)?, Vec::new());
+            let object = serde_json::from_str(json.unwrap_or("{}")).map_err(internal)?;
+            let mut parts = Vec::new();
             for inner in &field.inner {
                 parts.push(format!(
                     "\"{}\":{}",

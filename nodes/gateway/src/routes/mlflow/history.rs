@@ -69,7 +69,8 @@ fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
 }
 
 async fn of_one_run(call: MlflowCall) -> ApiResult {
-    let (run, key) = (call.run().await?, call.required("metric_key")?.to_owned());
+    let run = call.run().await?;
+    let key = call.required("metric_key")?.to_owned();
     let page = call.page(usize::MAX, usize::MAX)?;
     let json = call.query(move |history, workspace| {
         let (points, next) = page.cut(by_time(stored_points(history, workspace, &run, &key)?));
@@ -91,7 +92,8 @@ fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) ->
 }
 
 async fn points_of(call: &MlflowCall, given: &str, key: &str) -> ApiResult<Points> {
-    let (run, key) = (run_key(&call.app, &call.workspace, given).await?, key.to_owned());
+    let run = run_key(&call.app, &call.workspace, given).await?;
+    let key = key.to_owned();
     call.query(move |history, workspace| stored_points(history, workspace, &run, &key)).await
 }
 
@@ -192,7 +194,8 @@ pub(crate) fn thinned(points: Vec<(LoggedPoint, u32)>, most: usize) -> Vec<(Logg
     if points.len() <= most {
         return points;
     }
-    let (last, stretches) = (points.len() - 1, (most - 2) / 2);
+    let last = points.len() - 1;
+    let stretches = (most - 2) / 2;
     let mut kept = BTreeSet::from([0, last]);
     for stretch in 0..stretches {
         let places = stretch * last / stretches..(stretch + 1) * last / stretches;

@@ -177,7 +177,8 @@ async fn search(call: MlflowCall) -> ApiResult {
     let experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     call.value("experiment_ids").ok_or_else(|| call.absent("experiment_ids"))?;
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
-    let (page, mut datasets) = (call.page(100, 50_000)?, Vec::new());
+    let page = call.page(100, 50_000)?;
+    let mut datasets = Vec::new();
     for dataset in call.objects("datasets")? {
         let nameless = || invalid("`dataset_name` in the `datasets` clause must be specified.");
         datasets.push(NamedDataset::of(&dataset)?.ok_or_else(nameless)?);

@@ -71,7 +71,8 @@ impl SentPoints {
         }
         self.of_run.entry(key.to_owned()).or_default().push(LoggedPoint { step, time, value });
         if let Some(model) = metric.filled("model_id")? {
-            let (name, digest) = (metric.filled("dataset_name")?, metric.filled("dataset_digest")?);
+            let name = metric.filled("dataset_name")?;
+            let digest = metric.filled("dataset_digest")?;
             // The value is a text, so that it is read back exactly.
             let point = json!({"key": key, "value": value.to_string(), "timestamp": time, "step": step, "run_id": run,
                 "model_id": model, "dataset_name": name, "dataset_digest": digest});
@@ -102,12 +103,14 @@ pub(super) async fn log(
     metrics: Vec<(String, Vec<LoggedPoint>)>,
     all: Vec<TextValue>,
 ) -> ApiResult {
-    let (mut texts, mut bytes) = (Vec::new(), 0);
+    let mut texts = Vec::new();
+    let mut bytes = 0;
     for text in all {
         let size = text.1.len() + text.2.len() + 20;
         if bytes + size > BYTES_AT_ONCE && !texts.is_empty() {
             call.change(kind, key, TrackingChange::Log { metrics: Vec::new(), texts }).await?;
-            (texts, bytes) = (Vec::new(), 0);
+            texts = Vec::new();
+            bytes = 0;
         }
         bytes += size;
         texts.push(text);
@@ -116,18 +119,21 @@ pub(super) async fn log(
 }
 
 async fn log_metric(call: MlflowCall) -> ApiResult {
-    let (run, mut points) = (call.run().await?, SentPoints::default());
+    let run = call.run().await?;
+    let mut points = SentPoints::default();
     points.add(&run, &call, serde_json::from_slice(&call.body).ok().as_ref())?;
     points.log(&call, &run, Vec::new()).await
 }
 
 async fn log_batch(call: MlflowCall) -> ApiResult {
-    let (run, mut points) = (call.run().await?, SentPoints::default());
+    let run = call.run().await?;
+    let mut points = SentPoints::default();
     // Only agents send this field, when a chart of TensorBoard must have another name.
     if let Some(metric) = call.caller.attempt().and(call.filled("withdrawn_metric")?) {
         return call.confirm(Run, &run, TrackingChange::Withdraw(metric.to_owned())).await;
     }
-    let (metrics, params) = (call.objects("metrics")?, check::texts(ValueKind::Param, &call, "params")?);
+    let metrics = call.objects("metrics")?;
+    let params = check::texts(ValueKind::Param, &call, "params")?;
     let tags = check::texts(ValueKind::Tag, &call, "tags")?;
     let all = metrics.len() + params.len() + tags.len();
     let counts = [("metrics", metrics.len(), 1000), ("params", params.len(), 100), ("tags", tags.len(), 100)];
@@ -164,7 +170,8 @@ async fn delete_tag(call: MlflowCall) -> ApiResult {
 }
 
 async fn log_inputs(call: MlflowCall) -> ApiResult {
-    let (run, mut texts) = (call.run().await?, Vec::new());
+    let run = call.run().await?;
+    let mut texts = Vec::new();
     // MLflow 2 refuses a request without inputs, but its client 3 sends one for an empty list.
     let agent = call.request.headers().get(header::USER_AGENT);
     if call.value("datasets").or(call.value("models")).is_none()
@@ -175,7 +182,8 @@ async fn log_inputs(call: MlflowCall) -> ApiResult {
     let mut seen = HashSet::new();
     for input in call.objects("datasets")? {
         let dataset = input.object("dataset")?;
-        let (name, digest) = (dataset.required("name")?, dataset.required("digest")?);
+        let name = dataset.required("name")?;
+        let digest = dataset.required("digest")?;
         check::length("name", name, 500)?;
         check::length("digest", digest, 36)?;
         let mut known = json!({"name": name, "digest": digest});
@@ -197,10 +205,12 @@ async fn log_inputs(call: MlflowCall) -> ApiResult {
 }
 
 async fn log_outputs(call: MlflowCall) -> ApiResult {
-    let (run, mut texts) = (call.run().await?, Vec::new());
+    let run = call.run().await?;
+    let mut texts = Vec::new();
     call.value("models").ok_or_else(|| call.absent("models"))?;
     for model in call.objects("models")? {
-        let (id, step) = (model.required("model_id")?, model.integer("step")?.unwrap_or(0));
+        let id = model.required("model_id")?;
+        let step = model.integer("step")?.unwrap_or(0);
         texts.push((
             ValueKind::ModelOutput,
             format!("{step:020} {id}"),
@@ -212,7 +222,8 @@ async fn log_outputs(call: MlflowCall) -> ApiResult {
 
 async fn log_model(call: MlflowCall) -> ApiResult {
     const NEEDED: [&str; 4] = ["artifact_path", "flavors", "run_id", "utc_time_created"];
-    let (run, text) = (call.run().await?, call.required("model_json")?);
+    let run = call.run().await?;
+    let text = call.required("model_json")?;
     super::call::check_value_count(text.as_bytes())?;
     let mut model: serde_json::Map<String, Value> = serde_json::from_str(text)
         .map_err(|_| invalid(format!("Malformed model info. \n {text} \n is not a valid JSON.")))?;

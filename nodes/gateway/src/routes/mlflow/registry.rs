@@ -143,7 +143,8 @@ impl MlflowCall {
     async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
         owners::permit(&self.app, &self.caller, &self.model_key(name), &change).await?;
         let ask = || self.app.ask(&self.caller, key, command(self.model_key(name), change.clone()));
-        let (until, mut reply) = (Instant::now() + PATIENCE, ask().await);
+        let until = Instant::now() + PATIENCE;
+        let mut reply = ask().await;
         while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(200)).await;
             match ask().await {
@@ -202,7 +203,8 @@ fn label(version: Option<String>, key: String, value: Option<String>) -> AssetCh
 }
 
 async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, labels) = (call.model_name("name")?, call.model_labels()?);
+    let name = call.model_name("name")?;
+    let labels = call.model_labels()?;
     let is_new_prompt = is_prompt(&labels);
     match call.change_model(key, name, AssetChange::Create { labels }).await {
         Ok(_) => call.show_model(name, None).await,
@@ -222,7 +224,8 @@ async fn get_version(call: MlflowCall) -> ApiResult {
 }
 
 async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, to) = (call.model_name("name")?, call.model_name("new_name")?);
+    let name = call.model_name("name")?;
+    let to = call.model_name("new_name")?;
     if name != to {
         call.change_model(key, name, AssetChange::Rename { to: to.to_owned() }).await?;
     }
@@ -230,7 +233,8 @@ async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 }
 
 async fn describe(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let ((name, version), text) = (call.model_target(is_version)?, call.filled("description")?);
+    let (name, version) = call.model_target(is_version)?;
+    let text = call.filled("description")?;
     call.change_model(key, name, label(version.clone(), DESCRIPTION.to_owned(), text.map(str::to_owned)))
         .await?;
     call.show_model(name, version.as_deref()).await
@@ -244,7 +248,8 @@ async fn delete(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiR
 
 /// Sets or deletes a tag.
 async fn tag(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let ((name, version), tag) = (call.model_target(is_version)?, call.required("key")?);
+    let (name, version) = call.model_target(is_version)?;
+    let tag = call.required("key")?;
     if is_version && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
         return Err(invalid(format!(
             "Tag '{tag}' is set when the prompt version is registered and cannot be modified or deleted. Register a new prompt \
@@ -258,14 +263,17 @@ async fn tag(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResu
 }
 
 async fn latest_versions(call: MlflowCall) -> ApiResult {
-    let (name, assets) = (call.model_name("name")?, call.assets().await?);
+    let name = call.model_name("name")?;
+    let assets = call.assets().await?;
     let model = call.model(&assets, name)?;
     let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<Result<Vec<_>, _>>()?;
     answer(json!({"model_versions": view::latest(name, model, &stages)?}))
 }
 
 async fn by_alias(call: MlflowCall) -> ApiResult {
-    let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
+    let name = call.model_name("name")?;
+    let alias = call.required("alias")?;
+    let assets = call.assets().await?;
     check_alias(alias)?;
     let choice = if alias.eq_ignore_ascii_case(LATEST) {
         ModelChoice::Latest
@@ -276,13 +284,16 @@ async fn by_alias(call: MlflowCall) -> ApiResult {
 }
 
 async fn set_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, alias) = (call.model_name("name")?, call.required("alias")?);
+    let name = call.model_name("name")?;
+    let alias = call.required("alias")?;
     call.change_model(key, name, move_alias(alias, &call.model_version()?)?).await?;
     answer(json!({}))
 }
 
 async fn delete_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
+    let name = call.model_name("name")?;
+    let alias = call.required("alias")?;
+    let assets = call.assets().await?;
     check_alias(alias)?;
     if let Some(found) = model::choose(call.model(&assets, name)?, &ModelChoice::Alias(alias.to_owned())) {
         call.change_model(key, name, label(Some(found.version.clone()), format!("{ALIAS}{alias}"), None))
@@ -292,12 +303,14 @@ async fn delete_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 }
 
 async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, version) = (call.model_name("name")?, call.model_version()?);
+    let name = call.model_name("name")?;
+    let version = call.model_version()?;
     let flag = "archive_existing_versions";
     if call.value(flag).is_some_and(Value::is_string) {
         return Err(call.mistyped(flag));
     }
-    let (stage, archives) = (known_stage(call.required("stage")?)?, call.flag(flag)?);
+    let stage = known_stage(call.required("stage")?)?;
+    let archives = call.flag(flag)?;
     let [_, staging, production, archived] = STAGES;
     if archives && ![staging, production].contains(&stage) {
         return Err(invalid(format!(
@@ -317,11 +330,13 @@ async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
 }
 
 async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
-    let (name, labels) = (call.model_name("name")?, call.model_labels()?);
+    let name = call.model_name("name")?;
+    let labels = call.model_labels()?;
     let definition = source::definition(&call, is_prompt(&labels)).await?;
     keep_results(&call.app, &call.caller, &call.workspace, &definition).await?;
     let definition = serde_json::to_value(definition).map_err(internal)?;
-    let (user, wanted) = (call.caller.user(), AssetPut { version: None, definition });
+    let user = call.caller.user();
+    let wanted = AssetPut { version: None, definition };
     let admitted = call.app.admission.admit_asset(user, &check_model, wanted, SubmitPurpose::Run).await?;
     let AssetChange::Put { definition, blobs, .. } = admitted else {
         return Err(internal("admission gave no version"));

@@ -66,8 +66,10 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
     let metrics = values.metrics.iter().map(|(key, all)| {
         json!({"key": key, "value": MetricValue(all.last.value), "timestamp": all.last.time, "step": all.last.step})
     });
-    let (params, tags) = (pairs(values, ValueKind::Param), pairs(values, ValueKind::Tag));
-    let (datasets, models) = (objects(ValueKind::Dataset), objects(ValueKind::ModelInput));
+    let params = pairs(values, ValueKind::Param);
+    let tags = pairs(values, ValueKind::Tag);
+    let datasets = objects(ValueKind::Dataset);
+    let models = objects(ValueKind::ModelInput);
     object_of([
         ("info", info(run)),
         ("data", object_of([("metrics", metrics.collect()), ("params", params), ("tags", tags)])),
@@ -78,11 +80,9 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
 
 async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
-    let (started, name, mut texts) = (
-        call.integer("start_time")?,
-        call.filled("run_name")?,
-        check::any_texts(ValueKind::Tag, &call, "tags")?,
-    );
+    let started = call.integer("start_time")?;
+    let name = call.filled("run_name")?;
+    let mut texts = check::any_texts(ValueKind::Tag, &call, "tags")?;
     // An agent chooses the id, so that it can answer while no controller does.
     let key = match call.caller.attempt().and(call.filled("run_id")?) {
         Some(id) if is_id(id) => id.to_owned(),
@@ -121,11 +121,13 @@ pub(super) async fn get(call: MlflowCall) -> ApiResult {
 }
 
 async fn update(call: MlflowCall) -> ApiResult {
-    let (key, ended, status) =
-        (call.run().await?, call.integer("end_time")?, call.choice("status", &STATUSES)?);
+    let key = call.run().await?;
+    let ended = call.integer("end_time")?;
+    let status = call.choice("status", &STATUSES)?;
     let name = call.filled("run_name")?;
     check::length("run_name", name.unwrap_or_default(), 8000)?;
-    let (name, status) = (name.map(str::to_owned), status.map(str::to_owned));
+    let name = name.map(str::to_owned);
+    let status = status.map(str::to_owned);
     call.change(Run, &key, TrackingChange::Update { name, status, ended }).await?;
     answer(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
 }
@@ -139,8 +141,8 @@ pub(super) async fn search(call: MlflowCall) -> ApiResult {
     experiments.sort_unstable();
     experiments.dedup();
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &RUN_SCHEMA)?;
-    let (page, order) =
-        (call.page(1000, 50_000)?, SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?);
+    let page = call.page(1000, 50_000)?;
+    let order = SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?;
     let scope = RunScope {
         workspace: call.workspace.clone(),
         experiments: Some(experiments),

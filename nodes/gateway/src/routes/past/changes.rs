@@ -70,7 +70,9 @@ async fn tell(
     to: &mpsc::Sender<Bytes>,
 ) -> Option<Infallible> {
     to.send(sse::event("changes", &ChangeDigest::default())).await.ok()?;
-    let (mut noted, mut sent, mut ticks) = (NotedChanges::default(), Instant::now(), interval(INTERVAL));
+    let mut noted = NotedChanges::default();
+    let mut sent = Instant::now();
+    let mut ticks = interval(INTERVAL);
     let mut silent = None;
     loop {
         ticks.reset();
@@ -87,12 +89,14 @@ async fn tell(
         }
         noted.phases = phases.has_changed().ok()?;
         phases.mark_unchanged();
-        let (taken, workspace) = (std::mem::take(&mut noted), workspace.clone());
+        let taken = std::mem::take(&mut noted);
+        let workspace = workspace.clone();
         let read = move |core: &Core| (taken.digest(core, workspace.as_deref()), silent_nodes(core));
         let (mut digest, now) = app.read(read).await.ok()?;
         // Silence changes nodes and their runs without an event.
         if silent.replace(now.clone()).is_some_and(|before| before != now) {
-            (digest.nodes, digest.many) = (true, true);
+            digest.nodes = true;
+            digest.many = true;
         }
         let event = match digest {
             digest if digest != ChangeDigest::default() => sse::event("changes", &digest),
@@ -142,11 +146,16 @@ impl NotedChanges {
 
     fn missed_some(&mut self) {
         let rest = &mut self.rest;
-        (rest.many, rest.nodes, rest.settings, rest.metrics) = (true, true, true, true);
+        rest.many = true;
+        rest.nodes = true;
+        rest.settings = true;
+        rest.metrics = true;
     }
 
     fn digest(self, core: &Core, only: Option<&str>) -> ChangeDigest {
-        let (state, mut digest, mut names) = (core.state(), self.rest, BTreeSet::new());
+        let state = core.state();
+        let mut digest = self.rest;
+        let mut names = BTreeSet::new();
         let placed = state.attempts().take(if self.phases { MAX_NOTED } else { 0 });
         for (id, is_new) in self.runs.into_iter().chain(placed.map(|(_, attempt)| (attempt.slot.run, false)))
         {

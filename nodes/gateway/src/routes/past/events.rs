@@ -50,7 +50,8 @@ pub(crate) async fn list(
     query: web::Query<EventQuery>,
     scope: web::Query<WorkspacesQuery>,
 ) -> ApiResult {
-    let (EventQuery { run, node, pool, kind, limit, cursor }, only) = (query.into_inner(), scope.0.workspace);
+    let EventQuery { run, node, pool, kind, limit, cursor } = query.into_inner();
+    let only = scope.0.workspace;
     let pool = recorded_name(&app, pool).await?;
     if kind.iter().flat_map(|kinds| kinds.split(',')).any(|kind| !KINDS.split(' ').any(|known| known == kind))
     {
@@ -67,9 +68,11 @@ pub(crate) async fn list(
         (None, Some(node)) => EventFilter::Node(nodes::id(&node)?),
         (None, None) => EventFilter::All,
     };
-    let (state, limit) = (app.read(|core| core.state().fork()).await?, limit.unwrap_or(100).clamp(1, 1000));
+    let state = app.read(|core| core.state().fork()).await?;
+    let limit = limit.unwrap_or(100).clamp(1, 1000);
     let page = history_view::query(&app, move |history| {
-        let (mut items, mut examined) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut examined = 0;
         let next = history.scan_events(filter, cursor, |event| {
             let wanted = view(&state, &event, only.as_deref()).filter(|view| {
                 kind.as_ref().is_none_or(|kinds| kinds.split(',').any(|kind| kind == view.kind))
@@ -109,7 +112,8 @@ fn view(state: &State, event: &Event, only: Option<&str>) -> Option<EventView> {
         let words = of_run(state, &event.what, run.elements.count())?;
         (Some(state.workspace_name(run.workspace)), Some(run.name.to_string()), node, pool, words)
     };
-    let (at, node) = (Timestamp::of(event.wall), node.map(|node| node.to_string()));
+    let at = Timestamp::of(event.wall);
+    let node = node.map(|node| node.to_string());
     (only.is_none() || only == workspace).then(|| EventView {
         at,
         kind: kind.to_owned(),

@@ -116,7 +116,8 @@ fn view(
     stopped: &mut StoppedAttempts,
 ) -> Option<InterruptionView> {
     let pool_of = |run: RunId| Some(state.pool(state.run(run)?.pool)?.settings.name.clone());
-    let (mut runs, mut idle) = (BTreeSet::new(), 0.0);
+    let mut runs = BTreeSet::new();
+    let mut idle = 0.0;
     let (hit, node, pool, by) = match &event.what {
         What::Preempted { slot, fence, by } => {
             runs.insert(slot.run);
@@ -161,7 +162,8 @@ fn summed(items: Vec<InterruptionView>, since: WallMicros) -> InterruptionReport
     let sums = |name: fn(&InterruptionView) -> String| {
         let mut sums = BTreeMap::new();
         for item in &items {
-            let (name, kind) = (name(item), item.kind);
+            let name = name(item);
+            let kind = item.kind;
             let none = InterruptionSum { name: name.clone(), kind, count: 0, attempts: 0, lost_seconds: 0.0 };
             let sum = sums.entry((name, kind)).or_insert(none);
             sum.count += 1;

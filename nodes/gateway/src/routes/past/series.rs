@@ -80,8 +80,9 @@ pub(crate) async fn of_run(
         (None, None) => (Vec::new(), 0),
         (Some(row), _) => {
             // A cluster that was restored in this folder gives fencing numbers again.
-            let (store, series, since) =
-                (app.series.clone(), attempt_series(row.fence), row.placed.0 / 1_000_000);
+            let store = app.series.clone();
+            let series = attempt_series(row.fence);
+            let since = row.placed.0 / 1_000_000;
             blocking(move || store.read(&series, since.saturating_sub(60), (POINTS, Thinning::Mean))).await?
         }
     };

@@ -58,7 +58,8 @@ pub(crate) async fn timeline(
 
 /// From when a node was requested until it was first ready.
 fn boot(history: &RunHistory, node: NodeId) -> Result<Option<(WallMicros, WallMicros)>, ApiError> {
-    let (mut requested, mut ready) = (None, None);
+    let mut requested = None;
+    let mut ready = None;
     history.scan_events(EventFilter::Node(node), None, |event| {
         match event.what {
             What::Node { change: NodeChange::Requested, .. } => requested = Some(event.wall),
@@ -84,7 +85,8 @@ struct Timeline {
 
 impl Timeline {
     fn begin(history: &RunHistory, slot: Slot, now: WallMicros, is_held: bool) -> Result<Timeline, ApiError> {
-        let (mut holds, mut retries) = (Vec::new(), Vec::new());
+        let mut holds = Vec::new();
+        let mut retries = Vec::new();
         history.scan_events(EventFilter::Run(slot.run), None, |event| {
             match event.what {
                 What::Held { held, .. } => holds.push((event.wall, held)),

@@ -44,9 +44,11 @@ pub(crate) async fn of_joining(
     joining: &JoiningMachine,
     rented: Option<NodeId>,
 ) -> ApiResult<Option<Value>> {
-    let (key, token) = (joining.key, joining.token);
+    let key = joining.key;
+    let token = joining.token;
     let settings = app.read(move |core| {
-        let (state, machines) = (core.state(), core.state().machines());
+        let state = core.state();
+        let machines = core.state().machines();
         let token = machines.token(&token).filter(|token| token.uses > 0 && token.expires > state.wall());
         let pool = match rented.or(machines.nodes_with_key(key).first().copied()) {
             Some(node) => state.node(node)?.pool,

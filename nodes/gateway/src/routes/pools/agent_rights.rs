@@ -13,7 +13,9 @@ use tidegate_scheduler::command::PoolSettings;
 /// Refuses a pool that has its agents execute something new, unless the user is an operator of the cluster. What the pool has may
 /// stay, or go.
 pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> ApiResult<()> {
-    let (user, workspace, pool) = (caller.user(), wanted.workspace.clone(), wanted.name.clone());
+    let user = caller.user();
+    let workspace = wanted.workspace.clone();
+    let pool = wanted.name.clone();
     let users = app.controller.users();
     let is_operator = |scope| users.role(user, scope) >= Some(AccessRole::Operator);
     // The core refuses a user who may not change the pool at all, with an answer that tells nothing about it.
@@ -26,7 +28,8 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
     });
     // A pool without settings has no bytes.
     let read = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
-    let (stored, wanted) = (read(&stored.await?.unwrap_or_default()), read(&wanted.provider));
+    let stored = read(&stored.await?.unwrap_or_default());
+    let wanted = read(&wanted.provider);
     let is_new = |key: &str| wanted[key] != stored[key];
     let mut mounts = wanted["mounts"].as_object().into_iter().flatten();
     let (key, why) = if is_new("setup") && !wanted["setup"].is_null() {

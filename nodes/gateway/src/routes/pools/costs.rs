@@ -86,7 +86,8 @@ fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(
     }
     let mut rows: BTreeMap<RowKey, CostParts> = BTreeMap::new();
     for (start, key, parts) in ledger.days().filter(|(_, key, _)| is_wanted(&key.workspace)) {
-        let (day, workspace) = (day(start), Some(key.workspace.to_string()));
+        let day = day(start);
+        let workspace = Some(key.workspace.to_string());
         let is_within = |(first, last)| (first..=last).contains(&day.as_str());
         if period == "all" || day.starts_with(period) || period.split_once("..").is_some_and(is_within) {
             let row = match by {

@@ -21,7 +21,8 @@ pub(super) async fn command(
     spec: &PoolSpec,
     machines: &MachinePool,
 ) -> Result<ClientCommand, ApiError> {
-    let (of, name) = (workspace.clone(), spec.name.clone());
+    let of = workspace.clone();
+    let name = spec.name.clone();
     let known = app.read(move |core| known_size(core.state(), &of, &name)).await?;
     let size = match (&machines.node, &spec.size) {
         (Some(node), _) => own_size(

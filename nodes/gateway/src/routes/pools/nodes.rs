@@ -176,7 +176,9 @@ async fn change_each(
 /// The node with this name, or the nodes of the machine with this name: at least one. Those of a workspace that the user may
 /// not read look as if they did not exist.
 async fn named(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
-    let (node, machine, user) = (id(name), name.to_owned(), caller.user().to_owned());
+    let node = id(name);
+    let machine = name.to_owned();
+    let user = caller.user().to_owned();
     let number = node.as_ref().ok().copied();
     let nodes = app.read(move |core| {
         let state = core.state();
@@ -251,7 +253,8 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
     let (phase, reason) = vocabulary::node_state(core, id, node);
     let machine = state.machines().node(id);
     let size = state.pool(node.pool).map(|pool| *node.capacity(pool)).unwrap_or_default();
-    let (now, vm) = (core.cluster_now(), state.rentals().vm(id));
+    let now = core.cluster_now();
+    let vm = state.rentals().vm(id);
     NodeView {
         name: id.to_string(),
         pool: settings.map(|settings| settings.name.clone()).unwrap_or_default(),

@@ -32,7 +32,8 @@ pub(crate) async fn map(app: web::Data<App>, query: web::Query<NodeFilterQuery>)
                 domain: node.domain.to_string(),
                 ..NodeMapGroup::default()
             });
-            let (all, free) = (node.capacity(pool), &node.free);
+            let all = node.capacity(pool);
+            let free = &node.free;
             let taken = Resources {
                 vcpu: all.vcpu.saturating_sub(free.vcpu),
                 memory_mib: all.memory_mib.saturating_sub(free.memory_mib),
@@ -103,7 +104,8 @@ fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder>
     runs.compact_sort_by_key(|(_, _, has)| Reverse(*has));
     let mut users: BTreeMap<(&str, &str), QuotaHolder> = BTreeMap::new();
     for (id, run, (vcpu, gpu_milli)) in runs {
-        let (user, team) = (state.owner(id), run.team());
+        let user = state.owner(id);
+        let team = run.team();
         let holder = users.entry((user, team)).or_insert_with(|| QuotaHolder {
             user: user.to_owned(),
             team: Some(team.to_owned()).filter(|team| !team.is_empty()),

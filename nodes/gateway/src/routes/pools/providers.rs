@@ -119,8 +119,8 @@ pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiRe
     let pools: Vec<_> = pools
         .filter_map(|(id, pool)| Some((pool.settings.clone(), state.rentals().pool(id)?.terms.image.clone())))
         .collect();
-    let (owner, servers) =
-        (owner_tag(state.rentals().cluster(), &name), app.controller.urls().await.map_err(stopping)?);
+    let owner = owner_tag(state.rentals().cluster(), &name);
+    let servers = app.controller.urls().await.map_err(stopping)?;
     let catalogue = app.controller.catalogue();
     let mut found =
         ask(&app, &name, move |account| Ok(account.check(&owner, servers, &pools, &catalogue))).await?;
@@ -232,8 +232,8 @@ pub(crate) async fn delete_vms(
     name: web::Path<String>,
     which: JsonBody<ForeignVms>,
 ) -> ApiResult {
-    let (owner, cluster) =
-        (which.into_inner().0.owner, app.read(|core| core.state().rentals().cluster().to_owned()).await?);
+    let owner = which.into_inner().0.owner;
+    let cluster = app.read(|core| core.state().rentals().cluster().to_owned()).await?;
     account(&app, &name)?;
     let wrong = |detail: String| Err(bad_request(detail).at("owner"));
     match owner.split_once('-').filter(|_| owner.len() <= 100) {

@@ -208,7 +208,8 @@ fn allowance_view(allowance: Allowance) -> QuotaAllowance {
 }
 
 pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
-    let (quota, now) = (state.quota(), state.moment());
+    let quota = state.quota();
+    let now = state.moment();
     let usage = quota.usage(key);
     let allowance = quota.allowance(key);
     let spending = quota.spending(key, now);

@@ -42,7 +42,8 @@ pub(super) async fn command(
     let offer = find_size(&offers, spec, name)?;
     let size = offer.priced(spec.tier().into(), account.extras(&own));
     check_pod_devices(&account, rented, &size)?;
-    let (of, pool) = (workspace.clone(), spec.name.clone());
+    let of = workspace.clone();
+    let pool = spec.name.clone();
     let known = move |core: &Core| {
         let (id, pool) = core.state().find_pool(core.state().workspace(&of)?, &pool)?;
         Some((core.state().rentals().pool(id)?.image().to_owned(), pool.settings.size.clone()))
@@ -96,7 +97,8 @@ async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> 
 /// A Pod has only the devices that its size requests. One with others would fail its health check, and so would the next.
 fn check_pod_devices(account: &CloudAccount, rented: &RentedPoolSpec, size: &VmSize) -> ApiResult<()> {
     let Some(resource) = account.settings.gpu_resource(&size.name) else { return Ok(()) };
-    let (count, is_nvidia) = (size.capacity.gpu_milli / 1000, resource.starts_with("nvidia.com/"));
+    let count = size.capacity.gpu_milli / 1000;
+    let is_nvidia = resource.starts_with("nvidia.com/");
     let fits = match &rented.accelerator {
         Some(named) => count > 0 && named.count.is_none() && (named.is_nvidia() || !is_nvidia),
         None => is_nvidia || resource == "amd.com/gpu",
@@ -117,7 +119,9 @@ fn provider_settings(
     spec: &PoolSpec,
     rented: &RentedPoolSpec,
 ) -> ApiResult<RentedSettings> {
-    let (name, region, zones) = (&rented.provider, account.settings.region(), account.settings.zones());
+    let name = &rented.provider;
+    let region = account.settings.region();
+    let zones = account.settings.zones();
     let location = spec.location.as_deref().map(|location| read_region(Some(location)));
     if let Some(location) = location.filter(|location| location != name && location != region) {
         return Err(bad(

@@ -93,7 +93,8 @@ fn session(app: &App, grant: SessionGrant) -> ApiResult {
     let mut grant = grant.lasting(SESSION_LIFETIME);
     let of_token = app.controller.users().get(&grant.user).and_then(|user| user.expires);
     grant.expires = of_token.map_or(grant.expires, |expires| expires.min(grant.expires));
-    let (key, expires_at) = (app.guard.sessions.key(&grant)?, Timestamp(format_wall(grant.expires)));
+    let key = app.guard.sessions.key(&grant)?;
+    let expires_at = Timestamp(format_wall(grant.expires));
     Ok(created(&SessionView { key, user: grant.user, expires_at, read_only: grant.read_only }))
 }
 

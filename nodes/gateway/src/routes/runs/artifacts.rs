@@ -37,10 +37,12 @@ pub(crate) async fn list(
     query: web::Query<ArtifactsQuery>,
 ) -> ApiResult {
     let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
-    let (run, place) = (find(&app, &workspace, &name).await?, workspace.clone());
+    let run = find(&app, &workspace, &name).await?;
+    let place = workspace.clone();
     let mut items = Vec::new();
     for (name, files) in history_view::query(&app, move |history| folders(history, &place, run)).await? {
-        let (count, bytes) = (files.len() as u64, files.iter().map(|file| file.size).sum());
+        let count = files.len() as u64;
+        let bytes = files.iter().map(|file| file.size).sum();
         let tree = tree_of(files)?;
         let digest = if query.download {
             app.admission.store_tree(&workspace, &tree).await?
@@ -57,8 +59,8 @@ fn folders(
     workspace: &str,
     run: TrackedItem,
 ) -> ApiResult<Vec<(String, Vec<StoredFile>)>> {
-    let (mut folders, mut models) =
-        (vec![("artifacts".to_owned(), history.tracked_files(&run, "")?)], Vec::new());
+    let mut folders = vec![("artifacts".to_owned(), history.tracked_files(&run, "")?)];
+    let mut models = Vec::new();
     for (_, values) in history.with_values(vec![run])? {
         // The key of an output is its step and the model's id.
         let outputs = values.texts(ValueKind::ModelOutput).iter();

@@ -45,7 +45,9 @@ pub(crate) async fn submit_batch(
     let bytes = received(body).await?;
     let runs = split(&bytes, app.config.limits.json, &request)?;
     let submissions = &Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-    let (app, caller, scope) = (&app, &caller, &scope);
+    let app = &app;
+    let caller = &caller;
+    let scope = &scope;
     // Runs take their memory one after another, so that none waits for memory that a later one holds.
     let runs = stream::iter(runs).then(async |run| {
         let bytes = run.as_ref().map_or(0, |run| run.job.get().len());

@@ -74,7 +74,9 @@ pub(crate) async fn set(
     scope: web::Query<WorkspaceQuery>,
     change: JsonBody<RunChange>,
 ) -> ApiResult {
-    let (mut change, workspace, run) = (change.into_inner().0, scope.name(), name.into_inner());
+    let mut change = change.into_inner().0;
+    let workspace = scope.name();
+    let run = name.into_inner();
     let is_of_command =
         change.timeout.is_some() || change.expected_time.is_some() || change.max_concurrent.is_some();
     if is_of_command && live_view::run(&app, workspace.clone(), run.clone()).await?.settings.tree.has_steps {

@@ -46,7 +46,8 @@ pub(crate) async fn elements(
     let from = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
     let from = u32::try_from(from).map_err(|_| problem::bad_request("the cursor is not one of this list"))?;
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);
-    let (workspace, name) = (scope.name(), name.into_inner());
+    let workspace = scope.name();
+    let name = name.into_inner();
     let (run, mut page) = app
         .read(move |core| match core.state().find_run(&workspace, &name) {
             Some((id, run)) => Ok((LiveRun::of(core, id, run), page(core, run, state, from, limit))),

@@ -32,7 +32,8 @@ pub(crate) async fn explain(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (workspace, name) = (scope.name(), name.into_inner());
+    let workspace = scope.name();
+    let name = name.into_inner();
     let found = app
         .read(move |core| match core.state().find_run(&workspace, &name) {
             Some((id, run)) => {

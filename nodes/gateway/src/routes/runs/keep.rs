@@ -31,7 +31,8 @@ pub(crate) async fn keep(
 ) -> ApiResult {
     let now = app.read(|core| core.state().wall()).await?;
     let until = until(&wanted, now)?;
-    let (workspace, run) = (scope.name(), name.into_inner());
+    let workspace = scope.name();
+    let run = name.into_inner();
     app.ask(&caller, key, ClientCommand::Keep { workspace, run, until }).await?;
     Ok(HttpResponse::Ok().json(KeepAnswer { keep_until: until.and_then(Timestamp::of) }))
 }

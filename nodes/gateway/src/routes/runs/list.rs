@@ -51,7 +51,8 @@ pub(crate) async fn list(
     filter: web::Query<RunFilterQuery>,
     query: web::Query<RunListQuery>,
 ) -> ApiResult {
-    let (limit, cursor) = (query.limit.unwrap_or(100).clamp(1, 1000), query.cursor.as_deref());
+    let limit = query.limit.unwrap_or(100).clamp(1, 1000);
+    let cursor = query.cursor.as_deref();
     let sort = query.sort.as_deref().unwrap_or(NEWEST_FIRST);
     let Page { items: mut found, next_cursor } = if sort == NEWEST_FIRST && filter.is_searchable() {
         newest(&app, &caller, &filter, cursor, limit).await?
@@ -93,7 +94,8 @@ async fn newest(
     cursor: Option<&str>,
     limit: usize,
 ) -> ApiResult<Page<(RunId, RunSummary)>> {
-    let (owner, wanted) = (query.owner(caller), query.states()?);
+    let owner = query.owner(caller);
+    let wanted = query.states()?;
     let cursor = cursor.map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
     let search = RunSearch::new(app, query.filter(app).await?, &wanted, query.children).await?;

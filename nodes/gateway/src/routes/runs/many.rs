@@ -30,7 +30,8 @@ pub(crate) async fn counts(
     caller: Caller,
     query: web::Query<RunFilterQuery>,
 ) -> ApiResult {
-    let (wanted, mut states) = (query.states()?, BTreeMap::new());
+    let wanted = query.states()?;
+    let mut states = BTreeMap::new();
     for (_, state) in SelectedRuns::find(&app, &caller, &query).await?.runs {
         *states.entry(state).or_insert(0u64) += 1;
     }
@@ -147,7 +148,8 @@ async fn change_each(
         (super::retry::ask(app, caller, key.part(part), command(which.clone())).await, which)
     };
     let mut answers = stream::iter(chosen).map(ask).buffered(AT_ONCE);
-    let (mut touched, mut runs) = (TouchedRuns::default(), BTreeSet::new());
+    let mut touched = TouchedRuns::default();
+    let mut runs = BTreeSet::new();
     while let Some((answer, RunSelector { run, element, .. })) = answers.next().await {
         match answer {
             Ok(outcome) => {

@@ -23,8 +23,8 @@ pub(crate) async fn preview(
 ) -> ApiResult<Preview> {
     warnings.extend(plan.steps.iter().filter_map(|step| {
         let rules = &step.sweep.as_ref()?.rules;
-        let (which, at_once) =
-            (if plan.is_sweep { "the sweep" } else { &step.name }, rules.concurrent.min(rules.trials));
+        let which = if plan.is_sweep { "the sweep" } else { &step.name };
+        let at_once = rules.concurrent.min(rules.trials);
         Some(format!(
             "time and price count one trial of {which}, which has up to {}, {at_once} at once",
             rules.trials
@@ -33,11 +33,13 @@ pub(crate) async fn preview(
     let (mut steps, jobs) = admit_steps(app, submissions, &parent.submit, plan).await?;
     let fork = app.read(explain::forecast_fork).await?;
     let graph = graph_of(plan);
-    let (state, workspace) = (fork.state().fork(), parent.submit.workspace.clone());
+    let state = fork.state().fork();
+    let workspace = parent.submit.workspace.clone();
     let forecast = blocking(move || dry_run_steps(fork, parent, &graph, &jobs)).await?;
     for (position, (pool, start)) in forecast.starts {
         let step = &mut steps[position as usize];
-        (step.pool, step.starts_in_ms) = (Some(pool), start.map(|start| start.0));
+        step.pool = Some(pool);
+        step.starts_in_ms = start.map(|start| start.0);
     }
     let prices = forecast.prices.iter();
     let prices: Vec<PriceView> =
@@ -50,7 +52,8 @@ pub(crate) async fn preview(
         let step = &steps[position as usize].step;
         advice.reasons.iter_mut().for_each(|reason| reason.text.insert_str(0, &format!("step {step}: ")));
     }
-    let (known, stops) = (forecast.known, forecast.stops.into_iter().collect());
+    let known = forecast.known;
+    let stops = forecast.stops.into_iter().collect();
     let ends_in_ms = forecast.ends.map(|end| end.0);
     Ok(Preview { pool: String::new(), known, stops, price, steps, ends_in_ms, warnings, advice })
 }

@@ -18,7 +18,8 @@ pub(crate) async fn ask(
     let ClientCommand::Retry(which) = command.clone() else { return app.ask(caller, key, command).await };
     match app.controller.ask_leader(Some(key.request()), command.requested_by(caller.requester())).await {
         Err(refusal @ (Refusal::BadRun { .. } | Refusal::NothingToRetry(_))) => {
-            let (mut problem, state) = (ApiError::from(refusal), app.read(|core| core.state().fork()).await?);
+            let mut problem = ApiError::from(refusal);
+            let state = app.read(|core| core.state().fork()).await?;
             if let Some(advice) = blocking(move || ApiResult::Ok(advice(&state, &which))).await? {
                 problem.0.detail = advice;
             }

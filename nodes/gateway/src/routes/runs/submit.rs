@@ -46,7 +46,8 @@ pub(crate) async fn queue_run(
     key: IdempotencyKey,
     AdmittedJob { job, mut warnings, .. }: AdmittedJob,
 ) -> ApiResult<SubmitAnswer> {
-    let (name, workspace) = (job.submit.name.clone(), job.submit.workspace.clone());
+    let name = job.submit.name.clone();
+    let workspace = job.submit.workspace.clone();
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     if let Outcome::Submitted { run, known: true } = outcome {

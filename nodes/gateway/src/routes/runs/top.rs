@@ -58,8 +58,8 @@ pub(crate) async fn top(app: web::Data<App>, query: web::Query<TopQuery>) -> Api
 fn item(core: &Core, fence: Fence, attempt: &Attempt, query: &TopQuery) -> Option<TopItem> {
     let state = core.state();
     let run = state.run(attempt.slot.run)?;
-    let (workspace, pool) =
-        (state.workspace_name(run.workspace), &state.pool(state.node(attempt.node)?.pool)?.settings.name);
+    let workspace = state.workspace_name(run.workspace);
+    let pool = &state.pool(state.node(attempt.node)?.pool)?.settings.name;
     let is_wanted = query.workspace.as_ref().is_none_or(|name| name == workspace)
         && query.pool.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(pool))
         && query.run.as_ref().is_none_or(|name| **name == *run.name);

@@ -45,7 +45,8 @@ pub(crate) async fn tree(
     let root = live_view::run(&app, scope.name(), name.into_inner()).await?.id;
     let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
-    let (state, mut plans) = (app.read(|core| core.state().fork()).await?, BTreeMap::new());
+    let state = app.read(|core| core.state().fork()).await?;
+    let mut plans = BTreeMap::new();
     for run in state.descendants(root).into_iter().chain([root]).filter(|run| state.has_steps(*run)) {
         plans.insert(run, plan_of_run(&app, run).await?);
     }
@@ -92,7 +93,8 @@ fn walk(
 
 async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiResult<()> {
     let runs: Vec<RunId> = page.iter().filter_map(|(run, _)| *run).collect();
-    let (of_core, of_history) = (runs.clone(), runs.clone());
+    let of_core = runs.clone();
+    let of_history = runs.clone();
     let look = move |core: &Core| {
         let live = |id| core.state().run(id).map(|run| LiveRun::of(core, id, run));
         of_core.into_iter().map(live).collect::<Vec<_>>()
@@ -123,8 +125,12 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
                 view.completed_at_attempt = Some(attempt);
             }
         }
-        (view.state, view.held, view.result, view.cost) = (Some(run.state), run.held, run.result, cost);
-        (view.started_at, view.ended_at) = (run.started_at, run.ended_at);
+        view.state = Some(run.state);
+        view.held = run.held;
+        view.result = run.result;
+        view.cost = cost;
+        view.started_at = run.started_at;
+        view.ended_at = run.ended_at;
         view.pool = Some(run.pool).filter(|pool| !pool.is_empty());
     }
     Ok(())

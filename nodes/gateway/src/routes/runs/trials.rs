@@ -85,7 +85,9 @@ async fn views(
     trials: impl Iterator<Item = (u32, TrialValue)>,
 ) -> ApiResult<Vec<TrialView>> {
     let of_state = |(at, value): (u32, TrialValue)| {
-        let (run, record, state) = (now.runs[at as usize]?, now.record(at)?, now.trial_state(at)?);
+        let run = now.runs[at as usize]?;
+        let record = now.record(at)?;
+        let state = now.trial_state(at)?;
         let result = match &record.verdict {
             Some(TrialVerdict::Poor(why) | TrialVerdict::OverLimit(why))
                 if state != TrialState::Completed =>
@@ -111,8 +113,8 @@ async fn views(
         };
         Some((run, view))
     };
-    let (views, metric): (Vec<_>, _) =
-        (trials.filter_map(of_state).collect(), ObjectiveMetric::of(now, sweep));
+    let views: Vec<_> = trials.filter_map(of_state).collect();
+    let metric = ObjectiveMetric::of(now, sweep);
     history_view::query(app, move |history| {
         let mut all = Vec::new();
         for (run, mut view) in views {

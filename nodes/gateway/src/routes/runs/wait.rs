@@ -76,7 +76,8 @@ pub(crate) async fn wait(
     options: web::Query<WaitQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (workspace, name) = (scope.name(), name.into_inner());
+    let workspace = scope.name();
+    let name = name.into_inner();
     let known = options.state.as_deref().map(RunState::from_str).transpose()?;
     let (run, first) = live_view::status(&app, workspace.clone(), name.clone()).await?;
     // Created before the status is read again, so that no change is missed.
@@ -114,7 +115,9 @@ fn events(app: web::Data<App>, watcher: RunWatcher, workspace: String, name: Str
     let leadership_moved = Box::pin(async move { controller.leadership_moved().await });
     let events =
         stream::unfold(Some(RunStateEvents { watcher, leadership_moved, last: None }), move |next| {
-            let (app, workspace, name) = (app.clone(), workspace.clone(), name.clone());
+            let app = app.clone();
+            let workspace = workspace.clone();
+            let name = name.clone();
             async move {
                 let mut events = next?;
                 let silent = Instant::now() + sse::KEEP_ALIVE_INTERVAL;

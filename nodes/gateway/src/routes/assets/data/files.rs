@@ -63,7 +63,8 @@ pub(crate) async fn list(
     query: web::Query<DataListQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (workspace, is_recursive) = (scope.name(), query.recursive == Some(true));
+    let workspace = scope.name();
+    let is_recursive = query.recursive == Some(true);
     let mut listing = DataListing::default();
     match find(&app, &caller, &workspace, &at).await? {
         FoundFiles::Stored(tree, is_file) => {
@@ -77,7 +78,8 @@ pub(crate) async fn list(
                 }
             };
             let shown = tree.entries().iter().filter(|entry| is_recursive || !entry.path.contains('/'));
-            (listing.items, listing.is_file) = (shown.map(entry).collect(), is_file);
+            listing.items = shown.map(entry).collect();
+            listing.is_file = is_file;
             if is_recursive {
                 listing.tree = Some(app.admission.store_tree(&workspace, &tree).await?.to_string());
             }
@@ -169,7 +171,8 @@ pub(crate) async fn copy(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<DataCopy>,
 ) -> ApiResult {
-    let (DataCopy { from, is_file: said_file, mut to }, workspace) = (wanted.into_inner().0, scope.name());
+    let DataCopy { from, is_file: said_file, mut to } = wanted.into_inner().0;
+    let workspace = scope.name();
     let found = find(&app, &caller, &workspace, &DataPathQuery { path: from, below: None }).await;
     let FoundFiles::Stored(tree, is_file) = found.map_err(|problem| problem.at("from"))? else {
         return Err(bad_request("files go from one datastore to another by a run, or by a local directory")
@@ -187,7 +190,8 @@ pub(crate) async fn copy(
     {
         to = format!("{}/{name}", to.trim_end_matches('/'));
     }
-    let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
+    let files = tree.files().count() as u64;
+    let bytes = tree.total_bytes();
     let warnings = match app.admission.data_places(&workspace).await?.place(&to, !is_file)? {
         DataPlace::Own(path) => {
             let add = |_: &mut _, whole: FolderTree| whole.with_part(&path, &tree, is_file).map_err(conflict);

@@ -247,7 +247,8 @@ async fn complete_deployment(
     })?;
     if let Some(keys) = keys.as_object_mut() {
         keys.retain(|key, _| !["$schema", "name", "endpoint_name"].contains(&key.as_str()));
-        let (owner, owner_created) = (caller.user().to_owned(), user_created(&app.controller, caller.user()));
+        let owner = caller.user().to_owned();
+        let owner_created = user_created(&app.controller, caller.user());
         keys.insert("pinned".to_owned(), json!(PinnedInstance { job, owner, owner_created }));
     }
     let one = |key: &str, value: Value| [(key.to_owned(), Some(value.to_string()))].into();
@@ -270,8 +271,8 @@ pub(crate) async fn owned(
     workspace: &str,
     name: &str,
 ) -> ApiResult<(Arc<RoutingTable>, Arc<StoredEndpoint>)> {
-    let (table, key) =
-        (app.serving.refresh(&app.controller).await?, AssetKey::new(workspace, AssetKind::ENDPOINT, name));
+    let table = app.serving.refresh(&app.controller).await?;
+    let key = AssetKey::new(workspace, AssetKind::ENDPOINT, name);
     let endpoint =
         table.endpoints.get(&key).ok_or_else(|| Refusal::unknown_asset(&key, None))?.stored.clone();
     require_owner(app, caller, &key).await?;

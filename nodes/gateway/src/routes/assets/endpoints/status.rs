@@ -33,7 +33,8 @@ const FAMILIES: [(&str, &str, &str); 7] = [
 ))]
 #[get("/api/v1/endpoints:status")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
-    let (table, workspace) = (app.serving.refresh(&app.controller).await?, scope.name());
+    let table = app.serving.refresh(&app.controller).await?;
+    let workspace = scope.name();
     let all = table.endpoints.values().filter(|routed| routed.stored.key.workspace == workspace);
     Ok(HttpResponse::Ok()
         .json(Page::whole(all.map(|routed| endpoint(&app, &table, &routed.stored)).collect())))
@@ -54,10 +55,8 @@ pub(crate) async fn show(
 }
 
 pub(super) async fn answer(app: &App, scope: &WorkspaceQuery, name: &str) -> ApiResult {
-    let (table, key) = (
-        app.serving.refresh(&app.controller).await?,
-        AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name),
-    );
+    let table = app.serving.refresh(&app.controller).await?;
+    let key = AssetKey::new(&scope.name(), AssetKind::ENDPOINT, name);
     if let Some(why) = table.unreadable.get(&key) {
         return Err(ApiError::new(404, "unknown-asset", "There is no such asset", why));
     }
@@ -82,7 +81,8 @@ fn endpoint(app: &App, table: &RoutingTable, stored: &StoredEndpoint) -> Endpoin
 }
 
 fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
-    let (stored, counts) = (&routed.stored, routed.meter.counts().clone());
+    let stored = &routed.stored;
+    let counts = routed.meter.counts().clone();
     let instance = |instance: &RoutedInstance| {
         let was_ready = instance.link.as_ref().is_some_and(|link| link.was_ready());
         Some(InstanceView {
@@ -129,10 +129,12 @@ fn shared_node_warning(deployment: &RoutedDeployment) -> Option<String> {
 }
 
 fn state(routed: &RoutedDeployment) -> DeploymentState {
-    let (stored, latest) = (&routed.stored, routed.stored.latest());
+    let stored = &routed.stored;
+    let latest = routed.stored.latest();
     let live = || routed.instances.iter().filter(|instance| instance.phase() > Some(InstancePhase::Stopping));
     let ready = live().filter(|instance| instance.phase() == Some(InstancePhase::Ready)).count() as u32;
-    let (scale, is_proven) = (latest.spec.scale, stored.ledger.proven == Some(latest.build));
+    let scale = latest.spec.scale;
+    let is_proven = stored.ledger.proven == Some(latest.build);
     if stored.is_deleted() {
         DeploymentState::Deleting
     } else if stored.is_rejected() || ready == 0 && stored.ledger.failures > 2 && scale.min > 0 {

@@ -93,7 +93,8 @@ fn upload_of(call: &ArmCall) -> (&str, &str) {
 
 /// The body comes first, so that the call does not read it as JSON.
 pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
-    let (name, app) = (blob_name(&call)?, &call.app);
+    let name = blob_name(&call)?;
+    let app = &call.app;
     if !name.starts_with(FOLDER) && !call.part("container").starts_with(CODE) {
         return Err(unsupported(
             "only the uploads of `azure-ai-ml` are taken here; `tidegate data cp` writes other files",
@@ -173,7 +174,8 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let (container, limit) = (call.part("container"), call.app.config.limits.folder);
+    let container = call.part("container");
+    let limit = call.app.config.limits.folder;
     let is_code = container.starts_with(CODE);
     let tree = blocking(move || folder_of(files, is_code)).await?;
     if tree.total_bytes() > limit {
@@ -189,7 +191,9 @@ async fn confirm(call: &ArmCall) -> ApiResult<()> {
         .await?;
     }
     with_upload(call, upload_of(call), 0, |upload| {
-        (upload.parts, upload.bytes, upload.folder) = (BTreeMap::new(), 0, Some(digest))
+        upload.parts.clear();
+        upload.bytes = 0;
+        upload.folder = Some(digest);
     })
 }
 

@@ -158,7 +158,8 @@ async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<V
                 && whole.is_file
                 && whole.items.iter().all(|file| file.path == below)
             {
-                (listing, is_only) = (Ok(whole), true);
+                listing = Ok(whole);
+                is_only = true;
             }
             let DataListing { items, is_file, .. } = optional(listing)?.unwrap_or_default();
             let files = items
@@ -175,7 +176,8 @@ async fn at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<V
 }
 
 async fn of_run(call: &ArmCall, top: &str, run: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
-    let (run, mut all) = (escape(run), Vec::new());
+    let run = escape(run);
+    let mut all = Vec::new();
     let details: RunDetails = call.get(&format!("/runs/{run}")).await?;
     for node in 0..if details.gang.is_some() { details.summary.count } else { 1 } {
         let file = if node == 0 {

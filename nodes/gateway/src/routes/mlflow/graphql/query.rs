@@ -101,16 +101,14 @@ pub(super) fn read(
             variable.default_value.as_ref().map(|value| as_json(value, &Map::new(), &mut 0)).transpose()?;
         variables.entry(variable.name).or_insert(default.unwrap_or_default());
     }
-    let (mut expansion, mut wanted) = (
-        QueryExpansion {
-            definitions: &document.definitions,
-            variables,
-            selections: 0,
-            aliases: 0,
-            argument_bytes: 0,
-        },
-        Vec::new(),
-    );
+    let mut expansion = QueryExpansion {
+        definitions: &document.definitions,
+        variables,
+        selections: 0,
+        aliases: 0,
+        argument_bytes: 0,
+    };
+    let mut wanted = Vec::new();
     expansion.add(kind, set, &mut wanted).map(|()| (kind, wanted))
 }
 
@@ -218,7 +216,8 @@ impl<'a> QueryExpansion<'_, 'a> {
         field: &query::Field<'a, &'a str>,
         wanted: &mut Vec<WantedField>,
     ) -> ApiResult<()> {
-        let (name, key) = (field.name, field.alias.unwrap_or(field.name));
+        let name = field.name;
+        let key = field.alias.unwrap_or(field.name);
         let known = fields_of(of).unwrap_or_default().split_whitespace().chain(["__typename"]);
         let found = known
             .map(|field| field.split_once('=').unwrap_or((field, "String")))
@@ -241,7 +240,8 @@ impl<'a> QueryExpansion<'_, 'a> {
             Some(other) if other.name == name && other.arguments == arguments => {}
             Some(_) => return Err(invalid(format!("Fields '{key}' conflict. Use different aliases."))),
             None => {
-                let (key, name) = (key.to_owned(), name.to_owned());
+                let key = key.to_owned();
+                let name = name.to_owned();
                 wanted.push(WantedField {
                     key,
                     name,

@@ -28,7 +28,9 @@ pub(super) async fn definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<
     let source = call.required("source")?.to_owned();
     check::length("source", &source, 4096)?;
     let text = |field| call.filled(field).map(|text| text.map(str::to_owned));
-    let (run_id, model_id, run_link) = (text("run_id")?, text("model_id")?, text("run_link")?);
+    let run_id = text("run_id")?;
+    let model_id = text("model_id")?;
+    let run_link = text("run_link")?;
     let given = ModelLineage { source, run_id, model_id, run_link, ..ModelLineage::default() };
     let source = &given.source;
     if is_prompt {

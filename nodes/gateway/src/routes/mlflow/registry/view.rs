@@ -145,7 +145,8 @@ fn search(
     schema: &SearchSchema,
     by_default: &[&str],
 ) -> ApiResult<(SearchFilter, SearchOrder)> {
-    let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
+    let filter = call.text("filter")?.unwrap_or_default();
+    let order = call.texts("order_by")?;
     let order = if order.is_empty() { by_default } else { &order };
     let filter = SearchFilter::parse(filter, schema).map_err(|error| match error {
         // MLflow has these words first if the rest of the clause is wrong too.
@@ -174,8 +175,10 @@ fn page(call: &MlflowCall, default: usize, most: usize) -> ApiResult<PageWanted>
 }
 
 pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
-    let (page, search) = (page(&call, 100, 1000)?, search(&call, &MODELS, &[])?);
-    let (assets, workspace) = (call.assets().await?, call.workspace.clone());
+    let page = page(&call, 100, 1000)?;
+    let search = search(&call, &MODELS, &[])?;
+    let assets = call.assets().await?;
+    let workspace = call.workspace.clone();
     let list = blocking(move || {
         let (models, next) = page.cut(found(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
         let models =
@@ -186,9 +189,10 @@ pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
 }
 
 pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
-    let (page, search) =
-        (page(&call, 200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
-    let (assets, workspace) = (call.assets().await?, call.workspace.clone());
+    let page = page(&call, 200_000, 200_000)?;
+    let search = search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?;
+    let assets = call.assets().await?;
+    let workspace = call.workspace.clone();
     let list = blocking(move || {
         let models = assets.of_kind(&workspace, AssetKind::MODEL);
         let mut all: Vec<_> = models

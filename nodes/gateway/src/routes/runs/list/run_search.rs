@@ -115,7 +115,8 @@ impl<'a> RunSearch<'a> {
             };
             part.into_iter().filter(is).collect::<Vec<_>>()
         });
-        let (runs, filter) = (in_state.await?, self.filter.clone());
+        let runs = in_state.await?;
+        let filter = self.filter.clone();
         let read = move |history: &RunHistory| Ok(history.runs_among(&runs, &filter, limit)?);
         let page = history_view::query(self.app, read).await?;
         Ok(HistoryPage { next: page.next.or(last.map(HistoryCursor::after)), ..page })

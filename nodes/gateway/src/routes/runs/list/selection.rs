@@ -107,8 +107,9 @@ pub(crate) struct SelectedRuns {
 
 impl SelectedRuns {
     pub(crate) async fn find(app: &App, caller: &Caller, query: &RunFilterQuery) -> ApiResult<SelectedRuns> {
-        let (filter, owner, query) =
-            (query.filter(app).await?, query.owner(caller).map(str::to_owned), query.clone());
+        let filter = query.filter(app).await?;
+        let owner = query.owner(caller).map(str::to_owned);
+        let query = query.clone();
         let (state, placed) = app.read(|core| (core.state().fork(), states_of_placed(core))).await?;
         history_view::query(app, move |history| {
             let ids = match &query.names {
