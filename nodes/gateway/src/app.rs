@@ -51,7 +51,8 @@ impl App {
     pub(crate) fn new(
         controller: Controller,
         config: GatewayConfig,
-        (listen, secure): (SocketAddr, bool),
+        listen: SocketAddr,
+        secure: bool,
     ) -> App {
         let admission = AdmissionConfig {
             gpu_model: config.gpu_model.clone(),

@@ -26,7 +26,8 @@ pub(crate) async fn store_body<T, E, F>(
     app: &App,
     request: &HttpRequest,
     body: web::Payload,
-    (what, limit): (&str, u64),
+    what: &str,
+    limit: u64,
     store: impl FnOnce(RequestBodyReader) -> F,
 ) -> Result<T, ApiError>
 where

@@ -24,17 +24,25 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// A client that is silent for this long is gone. Its command is ended.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
-/// Starts what the client asks for inside an attempt, and stays until one side has ended. The node ends the command then.
-pub(crate) async fn attend(
+/// A user's request to run a command inside one attempt.
+pub(crate) struct AttemptEntry {
+    pub(crate) caller: Caller,
+    pub(crate) permit: Permit,
+    pub(crate) workspace: String,
+    pub(crate) run: String,
+    pub(crate) node: NodeId,
+    pub(crate) fence: Fence,
+}
+
+/// Starts the client's command, and relays messages until either side disconnects. The node then ends the command.
+pub(crate) async fn serve(
     app: web::Data<App>,
-    (caller, permit): (Caller, Permit),
-    run: (String, String),
-    (node, fence): (NodeId, Fence),
+    entry: AttemptEntry,
     mut client: SocketReader,
     to_client: SocketSender,
 ) {
     let was_started = Cell::new(false);
-    let failure = match start(&app, (&caller, &permit), run.clone(), (node, fence), &mut client).await {
+    let failure = match start(&app, &entry, &mut client).await {
         Err(error) => Some(error.to_string()),
         Ok(BulkStream { mut send, recv }) => {
             let pinging = async {
@@ -49,7 +57,7 @@ pub(crate) async fn attend(
                 refused = pass_input(&mut client, &mut send, &to_client) => refused,
                 // The client is gone.
                 () = pinging => None,
-                lost = right_lost(&app, (&caller, &permit), &run) => Some(lost.0.detail),
+                lost = right_lost(&app, &entry) => Some(lost.0.detail),
             }
         }
     };
@@ -62,13 +70,14 @@ pub(crate) async fn attend(
 }
 
 /// Waits until the user could not enter the run any more, and returns why.
-async fn right_lost(app: &App, (caller, permit): (&Caller, &Permit), run: &(String, String)) -> ApiError {
+async fn right_lost(app: &App, entry: &AttemptEntry) -> ApiError {
     loop {
         sleep(RECHECK_INTERVAL).await;
-        let user = caller.user().to_owned();
-        let (workspace, run) = run.clone();
+        let user = entry.caller.user().to_owned();
+        let workspace = entry.workspace.clone();
+        let run = entry.run.clone();
         let check = async {
-            permit.check().await?;
+            entry.permit.check().await?;
             Ok(app.read(move |core| core.state().may_enter(&user, &workspace, &run)).await??)
         };
         if let Err(problem) = check.await {
@@ -93,13 +102,7 @@ enum NotStarted {
 }
 
 /// Waits for the client's first message, and carries it out.
-async fn start(
-    app: &App,
-    (caller, permit): (&Caller, &Permit),
-    (workspace, run): (String, String),
-    (node, fence): (NodeId, Fence),
-    client: &mut SocketReader,
-) -> Result<BulkStream, NotStarted> {
+async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Result<BulkStream, NotStarted> {
     let first = async {
         loop {
             match client.next().await {
@@ -113,10 +116,14 @@ async fn start(
     };
     match serde_json::from_slice(&text) {
         Ok(ExecRequest::Start(start)) => {
-            let enter = Act::EnterRun { workspace, run, program: program(&start).to_owned() };
-            permit.check().await.map_err(NotStarted::Refused)?;
-            app.authorise(caller, enter).await.map_err(NotStarted::Refused)?;
-            Ok(app.controller.enter(node, fence, order(start)).await?)
+            let enter = Act::EnterRun {
+                workspace: entry.workspace.clone(),
+                run: entry.run.clone(),
+                program: program(&start).to_owned(),
+            };
+            entry.permit.check().await.map_err(NotStarted::Refused)?;
+            app.authorise(&entry.caller, enter).await.map_err(NotStarted::Refused)?;
+            Ok(app.controller.enter(entry.node, entry.fence, order(start)).await?)
         }
         Ok(_) => Err(NotStarted::NoStart),
         Err(error) => Err(NotStarted::Unreadable(error)),

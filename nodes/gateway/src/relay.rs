@@ -89,7 +89,7 @@ async fn guarded(
         RelayedRequest { app, routes, request: &request, permit: &permit }.run(body).await
     };
     let user = request.caller.as_ref().map(Caller::user);
-    permit.pass(user, (&request.headers, body), route.is_none_or(table::Route::only_reads), answer).await
+    permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), answer).await
 }
 
 fn permit_for(

@@ -54,7 +54,8 @@ pub(crate) async fn for_unpacking(first: &[u8], headers: &HeaderMap) -> ApiResul
 
 /// Reads a body of at most `limit` bytes, which count against the holder's share for as long as they exist.
 pub(crate) async fn receive<E: Display>(
-    (budget, holder): (&'static SharedBudget, ShareHolder),
+    budget: &'static SharedBudget,
+    holder: ShareHolder,
     headers: &HeaderMap,
     body: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
     limit: usize,
@@ -119,8 +120,9 @@ mod tests {
 
     async fn read(user: &str, bytes: usize) -> ApiResult<Bytes> {
         let mut body = stream::iter([Ok::<_, Infallible>(Bytes::from(vec![7; bytes]))]);
-        let share = (&budgets::BODIES, ShareHolder::User(user.to_owned()));
-        receive(share, &HeaderMap::new(), &mut body, 32 * MIB, &|| too_large("too long")).await
+        let holder = ShareHolder::User(user.to_owned());
+        receive(&budgets::BODIES, holder, &HeaderMap::new(), &mut body, 32 * MIB, &|| too_large("too long"))
+            .await
     }
 
     #[actix_web::test]

@@ -163,7 +163,7 @@ impl Gateway {
         let app = web::Data::new(App {
             https_files,
             url: url.clone(),
-            ..App::new(controller, config, (address, secure))
+            ..App::new(controller, config, address, secure)
         });
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
         // Clients that connect now wait in the port's queue, because the port stays open.

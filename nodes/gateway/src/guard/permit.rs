@@ -55,7 +55,8 @@ impl Permit {
     pub(crate) async fn pass(
         &self,
         user: Option<&str>,
-        (headers, body): (&HeaderMap, Payload),
+        headers: &HeaderMap,
+        body: Payload,
         only_reads: bool,
         answer: impl AsyncFnOnce(Payload) -> HttpResponse,
     ) -> HttpResponse {

@@ -26,11 +26,12 @@ pub(crate) fn refusal() -> ApiError {
     )
 }
 
-/// Refuses the token of a run, unless `named` is below that run. A `parent` may be the run itself.
+/// Refuses the token of a run, unless `named` is below that run. With `is_parent`, it may also be the run itself.
 pub(crate) async fn check_below(
     app: &App,
     caller: &Caller,
-    (workspace, named): (&str, Option<&str>),
+    workspace: &str,
+    named: Option<&str>,
     is_parent: bool,
 ) -> ApiResult<()> {
     let Some(fence) = caller.attempt() else { return Ok(()) };

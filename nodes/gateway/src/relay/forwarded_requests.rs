@@ -67,7 +67,7 @@ async fn serve(
             let answered = match from {
                 RequestOrigin::Controller(_) => answer(&routes, forwarded, local_address).await,
                 RequestOrigin::Attempt { node, fence } => {
-                    run_requests::answer(&app, &routes, (node, fence), forwarded, local_address).await
+                    run_requests::answer(&app, &routes, node, fence, forwarded, local_address).await
                 }
             };
             if let Err(error) = answered {

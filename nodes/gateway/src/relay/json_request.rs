@@ -69,8 +69,9 @@ pub(super) async fn answer(
     let path = call.route.template.as_str();
     let advice = if path == runs::batch::PATH { "; send several smaller batches" } else { "" };
     let too_long = || too_large(format!("{path} accepts at most {} bytes{advice}", rules.limit));
-    let share = (rules.arriving, call.request.holder());
-    let bytes = receive(share, &call.request.headers, &mut body, rules.limit, &too_long).await?;
+    let holder = call.request.holder();
+    let bytes =
+        receive(rules.arriving, holder, &call.request.headers, &mut body, rules.limit, &too_long).await?;
     let is_graphql = path == mlflow::GRAPHQL;
     let needs_thread = (bytes.len() > LARGE_BODY || is_graphql) && !routes.has_own_thread;
     let mut shares = Vec::new();

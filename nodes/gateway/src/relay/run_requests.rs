@@ -23,12 +23,13 @@ use tracing::Instrument;
 pub(super) async fn answer(
     app: &web::Data<App>,
     routes: &LocalRoutes,
-    (node, fence): (NodeId, Fence),
+    node: NodeId,
+    fence: Fence,
     ForwardedRequest { head, body, reply, .. }: ForwardedRequest,
     local_address: SocketAddr,
 ) -> Result<(), ForwardError> {
     let is_mlflow = mlflow::is_path(head.path_and_query.split('?').next().unwrap_or_default());
-    let admitted = admit(app, (node, fence), head, local_address).await.and_then(|request| {
+    let admitted = admit(app, node, fence, head, local_address).await.and_then(|request| {
         let is_allowed =
             is_mlflow || table::find(&request.method, request.path()).is_some_and(run_token::may_call);
         is_allowed.then_some(request).ok_or_else(run_token::refusal)
@@ -53,7 +54,8 @@ pub(super) async fn answer(
 
 async fn admit(
     app: &App,
-    (node, fence): (NodeId, Fence),
+    node: NodeId,
+    fence: Fence,
     mut head: HttpRequest,
     local_address: SocketAddr,
 ) -> Result<RequestHead, ApiError> {

@@ -23,7 +23,7 @@ where
     F::Output: Responder + 'static,
 {
     let handler = Box::new(move || web::to(handler.clone()));
-    Route::foreign(Dialect::Azure, (method, template.to_owned()), need, false, handler)
+    Route::foreign(Dialect::Azure, method, template.to_owned(), need, false, handler)
 }
 
 /// The path from the subscription's id on. Azure ML's other services put their name and version before ARM's path.

@@ -89,7 +89,7 @@ fn resource(call: &ArmCall, path: &str, mut body: Value) -> Value {
 }
 
 /// The resource for the keys of one of our files, with further properties.
-fn written(call: &ArmCall, path: &str, (kind, keys): (RestKind, &Value), properties: Value) -> Value {
+fn written(call: &ArmCall, path: &str, kind: RestKind, keys: &Value, properties: Value) -> Value {
     let mut body = write_rest(kind, keys, &scope(call));
     body["properties"]["provisioningState"] = "Succeeded".into();
     extend(&mut body["properties"], properties);

@@ -34,7 +34,7 @@ const VERSION: &str = "3.19.0";
 pub(super) fn routes() -> impl Iterator<Item = Route> {
     let open = |path: &'static str, text: &'static str| {
         let handler = Box::new(move || web::to(move || async move { text }));
-        Route::foreign(Dialect::Mlflow, (Method::GET, path.to_owned()), RouteNeed::Open, false, handler)
+        Route::foreign(Dialect::Mlflow, Method::GET, path.to_owned(), RouteNeed::Open, false, handler)
     };
     [
         logging::routes(),
@@ -62,7 +62,7 @@ where
     let template = if path.starts_with('/') { path.to_owned() } else { format!("/api/2.0/mlflow/{path}") };
     let takes_json = has_json(&method, &template);
     let handler = Box::new(move || web::to(handler.clone()));
-    Route::foreign(Dialect::Mlflow, (method, template), RouteNeed::InWorkspace(role), takes_json, handler)
+    Route::foreign(Dialect::Mlflow, method, template, RouteNeed::InWorkspace(role), takes_json, handler)
 }
 
 /// Whether the fields of a request are in its body. Otherwise they are in its query, and the body is a file.

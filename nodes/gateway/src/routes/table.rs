@@ -78,7 +78,8 @@ impl Route {
     /// A route of another's API. Its maker describes it, so the OpenAPI document does not.
     pub(super) fn foreign(
         dialect: Dialect,
-        (method, template): (Method, String),
+        method: Method,
+        template: String,
         need: RouteNeed,
         takes_json: bool,
         handler: Box<dyn Fn() -> actix_web::Route + Send + Sync>,

@@ -45,8 +45,10 @@ pub(super) struct Exchange {
     pub(super) limits: RequestLimits,
     began: Instant,
     latency: Option<Duration>,
-    /// What counts if it ends now, and the status of the answer.
-    status: (u16, u16),
+    /// The status that the metrics record if the request ends now.
+    counted_status: u16,
+    /// The status that the instance sent. It is recorded only once the whole body has been passed on.
+    answer_status: u16,
     slot: Option<(BulkStream, AskedInstance)>,
     sample: Option<RequestSample>,
 }
@@ -73,11 +75,11 @@ impl Drop for Exchange {
         let latency = self.latency.unwrap_or_else(|| self.began.elapsed());
         meter.open.fetch_sub(1, Relaxed);
         meter.waiting.fetch_sub(self.slot.is_none().into(), Relaxed);
-        meter.count(self.status.0, latency);
+        meter.count(self.counted_status, latency);
         if self
             .sample
             .take()
-            .is_some_and(|sample| !sample.keep(&self.app.serving.samples, self.status.0, latency))
+            .is_some_and(|sample| !sample.keep(&self.app.serving.samples, self.counted_status, latency))
         {
             meter.counts().dropped_samples += 1;
         }
@@ -92,9 +94,17 @@ impl Exchange {
         let earlier = deployment.meter.open.fetch_add(1, Relaxed);
         deployment.meter.waiting.fetch_add(1, Relaxed);
         let began = Instant::now();
-        let status = (CALLER_LEFT, 0);
-        let mut new =
-            Exchange { app, deployment, limits, began, latency: None, status, slot: None, sample: None };
+        let mut new = Exchange {
+            app,
+            deployment,
+            limits,
+            began,
+            latency: None,
+            counted_status: CALLER_LEFT,
+            answer_status: 0,
+            slot: None,
+            sample: None,
+        };
         if earlier >= room {
             return Err(new.fail(
                 429,
@@ -117,7 +127,7 @@ impl Exchange {
             504 => ("timeout", "The model took too long"),
             _ => ("no-instance", "The deployment has no instance"),
         };
-        self.status.0 = status;
+        self.counted_status = status;
         let stored = &self.deployment.stored;
         ApiError::new(
             status,
@@ -137,7 +147,7 @@ impl Exchange {
             return Err(self.fail(502, "gave a malformed answer"));
         };
         self.latency = Some(self.began.elapsed());
-        self.status.1 = answer.status;
+        self.answer_status = answer.status;
         Ok(answer)
     }
 
@@ -194,7 +204,7 @@ impl Exchange {
     /// The next piece of the answer's body; `None` at its end.
     pub(super) async fn piece(&mut self) -> ApiResult<Option<Bytes>> {
         let FromInstance::Data(BlobData(piece)) = self.next().await? else {
-            self.status.0 = self.status.1;
+            self.counted_status = self.answer_status;
             return Ok(None);
         };
         self.sample.iter_mut().for_each(|sample| sample.add(&piece));
@@ -203,7 +213,7 @@ impl Exchange {
 
     /// Copies bytes both ways after an upgrade, until one side closes or neither has sent any within the time limit.
     pub(super) async fn tunnel(mut self, mut from_caller: Payload, to_caller: mpsc::Sender<Bytes>) {
-        self.status.0 = self.status.1;
+        self.counted_status = self.answer_status;
         let limit = Duration::from_millis(self.limits.timeout_ms);
         let Some((BulkStream { send, recv }, _)) = &mut self.slot else { return };
         let last_byte = Cell::new(Instant::now());

@@ -94,7 +94,7 @@ async fn answer_admitted(
         };
         answered.unwrap_or_else(|problem| refuse(&problem, call.payload))
     };
-    permit.pass(access.user.as_deref(), (request.headers(), body), true, answer).await
+    permit.pass(access.user.as_deref(), request.headers(), body, true, answer).await
 }
 
 impl AdmittedCall<'_> {
@@ -160,10 +160,11 @@ impl AdmittedCall<'_> {
         if let Some(body) = &self.body {
             return if body.len() as u64 > limit { Err(too_long()) } else { Ok(body.clone()) };
         }
-        let share = (&budgets::ENDPOINT_BODIES, ShareHolder::Workspace(self.workspace.to_owned()));
+        let holder = ShareHolder::Workspace(self.workspace.to_owned());
         self.payload = paced(self.payload.take());
         let body = request_memory::receive(
-            share,
+            &budgets::ENDPOINT_BODIES,
+            holder,
             self.request.headers(),
             &mut self.payload,
             limit as usize,

@@ -198,7 +198,8 @@ fn body_of(
     written(
         call,
         &format!("{}/{name}/versions/{version}", collection.kind().plural),
-        (collection.rest_kind(), &keys),
+        collection.rest_kind(),
+        &keys,
         more,
     )
 }

@@ -42,7 +42,7 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
         "scoringUri": format!("{}{}/{path}/jobs", call.origin(), scope(call)),
         "defaults": {"deploymentName": keys["defaults"]["deployment_name"]},
     });
-    let mut body = written(call, &path, (RestKind::BatchEndpoint, &keys), more);
+    let mut body = written(call, &path, RestKind::BatchEndpoint, &keys, more);
     body["location"] = LOCATION.into();
     Ok(signed(body, None, added.as_ref()))
 }
@@ -91,7 +91,7 @@ async fn delete(call: ArmCall) -> ApiResult {
 async fn deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let (keys, added) = latest(call, DEPLOYMENTS, name).await?;
     let path = format!("batchEndpoints/{}", name.replace('.', "/deployments/"));
-    Ok(signed(written(call, &path, (RestKind::BatchDeployment, &keys), Value::Null), None, added.as_ref()))
+    Ok(signed(written(call, &path, RestKind::BatchDeployment, &keys, Value::Null), None, added.as_ref()))
 }
 
 async fn list_deployments(call: ArmCall) -> ApiResult {

@@ -44,7 +44,7 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let keys = keys_of(call, name).await?;
     let path = format!("datastores/{name}");
     if is_in_azure(&keys) {
-        return Ok(written(call, &path, (RestKind::Datastore, &keys), json!({"isDefault": false})));
+        return Ok(written(call, &path, RestKind::Datastore, &keys, json!({"isDefault": false})));
     }
     let properties = json!({
         "datastoreType": "AzureBlob", "accountName": blob::account_name(call), "containerName": name, "protocol": "https",

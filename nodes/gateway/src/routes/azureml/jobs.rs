@@ -95,7 +95,7 @@ impl AzureJob {
             }
         }
         let summary = &self.run.summary;
-        let mut job = written(call, &format!("jobs/{name}"), (RestKind::Job, &self.run.job), self.labels());
+        let mut job = written(call, &format!("jobs/{name}"), RestKind::Job, &self.run.job, self.labels());
         remove(&mut job["properties"], "provisioningState");
         let page = format!("{}/runs/{}?workspace={}", call.origin(), escape(&name), call.workspace);
         job["properties"]["services"]["Studio"] = json!({"jobServiceType": "Studio", "endpoint": page});

@@ -40,7 +40,7 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
         "scoringUri": format!("{}{}", call.origin(), status.scoring_path),
         "traffic": status.traffic, "mirrorTraffic": status.mirror_traffic,
     });
-    let mut body = written(call, &format!("onlineEndpoints/{name}"), (RestKind::OnlineEndpoint, &keys), more);
+    let mut body = written(call, &format!("onlineEndpoints/{name}"), RestKind::OnlineEndpoint, &keys, more);
     body["location"] = LOCATION.into();
     Ok(signed(body, Some(&status.owner), added.as_ref()))
 }
@@ -95,7 +95,7 @@ async fn deployment_view(call: &ArmCall, name: &str) -> ApiResult<Value> {
         keys["model"] = keys["model"]["path"].take();
     }
     let path = format!("onlineEndpoints/{}", name.replace('.', "/deployments/"));
-    let body = written(call, &path, (RestKind::OnlineDeployment, &keys), json!({"provisioningState": state}));
+    let body = written(call, &path, RestKind::OnlineDeployment, &keys, json!({"provisioningState": state}));
     Ok(signed(body, keys["pinned"]["owner"].as_str(), added.as_ref()))
 }
 

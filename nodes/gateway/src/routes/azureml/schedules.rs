@@ -41,7 +41,8 @@ async fn view(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let mut body = written(
         call,
         &format!("schedules/{name}"),
-        (RestKind::Schedule, &keys),
+        RestKind::Schedule,
+        &keys,
         json!({"isEnabled": !status.paused}),
     );
     body["properties"]["properties"][OWNER] = status.owner.as_str().into();

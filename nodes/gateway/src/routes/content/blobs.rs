@@ -63,7 +63,7 @@ pub(crate) async fn put(
     let digest = digest(&name)?;
     let workspace = scope.checked(&app, &caller)?;
     let limit = app.config.limits.blob;
-    store_body(&app, &request, body, ("a blob", limit), |reader| {
+    store_body(&app, &request, body, "a blob", limit, |reader| {
         app.controller.blobs().put_stream(reader, Some(digest), limit)
     })
     .await?;

@@ -35,7 +35,7 @@ pub(crate) async fn upload(
     let workspace = scope.checked(&app, &caller)?;
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
-    let stored = store_body(&app, &request, body, ("an uploaded directory", limit), async |mut reader| {
+    let stored = store_body(&app, &request, body, "an uploaded directory", limit, async |mut reader| {
         let memory = request_memory::for_unpacking(reader.peek().await?, request.headers()).await?;
         // The thread keeps the memory, since it goes on if the client disconnects.
         web::block(move || {

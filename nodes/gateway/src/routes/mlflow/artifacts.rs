@@ -157,7 +157,7 @@ async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
     let app = &call.app;
     let limit = call.app.config.limits.blob;
     let put = |reader| app.controller.blobs().put_stream(reader, None, limit);
-    let (digest, size) = store_body(app, &call.request, body, ("an artifact", limit), put).await?;
+    let (digest, size) = store_body(app, &call.request, body, "an artifact", limit, put).await?;
     call.confirm(kind, &key, TrackingChange::PutFile(StoredFile { path, digest, size })).await
 }
 

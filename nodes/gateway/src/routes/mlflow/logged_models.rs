@@ -118,7 +118,7 @@ async fn delete(call: MlflowCall) -> ApiResult {
 
 async fn set(call: MlflowCall, field: &str, kind: ValueKind) -> ApiResult {
     let texts = check::any_texts(kind, &call, field)?;
-    log(&call, (Model, call.required("model_id")?), Vec::new(), texts).await
+    log(&call, Model, call.required("model_id")?, Vec::new(), texts).await
 }
 
 async fn delete_tag(call: MlflowCall) -> ApiResult {

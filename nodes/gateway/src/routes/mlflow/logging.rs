@@ -83,9 +83,9 @@ impl SentPoints {
     }
 
     async fn log(self, call: &MlflowCall, run: &str, texts: Vec<TextValue>) -> ApiResult {
-        log(call, (Run, run), self.of_run.into_iter().collect(), texts).await?;
+        log(call, Run, run, self.of_run.into_iter().collect(), texts).await?;
         for (model, points) in self.of_models {
-            log(call, (Model, &model), Vec::new(), points).await?;
+            log(call, Model, &model, Vec::new(), points).await?;
         }
         answer(json!({}))
     }
@@ -99,7 +99,8 @@ pub(super) fn value_of(point: &Value) -> MetricValue {
 /// Logs points and texts, in one change unless the texts are very long.
 pub(super) async fn log(
     call: &MlflowCall,
-    (kind, key): (ItemKind, &str),
+    kind: ItemKind,
+    key: &str,
     metrics: Vec<(String, Vec<LoggedPoint>)>,
     all: Vec<TextValue>,
 ) -> ApiResult {
@@ -161,7 +162,7 @@ async fn log_batch(call: MlflowCall) -> ApiResult {
 
 async fn log_text(call: MlflowCall, kind: ValueKind) -> ApiResult {
     let run = call.run().await?;
-    log(&call, (Run, &run), Vec::new(), vec![check::text(kind, &call)?]).await
+    log(&call, Run, &run, Vec::new(), vec![check::text(kind, &call)?]).await
 }
 
 async fn delete_tag(call: MlflowCall) -> ApiResult {
@@ -201,7 +202,7 @@ async fn log_inputs(call: MlflowCall) -> ApiResult {
         let id = model.required("model_id")?;
         texts.push((ValueKind::ModelInput, id.to_owned(), json!({"model_id": id}).to_string()));
     }
-    log(&call, (Run, &run), Vec::new(), texts).await
+    log(&call, Run, &run, Vec::new(), texts).await
 }
 
 async fn log_outputs(call: MlflowCall) -> ApiResult {
@@ -217,7 +218,7 @@ async fn log_outputs(call: MlflowCall) -> ApiResult {
             json!({"model_id": id, "step": step}).to_string(),
         ));
     }
-    log(&call, (Run, &run), Vec::new(), texts).await
+    log(&call, Run, &run, Vec::new(), texts).await
 }
 
 async fn log_model(call: MlflowCall) -> ApiResult {

@@ -43,10 +43,11 @@ pub(crate) async fn follow(
         return Err(bad_request("this route has only server-sent events; send `Accept: text/event-stream`"));
     }
     let (sender, mut receiver) = mpsc::channel(1);
-    let sources = (app.controller.watch_events(), app.controller.watch_phases());
+    let changes = app.controller.watch_events();
+    let phases = app.controller.watch_phases();
     actix_rt::spawn(async move {
         tokio::select! {
-            _ = tell(&app, scope.into_inner().workspace, sources, &sender) => {}
+            _ = send_digests(&app, scope.into_inner().workspace, changes, phases, &sender) => {}
             () = sender.closed() => {}
             () = app.controller.leadership_moved() => drop(sender.send(sse::reconnect()).await),
             never = app.controller.follow_phases() => match never {},
@@ -63,10 +64,11 @@ pub(crate) async fn follow(
 }
 
 /// Returns when the controller stops or the client is gone.
-async fn tell(
+async fn send_digests(
     app: &App,
     workspace: Option<String>,
-    (mut events, mut phases): (broadcast::Receiver<Arc<Event>>, watch::Receiver<u64>),
+    mut events: broadcast::Receiver<Arc<Event>>,
+    mut phases: watch::Receiver<u64>,
     to: &mpsc::Sender<Bytes>,
 ) -> Option<Infallible> {
     to.send(sse::event("changes", &ChangeDigest::default())).await.ok()?;

@@ -49,7 +49,7 @@ pub(crate) async fn cancel(
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    run_token::check_below(&app, &caller, (&scope.name(), Some(&name)), false).await?;
+    run_token::check_below(&app, &caller, &scope.name(), Some(&name), false).await?;
     let elements = touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await?;
     Ok(HttpResponse::Ok().json(Touched { elements, ..Touched::default() }))
 }
@@ -71,7 +71,7 @@ pub(crate) async fn retry(
     scope: web::Query<WorkspaceQuery>,
     choice: web::Query<RetryQuery>,
 ) -> ApiResult {
-    run_token::check_below(&app, &caller, (&scope.name(), Some(&name)), false).await?;
+    run_token::check_below(&app, &caller, &scope.name(), Some(&name), false).await?;
     let which = selector(name, &query, &scope);
     if let Some(choice) = &choice.checkpoint {
         choose_checkpoint(&app, &caller, key.part(1), &which, choice).await?;

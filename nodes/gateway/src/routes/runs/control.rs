@@ -29,7 +29,7 @@ pub(crate) async fn hold(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    set_held(&app, &caller, key, (scope.name(), name.into_inner()), true).await
+    set_held(&app, &caller, key, scope.name(), name.into_inner(), true).await
 }
 
 /// Releases a held run, so that its elements start again.
@@ -44,14 +44,15 @@ pub(crate) async fn release(
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    set_held(&app, &caller, key, (scope.name(), name.into_inner()), false).await
+    set_held(&app, &caller, key, scope.name(), name.into_inner(), false).await
 }
 
 async fn set_held(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
-    (workspace, run): (String, String),
+    workspace: String,
+    run: String,
     held: bool,
 ) -> ApiResult {
     app.ask(caller, key, ClientCommand::Hold { workspace, run, held }).await?;

@@ -37,7 +37,7 @@ pub(crate) async fn dry_run(
         admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
     if let Some(plan) = plan {
         let Some(trials) = preview::as_array(&app, &submissions, (&job, &plan), &mut warnings).await? else {
-            let preview = pipeline_preview::preview(&app, &submissions, (*job, &plan), warnings).await?;
+            let preview = pipeline_preview::preview(&app, &submissions, *job, &plan, warnings).await?;
             return Ok(HttpResponse::Ok().json(preview));
         };
         job = trials;
@@ -48,7 +48,7 @@ pub(crate) async fn dry_run(
     let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
     Ok(HttpResponse::Ok().json(Preview {
-        price: price_in(&app, &state, (&workspace, &preview.pool), account, &preview.price),
+        price: price_in(&app, &state, &workspace, &preview.pool, account, &preview.price),
         pool: preview.pool,
         known: preview.known,
         stops: preview.stops,
@@ -63,7 +63,8 @@ pub(crate) async fn dry_run(
 pub(crate) fn price_in(
     app: &App,
     state: &State,
-    (workspace, pool): (&str, &str),
+    workspace: &str,
+    pool: &str,
     account: Option<String>,
     of_nodes: &Price,
 ) -> PriceView {

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::caller::Caller;
-use crate::exec_session;
+use crate::exec_session::{self, AttemptEntry};
 use crate::guard::{CallerCredential, Permit, RouteNeed};
 use crate::live_view::{self, ElementPosition};
 use crate::problem::{ApiError, ApiResult};
@@ -46,7 +46,7 @@ pub(crate) async fn exec(
 ) -> ApiResult {
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
     let slot = live_view::element(&run, query.element)?;
-    let place = match live_view::position(&app, slot).await? {
+    let (node, fence) = match live_view::position(&app, slot).await? {
         ElementPosition::Placed { node, fence, .. } => (node, fence),
         ElementPosition::Over => {
             let detail = format!(
@@ -64,13 +64,7 @@ pub(crate) async fn exec(
     let (response, client, to_client) = websocket::accept(&request, body)?;
     // The session asks the core for more than this.
     let permit = Permit::new(app.clone(), CallerCredential::bearer(request.headers()), RouteNeed::User, None);
-    actix_web::rt::spawn(exec_session::attend(
-        app,
-        (caller, permit),
-        (run.workspace, run.name),
-        place,
-        client,
-        to_client,
-    ));
+    let entry = AttemptEntry { caller, permit, workspace: run.workspace, run: run.name, node, fence };
+    actix_web::rt::spawn(exec_session::serve(app, entry, client, to_client));
     Ok(response)
 }

@@ -54,7 +54,7 @@ pub(crate) async fn cancel(
     chosen: JsonBody<ChosenRuns>,
 ) -> ApiResult {
     let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
-    change_each(&app, (&caller, key), runs, ClientCommand::Cancel).await
+    change_each(&app, &caller, key, runs, ClientCommand::Cancel).await
 }
 
 /// Queues the failed and cancelled elements of runs again: of those with the given names, or of all that fit the filter.
@@ -70,7 +70,7 @@ pub(crate) async fn retry(
     chosen: JsonBody<ChosenRuns>,
 ) -> ApiResult {
     let runs = selectors(&app, &caller, query.into_inner(), &chosen).await?;
-    change_each(&app, (&caller, key), runs, ClientCommand::Retry).await
+    change_each(&app, &caller, key, runs, ClientCommand::Retry).await
 }
 
 /// Queues these failed or cancelled elements of a run again.
@@ -95,7 +95,7 @@ pub(crate) async fn retry_elements(
     };
     let elements =
         BTreeSet::from_iter(&chosen.elements).into_iter().map(selector).collect::<ApiResult<_>>()?;
-    change_each(&app, (&caller, key), elements, ClientCommand::Retry).await
+    change_each(&app, &caller, key, elements, ClientCommand::Retry).await
 }
 
 fn check_number(count: usize, key: &str) -> ApiResult<()> {
@@ -140,7 +140,8 @@ async fn selectors(
 
 async fn change_each(
     app: &App,
-    (caller, key): (&Caller, IdempotencyKey),
+    caller: &Caller,
+    key: IdempotencyKey,
     chosen: Vec<(usize, RunSelector)>,
     command: fn(RunSelector) -> ClientCommand,
 ) -> ApiResult {

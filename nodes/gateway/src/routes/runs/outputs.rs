@@ -48,7 +48,8 @@ pub(crate) async fn list(
     query: web::Query<OutputQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (run, slot, chosen, other_attempts) = attempts(&app, name.into_inner(), &query, &scope).await?;
+    let SelectedAttempt { run, slot, chosen, other_attempts } =
+        select_attempt(&app, name.into_inner(), &query, &scope).await?;
     let mut items = Vec::new();
     let outputs = query.outputs(&app, &run).await?;
     for name in outputs.names() {
@@ -91,7 +92,7 @@ pub(crate) async fn file(
 ) -> ApiResult {
     let (name, path) = at.into_inner();
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
-    let (run, ..) = attempts(&app, name, &query, &scope).await?;
+    let SelectedAttempt { run, .. } = select_attempt(&app, name, &query, &scope).await?;
     let outputs = query.outputs(&app, &run).await?;
     let run = run.name;
     let Some(known) = outputs.names().into_iter().find(|name| name.unwrap_or(DEFAULT_OUTPUT) == output)
@@ -122,15 +123,21 @@ pub(crate) async fn file(
     Ok(HttpResponse::Ok().content_type("application/octet-stream").no_chunking(length).streaming(body))
 }
 
-/// The run, the element, the attempt that is asked for, and the other attempts with outputs.
-type Outputs = (LiveRun, Slot, Option<HistoryAttempt>, Vec<u32>);
+/// The element and attempt that a request for outputs selects.
+struct SelectedAttempt {
+    run: LiveRun,
+    slot: Slot,
+    chosen: Option<HistoryAttempt>,
+    /// The numbers of the element's other attempts that have outputs.
+    other_attempts: Vec<u32>,
+}
 
-async fn attempts(
+async fn select_attempt(
     app: &App,
     name: String,
     query: &OutputQuery,
     scope: &WorkspaceQuery,
-) -> Result<Outputs, ApiError> {
+) -> Result<SelectedAttempt, ApiError> {
     let run = live_view::run(app, scope.name(), name).await?;
     let slot = live_view::element(&run, query.element)?;
     let attempts = history_view::attempts(app, slot).await?;
@@ -142,5 +149,5 @@ async fn attempts(
     let chosen = query.attempt.map(numbered).transpose()?.or(live_view::accepted(&attempts));
     let others = attempts.iter().filter(|other| chosen.is_none_or(|chosen| chosen.fence != other.fence));
     let others = others.filter(|other| !other.outputs().is_empty()).map(|other| other.attempt).collect();
-    Ok((run, slot, chosen.cloned(), others))
+    Ok(SelectedAttempt { run, slot, chosen: chosen.cloned(), other_attempts: others })
 }

@@ -18,7 +18,8 @@ use tidegate_spec::PipelinePlan;
 pub(crate) async fn preview(
     app: &App,
     submissions: &Submissions<'_>,
-    (parent, plan): (Job, &PipelinePlan),
+    parent: Job,
+    plan: &PipelinePlan,
     mut warnings: Vec<String>,
 ) -> ApiResult<Preview> {
     warnings.extend(plan.steps.iter().filter_map(|step| {
@@ -43,7 +44,7 @@ pub(crate) async fn preview(
     }
     let prices = forecast.prices.iter();
     let prices: Vec<PriceView> =
-        prices.map(|(pool, price)| dry_run::price_in(app, &state, (&workspace, pool), None, price)).collect();
+        prices.map(|(pool, price)| dry_run::price_in(app, &state, &workspace, pool, None, price)).collect();
     let mut price = together(&prices);
     let is_timed = steps.iter().all(|step| step.reused_from.is_some() || step.takes_ms.is_some());
     price.total = price.total.filter(|_| is_timed && forecast.ends.is_some());

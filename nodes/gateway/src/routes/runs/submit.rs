@@ -31,8 +31,9 @@ pub(crate) async fn submit_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
-    let parent = (request.workspace.as_deref().unwrap_or_default(), request.job["parent_job_name"].as_str());
-    run_token::check_below(&app, &caller, parent, true).await?;
+    let workspace = request.workspace.as_deref().unwrap_or_default();
+    let parent = request.job["parent_job_name"].as_str();
+    run_token::check_below(&app, &caller, workspace, parent, true).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = admit_request(&app, &caller, &submissions, request, &|| key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;

@@ -51,7 +51,7 @@ pub(crate) async fn tree(
         plans.insert(run, plan_of_run(&app, run).await?);
     }
     let mut all = Vec::new();
-    walk(&state, &plans, (root, 1), &mut all);
+    walk(&state, &plans, root, 1, &mut all);
     let next_cursor = (all.len().saturating_sub(skipped) > limit).then(|| (skipped + limit).to_string());
     let mut page: Vec<_> = all.into_iter().skip(skipped).take(limit).collect();
     add_states(&app, &mut page).await?;
@@ -62,7 +62,8 @@ pub(crate) async fn tree(
 fn walk(
     state: &State,
     plans: &BTreeMap<RunId, Arc<PipelinePlan>>,
-    (parent, depth): (RunId, u32),
+    parent: RunId,
+    depth: u32,
     all: &mut Vec<(Option<RunId>, ChildView)>,
 ) {
     let name = |run| state.run(run).map(|run| run.name.to_string());
@@ -79,7 +80,7 @@ fn walk(
             ..ChildView::default()
         };
         all.push((run, view));
-        run.into_iter().for_each(|run| walk(state, plans, (run, depth + 1), all));
+        run.into_iter().for_each(|run| walk(state, plans, run, depth + 1, all));
     };
     let Some(plan) = plans.get(&parent).filter(|plan| !plan.is_sweep) else {
         let number = |trial| Some((state.trees().step(trial)?.position + 1).to_string());

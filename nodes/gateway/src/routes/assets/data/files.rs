@@ -200,7 +200,7 @@ pub(crate) async fn copy(
         }
         DataPlace::Remote(path) => {
             source::check_reachable(&app, &caller, &path)?;
-            upload(&app, &caller, &workspace, (tree, file), *path).await?
+            upload(&app, &caller, &workspace, tree, file, *path).await?
         }
     };
     Ok(HttpResponse::Ok().json(DataCopied { to, files, bytes, warnings }))
@@ -210,7 +210,8 @@ async fn upload(
     app: &App,
     caller: &Caller,
     workspace: &str,
-    (tree, file): (FolderTree, Option<String>),
+    tree: FolderTree,
+    file: Option<String>,
     path: RemotePath,
 ) -> ApiResult<Vec<String>> {
     let limit = app.config.limits.folder;

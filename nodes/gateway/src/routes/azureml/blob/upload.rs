@@ -103,7 +103,7 @@ pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
     let limit = app.config.limits.blob;
     let stored = match call.query("comp") {
         None | Some("block") => {
-            store_body(app, &call.request, body, ("a file", limit), |reader| {
+            store_body(app, &call.request, body, "a file", limit, |reader| {
                 app.controller.blobs().put_stream(reader, None, limit)
             })
             .await?
@@ -125,9 +125,16 @@ pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
 
 async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiResult<(Digest, u64)> {
     let too_long = || too_large(format!("a list of blocks has at most {BLOCK_LIST_BYTES} bytes"));
-    let share = (&budgets::BATCHES, call.caller.holder());
-    let list = request_memory::receive(share, call.request.headers(), &mut body, BLOCK_LIST_BYTES, &too_long)
-        .await?;
+    let holder = call.caller.holder();
+    let list = request_memory::receive(
+        &budgets::BATCHES,
+        holder,
+        call.request.headers(),
+        &mut body,
+        BLOCK_LIST_BYTES,
+        &too_long,
+    )
+    .await?;
     let _thread = budgets::TRANSFERS.take(1).await?;
     let list = String::from_utf8_lossy(&list);
     let ids = list.split('<').filter_map(|element| {
