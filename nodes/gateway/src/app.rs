@@ -23,7 +23,7 @@ use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::command::ClientCommand;
 use tokio::time::timeout;
 
-/// How long a request with an unknown token or role waits for the leader's word on it.
+/// How long a request with an unknown token or role waits for this controller to catch up with the leader.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct App {

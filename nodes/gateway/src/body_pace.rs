@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the server waits for a client that sends nothing. Time that the server needs itself does not count.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Each byte that arrives gives the client so much more time, up to `PATIENCE`: 1,000 bytes a second are enough.
-const EARNED_BY_BYTE: Duration = Duration::from_millis(1);
-/// A payload is kept for so long after a request was refused.
-const UNTIL_ANSWERED: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Each byte that arrives gives the client so much more time, up to `IDLE_TIMEOUT`: 1,000 bytes a second are enough.
+const TIME_PER_BYTE: Duration = Duration::from_millis(1);
+/// How long the unread body of a refused request is kept, so that the response goes out first.
+const LINGER_TIME: Duration = Duration::from_secs(5);
 
 /// The same body, which ends with an error if the client is too slow.
 pub(crate) fn paced(body: Payload) -> Payload {
     if matches!(body, Payload::None) {
         return body;
     }
-    let pieces = stream::unfold(Some((body, PATIENCE)), |state| async move {
+    let pieces = stream::unfold(Some((body, IDLE_TIMEOUT)), |state| async move {
         let (mut body, patience) = state?;
         let since = Instant::now();
         let Ok(piece) = timeout(patience, body.next()).await else {
@@ -30,8 +30,8 @@ pub(crate) fn paced(body: Payload) -> Payload {
         };
         let piece = piece?;
         let bytes = piece.as_ref().map_or(0, |piece| u32::try_from(piece.len()).unwrap_or(u32::MAX));
-        let left = patience.saturating_sub(since.elapsed()) + EARNED_BY_BYTE * bytes;
-        Some((piece, Some((body, left.min(PATIENCE)))))
+        let left = patience.saturating_sub(since.elapsed()) + TIME_PER_BYTE * bytes;
+        Some((piece, Some((body, left.min(IDLE_TIMEOUT)))))
     });
     Payload::Stream { payload: Box::pin(pieces) }
 }
@@ -41,7 +41,7 @@ pub(crate) fn paced(body: Payload) -> Payload {
 pub(crate) fn abandon(body: Payload) {
     if !matches!(body, Payload::None) {
         actix_rt::spawn(async move {
-            sleep(UNTIL_ANSWERED).await;
+            sleep(LINGER_TIME).await;
             drop(body);
         });
     }
@@ -67,7 +67,7 @@ mod tests {
         let begun = Instant::now();
         let last = paced(dripping(1)).skip_while(|piece| std::future::ready(piece.is_ok())).next().await;
         assert!(matches!(last, Some(Err(PayloadError::Io(error))) if error.kind() == ErrorKind::TimedOut));
-        assert!(begun.elapsed() < PATIENCE + Duration::from_secs(2), "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < IDLE_TIMEOUT + Duration::from_secs(2), "{:?}", begun.elapsed());
         let steady: Vec<_> = paced(dripping(1000)).take(500).collect().await;
         assert!(steady.len() == 500 && steady.iter().all(Result::is_ok));
     }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_is_read_back() {
+    fn a_caller_survives_a_round_trip_through_text() {
         let caller = Caller(Requester { user: "ann".into(), from: "2001:db8::7".into() });
         assert_eq!(Caller::read(&caller.text()), Some(caller));
         assert_eq!(Caller::read("ann"), None);

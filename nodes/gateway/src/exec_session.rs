@@ -130,7 +130,7 @@ async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Re
     }
 }
 
-/// The program as the audit log names it. Of Tidegate's own ones, a reader knows the command that starts them.
+/// The program as the audit log names it. Internal helpers appear as the command that the user typed, such as `cp`.
 fn program(start: &ExecStart) -> &str {
     let mut words = start.command.iter().map(String::as_str);
     match (start.tidegate, words.next()) {
@@ -202,7 +202,7 @@ async fn pass_output(
     was_started: &Cell<bool>,
 ) -> Result<(), BulkError> {
     loop {
-        let is_there = match from_node.message().await? {
+        let is_connected = match from_node.message().await? {
             FromCommand::Started => {
                 was_started.set(true);
                 to_client.json(&ExecEvent::Started { input_window: INPUT_WINDOW as u64 }).await
@@ -223,7 +223,7 @@ async fn pass_output(
                 return Ok(());
             }
         };
-        if !is_there {
+        if !is_connected {
             return Ok(());
         }
     }
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_audit_log_names_what_people_know() {
+    fn internal_commands_are_audited_under_their_public_names() {
         for (tidegate, command, named) in [
             (false, vec![], "shell"),
             (false, vec!["inside", "out"], "inside"),

@@ -74,7 +74,7 @@ impl Guard {
         owner.filter(|owner| *owner == session.user).ok_or_else(session::ended)
     }
 
-    /// A session of this user, which is over until it is given a lifetime.
+    /// An expired grant for this user. [`SessionGrant::lasting`] gives it a lifetime.
     pub(crate) fn grant(&self, user: &str, read_only: bool, users: &Users) -> Result<SessionGrant, ApiError> {
         let own = users.get(user).map(|user| user.token);
         let token = if user == SERVER_USER { self.token.id() } else { own.ok_or_else(session::ended)? };

@@ -141,7 +141,7 @@ impl FromRequest for IdempotencyKey {
             let missing = || internal("a changing request reached its handler without an idempotency key");
             let (key, controller) = key?.zip(controller).ok_or_else(missing)?;
             match user.unwrap_or_default() {
-                // One user can keep the keys as they are, and so keeps them through an upgrade.
+                // The keys of `admin` are not mixed with the user's name, so they stay the same across an upgrade.
                 user if user == SERVER_USER => Ok(key),
                 user => controller.read(move |core| key.of_user(&user, core.state())).await.map_err(stopping),
             }

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_read_as_before() {
+    fn objects_are_read_as_plain_serde_reads_them() {
         let quota = json!({"limit": null, "allowance": {"nominal": 1, "weight": 2, "budget": {"vcpu_hours": 5, "period": "day"}}});
         assert_eq!(
             read::<QuotaPut>(&quota),

@@ -11,7 +11,7 @@ use tidegate_api::{CONTROLLERS_HEADER, RESTORED_HEADER};
 use tidegate_scheduler::{Core, Refusal};
 
 /// Adds the header to a successful answer for a user, if the request has it.
-pub(crate) async fn tell<B>(response: &mut ServiceResponse<B>) {
+pub(crate) async fn add_headers<B>(response: &mut ServiceResponse<B>) {
     let request = response.request();
     let name = HeaderName::from_static(CONTROLLERS_HEADER);
     let is_wanted = request.headers().contains_key(&name)

@@ -71,10 +71,11 @@ impl ApiError {
     #[must_use]
     pub(crate) fn hinted(mut self, hint: Hint) -> ApiError {
         self.0.detail = format!("{}; {}", self.detail, hide_passwords(&hint.text));
-        self.with_hint_fields(hint)
+        self.with_hint_fields(Some(hint))
     }
 
-    fn with_hint_fields(mut self, Hint { text, action }: Hint) -> ApiError {
+    fn with_hint_fields(mut self, hint: Option<Hint>) -> ApiError {
+        let Some(Hint { text, action }) = hint else { return self };
         self.0.hint = Some(hide_passwords(&text).into_owned());
         self.0.action = action.map(|action| serde_json::json!(action));
         self
@@ -274,10 +275,7 @@ impl From<Refusal> for ApiError {
             AuthorityNotStored(_) => (409, "authority-not-stored", "A controller lacks the new authority"),
             OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
         };
-        refusal
-            .hint()
-            .into_iter()
-            .fold(ApiError::new(status, word, title, refusal.to_string()), ApiError::with_hint_fields)
+        ApiError::new(status, word, title, refusal.to_string()).with_hint_fields(refusal.hint())
     }
 }
 
@@ -452,7 +450,10 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::IncompleteHistory(error) => error.into(),
             AdmissionFault::Internal(error) => internal(error),
         };
-        key.into_iter().fold(problem, ApiError::at)
+        match key {
+            Some(key) => problem.at(key),
+            None => problem,
+        }
     }
 }
 
@@ -475,7 +476,10 @@ impl From<ReconcileError> for ApiError {
             ReconcileFault::NotCaughtUp(NotCaughtUp::Stopping(error)) => stopping(error),
             ReconcileFault::NotCaughtUp(error) => no_leader(error),
         };
-        key.into_iter().fold(problem, ApiError::at)
+        match key {
+            Some(key) => problem.at(key),
+            None => problem,
+        }
     }
 }
 

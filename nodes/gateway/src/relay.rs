@@ -52,10 +52,10 @@ const LOCAL_PATHS: [&str; 10] = [
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
-    routes::answer_to(request.path(), relay_plainly(request.clone(), body, app).await)
+    routes::answer_to(request.path(), relay_untranslated(request.clone(), body, app).await)
 }
 
-async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
+async fn relay_untranslated(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
     let Some(local) = request.app_data::<LocalRoutes>().cloned() else {
         return internal("the gateway was started without its routes").error_response();
     };

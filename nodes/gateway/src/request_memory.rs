@@ -16,7 +16,7 @@ use tidegate_store::MAX_TREE_BYTES;
 const SMALL_BODY: usize = 16 << 10;
 /// The most bytes of memory for one byte of JSON that is parsed. Lists of tiny lists or objects come near it.
 pub(crate) const PARSED_BYTES: usize = 128;
-/// What gzip and zip can make of one byte.
+/// The highest compression ratio of gzip and zip.
 const COMPRESSION: usize = 1024;
 /// An answer of this size counts until it is sent.
 const LONG_ANSWER: u64 = 1 << 20;
@@ -42,7 +42,7 @@ fn counted(bytes: Bytes, mut share: TakenShare) -> Bytes {
     Bytes::from_owner(CountedBytes { bytes, _share: share })
 }
 
-/// Takes the memory for the list of files of an archive that begins with `first`.
+/// Reserves memory for the list of files of an archive that begins with `first`.
 pub(crate) async fn for_unpacking(first: &[u8], headers: &HeaderMap) -> ApiResult<TakenShare> {
     // Each entry of a plain tar file is longer there than in memory.
     let is_plain_tar =

@@ -239,7 +239,7 @@ async fn guard_request<B: MessageBody + 'static>(
             request.into_response(response).map_into_right_body()
         }
     };
-    crate::other_controllers::tell(&mut response).await;
+    crate::other_controllers::add_headers(&mut response).await;
     tracing::debug!(parent: &span, status = response.status().as_u16(), "answered");
     Ok(response)
 }

@@ -21,7 +21,7 @@ const UNUSED_MIB: u64 = 1024;
 const MAX_ELEMENTS: u32 = 1000;
 /// If all of the first elements were short, no more are read.
 const FIRST_ELEMENTS: u32 = 16;
-/// The start and the end of an attempt that its readings may miss, beside a fifth of its time.
+/// Readings still represent an attempt if they miss this much of it, plus a fifth of its duration.
 const UNMEASURED_MS: u64 = 10_000;
 
 /// Notes on GPUs and memory that the run held and hardly used.
@@ -98,7 +98,9 @@ fn gpu_note(attempts: &[&HistoryAttempt]) -> Option<(String, &'static str)> {
     for (attempt, usage) in attempts.iter().filter_map(|attempt| Some((attempt, usage(attempt)?))) {
         let load = |gpu: &GpuUsage| gpu.load_percent.mean().filter(|_| covers(&gpu.load_percent, attempt));
         let loads: Vec<f64> = usage.gpus.iter().filter(|gpu| gpu.is_held).map(load).collect::<Option<_>>()?;
-        all.extend((!loads.is_empty()).then_some(loads));
+        if !loads.is_empty() {
+            all.push(loads);
+        }
     }
     let busy = |loads: &[f64]| loads.iter().filter(|load| **load >= IDLE_PERCENT).count();
     let held = all.iter().map(Vec::len).max()?;

@@ -9,7 +9,7 @@ use tidegate_scheduler::asset::AssetKey;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_store::Digest;
 
-/// What a request has shown at its door.
+/// The credential that a request has presented.
 #[derive(Clone)]
 pub(crate) enum CallerCredential {
     /// The header `Authorization`, with a user's token or a session's key. Tickets and signatures become such keys.
@@ -26,7 +26,7 @@ impl CallerCredential {
         CallerCredential::Bearer(authorization.map(str::to_owned))
     }
 
-    /// The user who answers for its requests, if it is valid now. That of a run or an endpoint is its owner.
+    /// The user whom the credential stands for, if it is still valid. For a run or an endpoint, that is the owner.
     pub(crate) async fn user(&self, app: &App) -> ApiResult<String> {
         match self {
             CallerCredential::Bearer(authorization) => {

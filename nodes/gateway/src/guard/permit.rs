@@ -27,14 +27,14 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A body with fewer bytes is sent before a lost right could be noticed.
 const SENT_AT_ONCE: u64 = 1 << 20;
 
-/// A request with a longer body waits when it is over the rate, because sending it again is dear, and an agent cannot do so.
+/// A request with a longer body waits when it is over the rate, because sending it again is expensive, and an agent cannot do so.
 const LARGE_UPLOAD: usize = 1 << 20;
 const RATE_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone)]
 pub(crate) struct Permit {
     app: web::Data<App>,
-    /// It may be replaced, revoked or expire while its user keeps the role.
+    /// Checked again each time, because it can be revoked or expire while its user keeps the role.
     credential: CallerCredential,
     need: RouteNeed,
     workspace: Option<String>,
@@ -99,7 +99,7 @@ impl Permit {
         self.credential.user(&self.app).await.map(Some)
     }
 
-    /// The same, and refuses a caller who lacks the role.
+    /// Like [`check_token`](Self::check_token), but also refuses a caller who lacks the role.
     pub(crate) async fn check(&self) -> Result<Option<String>, ApiError> {
         let Some(user) = self.check_token().await? else { return Ok(None) };
         if let CallerCredential::Bearer(authorization) = &self.credential {

@@ -20,10 +20,10 @@ pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
 /// Long enough to open an SSH tunnel.
 const CODE_LIFETIME: Duration = Duration::from_mins(5);
-/// A user's oldest code makes way for a new one.
+/// The most unused sign-in codes per user. Beyond that, a new code replaces the oldest.
 const CODES_OF_USER: usize = 20;
 const KEY_PREFIX: &str = "tgs.";
-/// Azure ML's SDK reads its token as a JWT. A key may be the signature of one with this header; the claims count for nothing.
+/// Azure ML's SDK reads its token as a JWT. A key may be the signature of one with this header; the claims are ignored.
 const JWT_HEADER: &str = "eyJhbGciOiJIUzI1NiJ9.";
 const AS_KEY: &[u8] = b"key";
 const AS_TICKET: &[u8] = b"ticket";
@@ -39,7 +39,7 @@ pub(crate) struct SessionGrant {
 }
 
 impl SessionGrant {
-    /// The same, from now on for this time.
+    /// Makes the grant expire `time` from now.
     pub(crate) fn lasting(self, time: Duration) -> SessionGrant {
         SessionGrant { expires: WallMicros(wall().0 + time.as_micros() as u64), ..self }
     }

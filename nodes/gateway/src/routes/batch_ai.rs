@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         POST "/experiments/{experiment}/jobs/{name}/terminate" Contributor jobs::terminate;
         POST "/experiments/{experiment}/jobs/{name}/listRemoteLoginInformation" Reader jobs::logins;
         POST "/experiments/{experiment}/jobs/{name}/listOutputFiles" Reader files::list;
-        // Release 7.0.0 asks for further pages so.
+        // Release 7.0.0 of the client fetches further pages with GET.
         GET "/experiments/{experiment}/jobs/{name}/listOutputFiles" Reader files::list;
         GET "/experiments/{experiment}/jobs/{name}/outputFile" Reader files::download;
     };

@@ -46,7 +46,9 @@ impl UploadQuery {
     /// The workspace, if the user may add content to it.
     pub(crate) fn checked(&self, app: &App, caller: &Caller) -> Result<Option<&str>, ApiError> {
         let workspace = self.workspace.as_deref();
-        workspace.map_or(Ok(()), |workspace| app.require(caller, AccessRole::Contributor, workspace))?;
+        if let Some(workspace) = workspace {
+            app.require(caller, AccessRole::Contributor, workspace)?;
+        }
         Ok(workspace)
     }
 }

@@ -147,7 +147,7 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
                         format!("{0} is a provider; write `provider: {0}` below `tidegate`", settings.region);
                     return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("location"));
                 }
-                let settings = as_it_was_made(core.state(), settings);
+                let settings = with_original_capacity(core.state(), settings);
                 quotas::check_location(core.state(), &user, &settings)?;
                 Ok(settings)
             };
@@ -289,7 +289,7 @@ fn settings(spec: &PoolSpec, workspace: String, size: VmSize, provider: Vec<u8>)
 
 /// An existing pool keeps the capacity that its VM size had at first. The catalogue of a later release may
 /// have other numbers.
-fn as_it_was_made(state: &State, mut settings: PoolSettings) -> PoolSettings {
+fn with_original_capacity(state: &State, mut settings: PoolSettings) -> PoolSettings {
     let known =
         state.workspace(&settings.workspace).and_then(|workspace| state.find_pool(workspace, &settings.name));
     if let Some((_, pool)) = known
@@ -304,8 +304,6 @@ fn as_it_was_made(state: &State, mut settings: PoolSettings) -> PoolSettings {
     settings
 }
 
-/// Converts the provider's error about its part of a pool's settings. An unknown key may be a misspelt setting of
-/// the pool itself.
 /// Adds the accounts to an error about a pool of local nodes, whose file may lack its `provider`.
 fn with_accounts(app: &App, mut error: ApiError) -> ApiError {
     let names: Vec<&str> = app.controller.accounts().keys().map(String::as_str).collect();
@@ -316,6 +314,8 @@ fn with_accounts(app: &App, mut error: ApiError) -> ApiError {
     error
 }
 
+/// Converts the provider's error about its part of a pool's settings. An unknown key may be a misspelt setting of
+/// the pool itself.
 fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
     let is_known = |key: &str| LocalSettings::KEYS.contains(&key) || POOL_SETTINGS.contains(&key);
     let (key_path, detail) = match keys.iter().find(|key| !is_known(key)) {
@@ -423,8 +423,8 @@ mod tests {
         let commands = vec![Command::Client { key: None, command }];
         let mut state = State::new();
         state.apply(1, &Entry { now: Millis(0), wall: WallMicros(0), commands });
-        assert_eq!(as_it_was_made(&state, settings("old", 4)), settings("old", 16));
-        assert_eq!(as_it_was_made(&state, settings("new", 4)), settings("new", 4));
+        assert_eq!(with_original_capacity(&state, settings("old", 4)), settings("old", 16));
+        assert_eq!(with_original_capacity(&state, settings("new", 4)), settings("new", 4));
     }
 
     #[test]

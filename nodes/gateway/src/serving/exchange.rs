@@ -27,12 +27,12 @@ use tidegate_wire::serve::{FromInstance, ToInstance};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A request that waits looks so often for another instance.
-const LOOK_AGAIN: Duration = Duration::from_millis(15);
+/// How often a waiting request looks for another instance.
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// An instance that has refused is left alone for this time.
 const AFTER_REFUSAL: Duration = Duration::from_millis(100);
 /// How long an instance that seems free may take to give out its slot.
-const LONGEST_WAY: Duration = Duration::from_secs(5);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A larger body is sent only when it has a slot.
 const OFFERED_BYTES: usize = 64 << 10;
 /// As in nginx: the caller left before the answer was complete.
@@ -74,7 +74,9 @@ impl Drop for Exchange {
         let meter = &self.deployment.meter;
         let latency = self.latency.unwrap_or_else(|| self.began.elapsed());
         meter.open.fetch_sub(1, Relaxed);
-        meter.waiting.fetch_sub(self.slot.is_none().into(), Relaxed);
+        if self.slot.is_none() {
+            meter.waiting.fetch_sub(1, Relaxed);
+        }
         meter.count(self.counted_status, latency);
         if self
             .sample
@@ -117,7 +119,7 @@ impl Exchange {
         Ok(new)
     }
 
-    /// The problem of this request. `what` goes on from the name of the deployment.
+    /// Records a failure and returns its error. `what` completes a sentence whose subject is the deployment.
     pub(super) fn fail(&mut self, status: u16, what: impl std::fmt::Display) -> ApiError {
         let (word, title) = match status {
             400 => ("bad-request", "The request is malformed"),
@@ -164,7 +166,7 @@ impl Exchange {
             stream.send.message(&ToInstance::Offer(head.clone(), BlobData(body.to_vec()))).await.ok()?;
             Some(stream)
         };
-        // A part of a message is never computed.
+        // An instance ignores an incomplete message, so the request can safely be sent again.
         let Ok(Some(stream)) = timeout(AFTER_REFUSAL, sent).await else { return Ok(FromInstance::Declined) };
         self.take_slot((stream, instance), head, body);
         let first = self.next().await?;
@@ -207,7 +209,9 @@ impl Exchange {
             self.counted_status = self.answer_status;
             return Ok(None);
         };
-        self.sample.iter_mut().for_each(|sample| sample.add(&piece));
+        if let Some(sample) = &mut self.sample {
+            sample.add(&piece);
+        }
         Ok(Some(piece.into()))
     }
 
@@ -274,7 +278,7 @@ impl Exchange {
         let began = Instant::now();
         let mut asks = FuturesUnordered::new();
         let mut last_cold = None;
-        // With the time from which an instance may be asked again.
+        // The instances that were asked. One that has refused has the time from which it may be asked again.
         let mut asked: Vec<(Fence, Option<Instant>)> = Vec::new();
         loop {
             let Some(now) = app.serving.table().deployments.get(&self.deployment.stored.key).cloned() else {
@@ -292,9 +296,9 @@ impl Exchange {
                 last_cold = Some(Instant::now());
                 self.wait_for_start(&now, began)?;
             }
-            // The way to a free slot is no wait in a queue, however short the limit is.
+            // The time that it takes to reserve a free slot does not count against the limit on queueing.
             let is_queued = now.ready().all(|link| link.pressure() > self.limits.concurrency);
-            let way = if is_queued { Duration::ZERO } else { LONGEST_WAY };
+            let way = if is_queued { Duration::ZERO } else { RESERVE_TIMEOUT };
             if last_cold.unwrap_or(began).elapsed() > Duration::from_millis(self.limits.queue_wait_ms) + way {
                 let limit = self.limits.queue_wait_ms;
                 return Err(self.fail(
@@ -318,7 +322,7 @@ impl Exchange {
                         }
                     }
                 },
-                () = sleep(LOOK_AGAIN) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }

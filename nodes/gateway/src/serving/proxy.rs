@@ -108,9 +108,9 @@ impl AdmittedCall<'_> {
         let passed = self.pass(deployment, mirrors, address.path).await;
         let mut response = passed.unwrap_or_else(|problem| refuse(&problem, self.payload.take()));
         let headers = response.headers_mut();
-        named
-            .into_iter()
-            .for_each(|name| drop(headers.insert(HeaderName::from_static(DEPLOYMENT_HEADER), name)));
+        if let Ok(name) = named {
+            headers.insert(HeaderName::from_static(DEPLOYMENT_HEADER), name);
+        }
         // The portal has this origin too, so nothing that a model answers may act as a page of it.
         headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -203,10 +203,8 @@ fn route(
     if shares.iter().any(|(deployment, _)| deployment.stored.ledger.proven.is_some()) {
         shares.retain(|(deployment, _)| deployment.stored.ledger.proven.is_some());
     }
-    let mut left = rand::random_range(0..shares.iter().map(|(_, share)| share).sum::<u32>().max(1));
-    let chosen =
-        shares.into_iter().find(|(_, share)| left.checked_sub(*share).map(|rest| left = rest).is_none());
-    let Some((chosen, _)) = chosen else {
+    let total: u32 = shares.iter().map(|(_, share)| share).sum();
+    let Some(chosen) = weighted_choice(shares, rand::random_range(0..total.max(1))) else {
         let why = format!(
             "endpoint {of} has no deployment with traffic; `tidegate endpoint traffic {of} NAME=100` gives it to one"
         );
@@ -220,7 +218,18 @@ fn route(
     Ok((chosen, mirrors))
 }
 
-/// What a ticket names that stands for its user at one endpoint.
+/// Lays the shares end to end, and returns the deployment whose share contains `point`.
+fn weighted_choice(shares: Vec<(Chosen, u32)>, mut point: u32) -> Option<Chosen> {
+    for (deployment, share) in shares {
+        if point < share {
+            return Some(deployment);
+        }
+        point -= share;
+    }
+    None
+}
+
+/// The target of a ticket that lets its user call this endpoint and nothing else.
 pub(crate) fn ticket_target(workspace: &str, endpoint: &str) -> String {
     format!("{SERVED_PATH}{workspace}/{endpoint}")
 }

@@ -280,7 +280,7 @@ async fn complete_deployment(
     }
 }
 
-/// Later invocations get the model, environment and component of now, also after an alias has moved.
+/// Pins the current model, environment and component, so that moving an alias does not affect later invocations.
 async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Value) -> ApiResult<()> {
     if let Some(named) = job["component"].as_str() {
         let named = named.strip_prefix("azureml:").unwrap_or(named);

@@ -23,7 +23,7 @@ use tidegate_scheduler::command::AssetChange;
 use tidegate_spec::EndpointSpec;
 use tidegate_store::Digest;
 
-const MOST_KEYS: usize = 100;
+const MAX_KEYS: usize = 100;
 
 /// Sets which deployments get the requests of an endpoint, and which get copies.
 #[utoipa::path(operation_id = "set_endpoint_traffic", tag = "endpoints", request_body = TrafficChange,
@@ -66,9 +66,9 @@ pub(crate) async fn create_key(
             "endpoint {name} takes the tokens of users; apply it with `auth_mode: key` first"
         )));
     }
-    if endpoint.key_ids().count() >= MOST_KEYS {
+    if endpoint.key_ids().count() >= MAX_KEYS {
         return Err(conflict(format!(
-            "endpoint {name} has {MOST_KEYS} keys; `tidegate endpoint revoke {name} ID` makes room"
+            "endpoint {name} has {MAX_KEYS} keys; `tidegate endpoint revoke {name} ID` makes room"
         )));
     }
     let id = HEXLOWER.encode(&rand::random::<[u8; 4]>());

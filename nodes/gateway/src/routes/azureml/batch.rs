@@ -138,7 +138,7 @@ async fn invoke(call: ArmCall) -> ApiResult {
         inputs = inputs.into_iter().map(|(_, input)| ((*name).to_owned(), input)).collect();
     }
     job.invoke(endpoint, deployment, inputs).map_err(|error| bad_spec("", &[error]))?;
-    overrule(&mut job.json, wanted, ports(&call, "outputs", &wanted["outputData"]).await?)?;
+    apply_overrides(&mut job.json, wanted, ports(&call, "outputs", &wanted["outputData"]).await?)?;
     let answer = call.send(Method::POST, "/runs", &json!({"name": wanted["name"], "job": job.json})).await?;
     ok(job_view(&call, answer["name"].as_str().unwrap_or_default(), RunState::Queued))
 }
@@ -157,7 +157,7 @@ async fn ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<Map<String
 }
 
 /// Gives the job the outputs and settings of an invocation.
-fn overrule(job: &mut Value, wanted: &Value, outputs: Map<String, Value>) -> ApiResult<()> {
+fn apply_overrides(job: &mut Value, wanted: &Value, outputs: Map<String, Value>) -> ApiResult<()> {
     let scores_in = |file: &str| Value::from(format!("${{{{outputs.score}}}}/{file}"));
     for (name, output) in outputs {
         let path = text(&output["path"]);

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use tidegate_spec::{RestKind, RestReading, RestReference, read_rest};
 use tidegate_store::Digest;
 
-/// The names that the SDK gives to what has none.
+/// The names under which the SDK registers anonymous environments and components.
 pub(super) const ANONYMOUS: [&str; 2] = ["CliV2AnonymousEnvironment", "azureml_anonymous"];
 
 pub(super) async fn read(call: &ArmCall, kind: RestKind, body: &Value) -> ApiResult<RestReading> {

@@ -38,7 +38,7 @@ pub(super) async fn send_with(
     if answer.as_ref().is_err_and(|problem| problem.status < 500 && problem.status != 409) {
         for target in made.iter().rev() {
             if let Err(problem) = call.send(Method::DELETE, target, &Value::Null).await {
-                tracing::warn!(%problem, path = target, "this stays of a refused request");
+                tracing::warn!(%problem, path = target, "cannot delete what a refused request has created");
             }
         }
     }

@@ -45,7 +45,7 @@ pub(crate) async fn put(
 }
 
 pub(super) async fn view(app: &App) -> ApiResult<ConfigView> {
-    // On the core's thread, both are of the same entry.
+    // Both are read on the core's thread, so that they reflect the same log entry.
     let controller = app.controller.clone();
     let (settings, state) = app.read(move |core| (controller.settings(), core.state().fork())).await?;
     Ok(config_view(&settings, &state))

@@ -144,7 +144,7 @@ fn check_length(request: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Those of this controller's file, with the shared keys as the cluster has them. Agents of earlier releases get only these.
+/// The agent settings from this controller's file, overridden by the cluster's configuration. Older agents get no others.
 fn machine_settings(app: &App) -> serde_json::Value {
     let mut settings = app.config.machine_settings.clone();
     let shared = app.controller.settings();

@@ -194,7 +194,7 @@ fn render(vitals: &VitalsView) -> String {
     let mut all = MetricSeries::default();
     all.add_own(vitals);
     all.add_reconcilers(vitals);
-    // From one controller alone, so that sums are right.
+    // Only the leader reports on the cluster, so that a sum over all controllers counts nothing twice.
     if vitals.leader == Some(vitals.controller) {
         all.add_members(vitals);
         all.add_capacity(vitals);

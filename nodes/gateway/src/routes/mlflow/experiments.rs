@@ -131,7 +131,9 @@ pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
             Some(format!("cannot specify more than 20 experiment_ids. Received {count} experiment_ids."))
         }
     };
-    rule.map_or(Ok(()), |rule| Err(invalid(format!("SearchDatasets request {rule}"))))?;
+    if let Some(rule) = rule {
+        return Err(invalid(format!("SearchDatasets request {rule}")));
+    }
     call.answer_from(move |history, workspace| {
         let mut found = BTreeSet::new();
         for id in &ids {

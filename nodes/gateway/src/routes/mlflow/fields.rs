@@ -198,10 +198,14 @@ fn in_snake_case(values: Map<String, Value>) -> Map<String, Value> {
 }
 
 pub(super) fn snake_case(name: &str) -> String {
-    name.chars()
-        .flat_map(|c| [c.is_uppercase().then_some('_'), Some(c.to_ascii_lowercase())])
-        .flatten()
-        .collect()
+    let mut converted = String::new();
+    for letter in name.chars() {
+        if letter.is_uppercase() {
+            converted.push('_');
+        }
+        converted.push(letter.to_ascii_lowercase());
+    }
+    converted
 }
 
 /// The part of a list that a request asks for.

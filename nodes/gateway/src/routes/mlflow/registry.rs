@@ -27,8 +27,8 @@ use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_spec::ModelChoice;
 
-/// How long a change whose fate is not known is sent again. Clients wait for two minutes.
-const PATIENCE: Duration = Duration::from_secs(100);
+/// How long a change with an unknown outcome is retried. Clients wait for two minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
 /// The tags that are the content of a prompt's version.
 const PROMPT_CONTENT: [&str; 4] =
     [PROMPT, "mlflow.prompt.text", "_mlflow_prompt_type", "_mlflow_prompt_response_format"];
@@ -143,7 +143,7 @@ impl MlflowCall {
     async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
         owners::permit(&self.app, &self.caller, &self.model_key(name), &change).await?;
         let ask = || self.app.ask(&self.caller, key, command(self.model_key(name), change.clone()));
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_TIMEOUT;
         let mut reply = ask().await;
         while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(200)).await;

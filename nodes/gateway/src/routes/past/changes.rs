@@ -116,7 +116,7 @@ fn silent_nodes(core: &Core) -> Vec<NodeId> {
 
 #[derive(Default)]
 struct NotedChanges {
-    /// Whether each is new.
+    /// The runs that have changed, each with whether it was just submitted.
     runs: BTreeMap<RunId, bool>,
     /// An attempt has entered another phase.
     phases: bool,

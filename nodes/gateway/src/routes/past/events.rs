@@ -89,7 +89,7 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(page.await?))
 }
 
-/// Events of nodes have only the name of the pool. For a node that is gone, that tells if no other workspace has such a pool.
+/// Events of nodes record only the pool's name. Once the node is gone, its workspace is known only if that name is unique.
 pub(super) fn workspace_of_node<'a>(state: &'a State, node: NodeId, pool: &str) -> Option<&'a str> {
     state.workspace_of_node(node).or_else(|| {
         let mut named = state.pools().filter(|(_, known)| known.settings.name == pool);

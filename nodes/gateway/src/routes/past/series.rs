@@ -79,7 +79,7 @@ pub(crate) async fn of_run(
         (None, Some(number)) => return Err(not_found(format!("there is no attempt {number}"))),
         (None, None) => (Vec::new(), 0),
         (Some(row), _) => {
-            // A cluster that was restored in this folder gives fencing numbers again.
+            // A restored cluster reuses fencing numbers, so older samples may belong to another attempt.
             let store = app.series.clone();
             let series = attempt_series(row.fence);
             let since = row.placed.0 / 1_000_000;

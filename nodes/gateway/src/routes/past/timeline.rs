@@ -47,7 +47,9 @@ pub(crate) async fn timeline(
         if run.pool.is_empty() {
             // It has steps in place of attempts.
             line.wait(run.started.or(end), None);
-            run.started.inspect(|started| line.mark(*started, SpanKind::Running, None));
+            if let Some(started) = run.started {
+                line.mark(started, SpanKind::Running, None);
+            }
         } else if attempts.last().is_none_or(|last| last.ended.is_some()) {
             line.wait(end, None);
         }
@@ -158,7 +160,9 @@ impl Timeline {
             self.mark(within(started.unwrap_or(row.placed)), SpanKind::Lost, Some(row));
         } else if let Some(started) = started {
             self.mark(within(started), SpanKind::Running, Some(row));
-            report.inspect(|report| self.mark(within(report.ended), SpanKind::Storing, Some(row)));
+            if let Some(report) = report {
+                self.mark(within(report.ended), SpanKind::Storing, Some(row));
+            }
         }
         self.now = self.now.max(row.ended.unwrap_or(self.now));
         self.has_ended = row.accepted();

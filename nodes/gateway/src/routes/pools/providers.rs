@@ -40,7 +40,7 @@ pub(super) async fn ask<T: Send + 'static>(
     call: impl FnOnce(&CloudAccount) -> Result<T, CallFailure> + Send + 'static,
 ) -> ApiResult<T> {
     let account = account(app, name)?;
-    // A script's first command comes before a new leader has stored its accounts.
+    // A request may arrive before a new leader has stored its accounts, so wait up to three seconds for that.
     for _ in 0..30 {
         let name = name.to_owned();
         if app.read(move |core| core.state().rentals().account(&name).is_some()).await? {

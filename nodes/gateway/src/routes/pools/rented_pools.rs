@@ -187,7 +187,9 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &Rental
         "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
         "stop_at_limit": terms.limits.is_cap.then_some(true),
     });
-    all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
+    if let Some(keys) = all.as_object_mut() {
+        keys.retain(|_, value| !value.is_null());
+    }
     all
 }
 

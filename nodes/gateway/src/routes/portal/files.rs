@@ -18,8 +18,8 @@ use tidegate_store::Digest;
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
     img-src 'self' blob:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'";
-/// No page has an address that begins like this.
-const NO_PAGES: [&str; 4] = ["/api/", "/ajax-api/", "/downloads/", "/serve/"];
+/// Path prefixes that are never served as pages of the portal.
+const RESERVED_PREFIXES: [&str; 4] = ["/api/", "/ajax-api/", "/downloads/", "/serve/"];
 
 /// Gives the content of the portal's file with this name.
 pub type PortalFiles = fn(&str) -> Option<Cow<'static, [u8]>>;
@@ -43,7 +43,7 @@ pub(crate) fn is_page(request: &HttpRequest) -> bool {
     let has_route = || [Method::GET, Method::POST].iter().any(|method| table::find(method, path).is_some());
     has_portal()
         && (path == "/" || lists(request.headers(), header::ACCEPT, "text/html"))
-        && !NO_PAGES.iter().any(|start| path.starts_with(start))
+        && !RESERVED_PREFIXES.iter().any(|start| path.starts_with(start))
         && !has_route()
 }
 

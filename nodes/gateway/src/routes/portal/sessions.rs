@@ -18,7 +18,7 @@ use tidegate_api::{
 
 pub(crate) const DOWNLOADS: &str = "/downloads/";
 const MAX_TARGET_BYTES: usize = 8192;
-/// These give a secret that would outlast the session, below `/api/v1`.
+/// Routes below `/api/v1` that a session may not call, because they return a secret that would outlast it.
 const NEED_A_TOKEN: [&str; 7] =
     ["/sessions", "/sessions:code", "/users", "/users/{name}/token", "/tokens", "/controllers", "/backup"];
 

@@ -151,7 +151,9 @@ impl<'de: 'a, 'a> Visitor<'de> for RawRuns<'a> {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut runs: A) -> Result<RawRuns<'a>, A::Error> {
         while let Some(run) = runs.next_element::<&RawValue>()? {
             self.count += 1;
-            self.first.extend((self.count <= MAX_RUNS).then_some(run));
+            if self.count <= MAX_RUNS {
+                self.first.push(run);
+            }
         }
         Ok(self)
     }

@@ -17,7 +17,7 @@ use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use utoipa::IntoParams;
 
 /// How many of the runs that were cancelled behind a retried one are named.
-const NAMED: usize = 1000;
+const MAX_NAMED_RUNS: usize = 1000;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -77,12 +77,12 @@ pub(crate) async fn retry(
         choose_checkpoint(&app, &caller, key.part(1), &which, choice).await?;
     }
     let elements = touch(&app, &caller, key, ClientCommand::Retry(which.clone())).await?;
-    // The search reads all later runs, so it does not hold up the core.
+    // The search reads all later runs. It works on a fork, so that it does not block the core.
     let state = app.read(|core| core.state().fork()).await?;
     let canceled_behind = blocking(move || {
         let run = state.find_run(&which.workspace, &which.run);
         let behind = run.into_iter().flat_map(|(id, _)| state.runs().canceled_behind(id));
-        ApiResult::Ok(behind.take(NAMED).map(|run| run.name.to_string()).collect())
+        ApiResult::Ok(behind.take(MAX_NAMED_RUNS).map(|run| run.name.to_string()).collect())
     });
     Ok(HttpResponse::Ok().json(Touched { elements, canceled_behind: canceled_behind.await? }))
 }

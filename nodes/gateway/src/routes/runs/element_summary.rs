@@ -20,7 +20,7 @@ const MAX_RANGES: u32 = 2000;
 const MAX_FAILED: u32 = 10_000;
 const MAX_GROUPS: usize = 100;
 const MAX_NODES: usize = 10;
-/// Of several states, the last one here stands for all.
+/// A range of elements in different states is shown with the state that comes last here.
 const BY_SEVERITY: [RunState; 5] =
     [RunState::Completed, RunState::Canceled, RunState::Queued, RunState::Running, RunState::Failed];
 

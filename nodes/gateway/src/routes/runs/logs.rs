@@ -143,7 +143,9 @@ pub(crate) async fn logs(
     drop(output);
     if query.follow {
         // Both streams at once, in the order of printing.
-        tails.into_iter().for_each(|tail| drop(actix_web::rt::spawn(tail.run())));
+        for tail in tails {
+            actix_web::rt::spawn(tail.run());
+        }
     } else {
         actix_web::rt::spawn(async move {
             for tail in tails {

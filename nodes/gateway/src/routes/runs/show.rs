@@ -98,8 +98,9 @@ pub(crate) async fn show(
 /// What is missing or doubtful in the results of a pipeline's steps. Nobody watches the steps of a scheduled pipeline.
 async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResult<Vec<String>> {
     let positions = 0..plan.children();
-    let makers: Vec<_> =
-        app.read(move |core| positions.map(|position| maker(core, pipeline, position)).collect()).await?;
+    let makers: Vec<_> = app
+        .read(move |core| positions.map(|position| producing_run(core, pipeline, position)).collect())
+        .await?;
     let mut notes = Vec::new();
     for (step, run) in plan.steps.iter().zip(makers) {
         let Some(run) = run else { continue };
@@ -120,7 +121,7 @@ async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResul
 }
 
 /// The run that has made the outputs of a step: its own, or the one that it reuses.
-fn maker(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
+fn producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
     let state = core.state();
     let step = state.trees().step_at(pipeline, position)?;
     let own = state.run(step)?;

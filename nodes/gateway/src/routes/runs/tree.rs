@@ -80,11 +80,16 @@ fn walk(
             ..ChildView::default()
         };
         all.push((run, view));
-        run.into_iter().for_each(|run| walk(state, plans, run, depth + 1, all));
+        if let Some(run) = run {
+            walk(state, plans, run, depth + 1, all);
+        }
     };
     let Some(plan) = plans.get(&parent).filter(|plan| !plan.is_sweep) else {
         let number = |trial| Some((state.trees().step(trial)?.position + 1).to_string());
-        return state.trees().children(parent).for_each(|child| add(Some(child), number(child), Vec::new()));
+        for child in state.trees().children(parent) {
+            add(Some(child), number(child), Vec::new());
+        }
+        return;
     };
     for (position, step) in (0..).zip(&plan.steps) {
         let needs = step.needs().into_iter().map(|need| plan.steps[need].name.clone());

@@ -21,7 +21,7 @@ use tidegate_store::{FileMode, FolderTree, TreeEntry, TreeKind, materialize};
 use tokio::sync::mpsc;
 use utoipa::IntoParams;
 
-const USUAL_LIMIT: usize = 1000;
+const DEFAULT_LIMIT: usize = 1000;
 const BINARY: &str = "application/octet-stream";
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -106,7 +106,7 @@ pub(crate) async fn list(
     }
     listing.items.sort_by(|one, other| one.path.cmp(&other.path));
     listing.total = listing.items.len() as u64;
-    listing.items.truncate(query.limit.unwrap_or(USUAL_LIMIT));
+    listing.items.truncate(query.limit.unwrap_or(DEFAULT_LIMIT));
     Ok(HttpResponse::Ok().json(listing))
 }
 

@@ -177,7 +177,9 @@ pub(super) fn traffic_labels(
         let text = json!(shares).to_string();
         if known.and_then(|endpoint| endpoint.asset.labels().get(key)) == Some(&text) {
             // A request that is repeated must give the same command, or its idempotency key is refused.
-            labels.extend((!is_from_file).then(|| (key.to_owned(), Some(text))));
+            if !is_from_file {
+                labels.insert(key.to_owned(), Some(text));
+            }
             continue;
         }
         for (name, endpoint) in shares.keys().filter_map(|name| Some((name, known?))) {
@@ -282,7 +284,9 @@ pub(crate) async fn owned(
 pub(super) fn split(name: &str) -> ApiResult<(&str, &str)> {
     let (of, own) =
         name.split_once('.').ok_or_else(|| bad_request("a deployment is named as `ENDPOINT.NAME`"))?;
-    check_name(of).and(check_name(own)).map(|()| (of, own))
+    check_name(of)?;
+    check_name(own)?;
+    Ok((of, own))
 }
 
 fn check_name(name: &str) -> ApiResult<()> {

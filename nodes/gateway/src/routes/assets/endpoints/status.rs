@@ -5,6 +5,7 @@ use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
 use crate::serving::proxy::SERVED_PATH;
 use actix_web::{HttpResponse, get, web};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use tidegate_api::{
     DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, MODEL_PROPERTY, Page, StallSubject,
@@ -155,9 +156,11 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
     let labels = |key: &AssetKey, deployment: &str| {
         format!("workspace=\"{}\",endpoint=\"{}\",deployment=\"{deployment}\"", key.workspace, key.name)
     };
-    let mut lines = vec![String::new(); FAMILIES.len()];
-    let mut add = |family: usize, suffix: &str, labels: &str, value: f64| {
-        lines[family] += &format!("tidegate_endpoint_{}{suffix}{{{labels}}} {value}\n", FAMILIES[family].0);
+    let mut lines: BTreeMap<&'static str, String> = BTreeMap::new();
+    let mut add = |family: &'static str, suffix: &str, labels: &str, value: f64| {
+        debug_assert!(FAMILIES.iter().any(|(known, ..)| *known == family), "{family}");
+        let line = format!("tidegate_endpoint_{family}{suffix}{{{labels}}} {value}\n");
+        lines.entry(family).or_default().push_str(&line);
     };
     let refused = table.endpoints.iter().map(|(key, routed)| (labels(key, ""), &routed.meter, None));
     let served = table
@@ -167,10 +170,10 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
     for (labels, meter, deployment) in refused.chain(served) {
         let counts = meter.counts().clone();
         let RequestCounts { by_status, within, latency, cold, dropped_samples, .. } = &counts;
-        by_status
-            .iter()
-            .for_each(|(status, count)| add(0, "", &format!("{labels},status=\"{status}\""), *count as f64));
-        add(1, "", &labels, errors(&counts) as f64);
+        by_status.iter().for_each(|(status, count)| {
+            add("requests_total", "", &format!("{labels},status=\"{status}\""), *count as f64)
+        });
+        add("errors_total", "", &labels, errors(&counts) as f64);
         let Some(deployment) = deployment else { continue };
         for (bound, count) in LATENCY_BOUNDS
             .iter()
@@ -178,17 +181,19 @@ pub(crate) fn metrics(table: &RoutingTable) -> String {
             .zip(*within)
             .chain([("+Inf".to_owned(), counts.total())])
         {
-            add(2, "_bucket", &format!("{labels},le=\"{bound}\""), count as f64);
+            add("latency_seconds", "_bucket", &format!("{labels},le=\"{bound}\""), count as f64);
         }
-        for (family, sum, count) in [(2, *latency, counts.total()), (3, cold.1, cold.0)] {
+        for (family, sum, count) in
+            [("latency_seconds", *latency, counts.total()), ("cold_start_seconds", cold.1, cold.0)]
+        {
             add(family, "_sum", &labels, sum.as_secs_f64());
             add(family, "_count", &labels, count as f64);
         }
-        add(4, "", &labels, meter.waiting.load(Ordering::Relaxed).into());
-        add(5, "", &labels, deployment.ready().count() as f64);
-        add(6, "", &labels, *dropped_samples as f64);
+        add("waiting_requests", "", &labels, meter.waiting.load(Ordering::Relaxed).into());
+        add("ready_instances", "", &labels, deployment.ready().count() as f64);
+        add("dropped_samples_total", "", &labels, *dropped_samples as f64);
     }
-    let families = FAMILIES.iter().zip(lines).filter(|(_, lines)| !lines.is_empty());
+    let families = FAMILIES.iter().filter_map(|family| Some((family, lines.get(family.0)?)));
     families
         .map(|((name, kind, help), lines)| {
             format!("# HELP tidegate_endpoint_{name} {help}\n# TYPE tidegate_endpoint_{name} {kind}\n{lines}")

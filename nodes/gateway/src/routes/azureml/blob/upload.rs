@@ -32,7 +32,7 @@ const ENTRY_BYTES: usize = 128;
 const BLOCK_LIST_BYTES: usize = 8 << 20;
 
 pub(crate) struct OpenUploads {
-    /// Begins the ids of this process. Another one lacks the earlier files of an upload, and must not take the rest for all.
+    /// The prefix of this process's upload ids. Any other process lacks an upload's earlier files, and must refuse it.
     process: String,
     /// By user, and by workspace, container and id.
     of_users: DashMap<String, BTreeMap<String, OpenUpload>>,

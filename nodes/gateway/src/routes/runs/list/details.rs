@@ -54,8 +54,8 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
         let mut present = IndexedFork::around(fork, first);
         let of_run = |id| {
             let mut reasons = forecast::reasons(&mut present, id);
-            if let Some(child) =
-                forecast::holding_run(present.state(), id, &[]).filter(|_| reasons.is_empty())
+            if reasons.is_empty()
+                && let Some(child) = forecast::holding_run(present.state(), id, &[])
             {
                 reasons = forecast::reasons(&mut present, child);
             }
@@ -65,7 +65,7 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     });
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
         run.waits_for = reasons.iter().filter_map(kind).collect();
-        // That the nodes are full is true of most queues; why no others come tells more.
+        // Most runs wait because the nodes are full, so prefer the reason why no more nodes are added.
         let telling = reasons
             .iter()
             .rfind(|reason| !matches!(reason, Blocker::Capacity { .. } | Blocker::Queue { .. }));

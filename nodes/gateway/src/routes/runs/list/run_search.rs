@@ -24,7 +24,7 @@ pub(super) struct RunSearch<'a> {
     states: &'a [RunState],
     /// Runs with an attempt on a node and parents that have begun, newest first. Only for states of runs that have not ended.
     placed: Vec<RunId>,
-    /// Their children are left out; `None` if none are.
+    /// Identifies the child runs to leave out; `None` if children are listed too.
     trees: Option<Trees>,
 }
 
