@@ -142,9 +142,16 @@ async fn delete(
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), handler.kind(), &name);
     handler.check_deletable(&asset)?;
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let lacks_version = assets
+        .find(&asset)
+        .is_some_and(|stored| stored.versions().iter().all(|known| known.version != version));
     let change = AssetChange::Delete { version: Some(version) };
     owners::permit(&app, &caller, &asset, &change).await?;
-    handler.before_delete(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
+    // A deletion that the core will refuse must change nothing. The core is still asked, since this may be a repeated request.
+    if !lacks_version {
+        handler.before_delete(AssetCall { app: &app, caller: &caller, asset: &asset }, key).await?;
+    }
     app.ask(&caller, key, command(asset, change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }

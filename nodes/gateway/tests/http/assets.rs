@@ -53,3 +53,18 @@ fn every_kind_refuses_a_definition_that_is_no_object() {
         assert!(matches!(reply.status, 400 | 422), "{kind}: {}", reply.text);
     }
 }
+
+#[test]
+fn a_refused_deletion_of_a_batch_deployment_keeps_it_as_the_default() {
+    let server = TestGateway::start();
+    let component = json!({"type": "pipeline", "jobs": {"a": {"command": "true"}}});
+    let deployment = json!({"definition": {"job": {"type": "pipeline", "component": component}}});
+    assert_eq!(server.put("/batch-endpoints/e", &json!({"definition": {}})).status, 201);
+    assert_eq!(server.put("/batch-deployments/e.d", &deployment).status, 201);
+    let defaults =
+        || server.get("/batch-endpoints/e/versions/latest").json()["definition"]["defaults"].take();
+    assert_eq!(server.delete("/batch-deployments/e.d/versions/9").status, 404);
+    assert_eq!(defaults(), json!({"deployment_name": "d"}));
+    assert_eq!(server.delete("/batch-deployments/e.d/versions/1").status, 204);
+    assert_eq!(defaults(), json!({}));
+}
