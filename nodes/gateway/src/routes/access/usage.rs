@@ -67,8 +67,10 @@ fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
 }
 
 fn is_month(text: &str) -> bool {
-    let parts = text.split_once('-').map(|(year, month)| (year.parse::<u16>(), month.parse::<u8>()));
-    text.len() == "2027-03".len() && matches!(parts, Some((Ok(_), Ok(1..=12))))
+    let Some((year, month)) = text.split_once('-') else { return false };
+    let has_digits =
+        |part: &str, count: usize| part.len() == count && part.bytes().all(|byte| byte.is_ascii_digit());
+    has_digits(year, 4) && has_digits(month, 2) && matches!(month.parse::<u8>(), Ok(1..=12))
 }
 
 #[cfg(test)]
@@ -78,6 +80,10 @@ mod tests {
     #[test]
     fn months_have_one_form() {
         assert!(is_month("2027-03") && is_month("1999-12"));
-        assert!(!["2027", "2027-13", "2027-3", "27-03", "2027-03-01"].into_iter().any(is_month));
+        assert!(
+            !["2027", "2027-13", "2027-3", "27-03", "20277-3", "2027-+3", "2027-03-01"]
+                .into_iter()
+                .any(is_month)
+        );
     }
 }
