@@ -102,6 +102,8 @@ impl ResponseError for ApiError {
     }
 
     fn error_response(&self) -> HttpResponse {
+        // The detail is left out, because it may repeat parts of the request.
+        tracing::debug!(status = self.status, problem = self.word(), "request refused");
         let mut response = HttpResponse::build(self.status_code());
         match self.status {
             401 => response.insert_header((header::WWW_AUTHENTICATE, "Bearer realm=\"tidegate\"")),

@@ -235,7 +235,7 @@ async fn guard_request<B: MessageBody + 'static>(
         }
         Err(problem) => {
             abandon(request.take_payload());
-            let response = routes::answer_to(request.path(), problem.error_response());
+            let response = routes::answer_to(request.path(), span.in_scope(|| problem.error_response()));
             request.into_response(response).map_into_right_body()
         }
     };

@@ -78,6 +78,13 @@ impl Drop for Exchange {
             meter.waiting.fetch_sub(1, Relaxed);
         }
         meter.count(self.counted_status, latency);
+        tracing::debug!(
+            workspace = %self.deployment.stored.key.workspace,
+            deployment = %self.deployment.stored.key.name,
+            status = self.counted_status,
+            ?latency,
+            "endpoint request ended"
+        );
         if self
             .sample
             .take()

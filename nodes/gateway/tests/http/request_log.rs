@@ -1,6 +1,7 @@
 //! What the log says about a request.
 
-use crate::harness::TestGateway;
+use crate::harness::{TestGateway, job};
+use serde_json::json;
 
 #[test]
 fn a_line_of_the_log_names_the_route_and_the_user_but_not_the_path() {
@@ -8,10 +9,13 @@ fn a_line_of_the_log_names_the_route_and_the_user_but_not_the_path() {
     // The server has threads of its own, so the subscriber must be the global one.
     let subscriber = tracing_subscriber::fmt().with_env_filter("tidegate_gateway=debug").with_ansi(false);
     subscriber.with_writer(log.reopen().unwrap()).init();
-    let server = TestGateway::start();
+    let server = TestGateway::with_pool();
+    server.post("/runs", &json!({"name": "traced", "job": job()}));
     server.delete("/secrets/bank");
     drop(server);
     let lines = std::fs::read_to_string(log.path()).unwrap();
     assert!(lines.contains(r#"method=DELETE route=/api/v1/secrets/{name} user="admin""#), "{lines}");
+    assert!(lines.contains("submission accepted run=traced"), "{lines}");
+    assert!(lines.contains(r#"status=404 problem="unknown-secret""#), "{lines}");
     assert!(lines.contains("request{id=") && !lines.contains("bank"), "{lines}");
 }

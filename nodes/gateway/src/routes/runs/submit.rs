@@ -51,6 +51,7 @@ pub(crate) async fn queue_run(
     let workspace = job.submit.workspace.clone();
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
+    tracing::debug!(run = %name, %workspace, known, "submission accepted");
     if let Outcome::Submitted { run, known: true } = outcome {
         // No refusal: released programs repeat a submission under another user's token.
         let owner = app.read(move |core| core.state().owner(run).to_owned()).await?;
