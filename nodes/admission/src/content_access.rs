@@ -49,8 +49,9 @@ impl Admission {
         }
         uploaders.extend(workspaces.iter().map(|workspace| self.of_workspace(workspace)));
         // The cheapest sources come first.
-        let (history, of, mut wanted) =
-            (self.controller.history().clone(), workspaces.clone(), digests.iter().copied().collect());
+        let history = self.controller.history().clone();
+        let of = workspaces.clone();
+        let mut wanted = digests.iter().copied().collect();
         let wanted = blocking(move || {
             history.take_known_content(&of, &mut wanted);
             Ok(wanted)

@@ -106,7 +106,8 @@ impl Admission {
     ) -> Result<Option<String>, AdmissionError> {
         let EnvironmentRef::Inline(inline) = &job.environment else { return Ok(None) };
         let Some(image) = inline.image.clone().filter(|image| !image.contains('@')) else { return Ok(None) };
-        let (workspace, pool) = (workspace.to_owned(), job.pool().map(str::to_owned));
+        let workspace = workspace.to_owned();
+        let pool = job.pool().map(str::to_owned);
         let pool =
             self.controller.read(move |core| PoolPreparation::of(core.state(), &workspace, pool.as_deref()));
         let of_pool =

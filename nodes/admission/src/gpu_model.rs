@@ -42,9 +42,11 @@ pub(crate) async fn meet_gpu_model(
         }
         Some(_) => false,
         None => {
-            let (workspace, name) = (submit.workspace.clone(), submit.pool.clone());
+            let workspace = submit.workspace.clone();
+            let name = submit.pool.clone();
             let size = admission.controller.read(move |core: &Core| {
-                let (state, workspace) = (core.state(), core.state().workspace(&workspace)?);
+                let state = core.state();
+                let workspace = core.state().workspace(&workspace)?;
                 let (id, pool) =
                     name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
                 let is_uniform = !state.machines().has_pool(id) && pool.settings.policy.fallbacks.is_empty();

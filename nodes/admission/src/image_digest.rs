@@ -30,7 +30,8 @@ impl ImageDigests {
         if image.digest.is_some() || image.has_no_registry() {
             return Ok(None);
         }
-        let (registry, secret) = (&image.registry, image.login_secret());
+        let registry = &image.registry;
+        let secret = image.login_secret();
         let why = match self.ask(admission, workspace, &image).await? {
             (TagAnswer::Digest(digest), _) => {
                 *written = format!("{written}@{digest}");

@@ -101,7 +101,7 @@ fn leave_out_of_body(job: &mut CommandJob) {
 }
 
 fn states_priority(job: &CommandJob) -> bool {
-    job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|it| it.priority.is_some())
+    job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|queue| queue.priority.is_some())
 }
 
 /// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with

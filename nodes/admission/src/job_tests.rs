@@ -100,7 +100,8 @@ fn a_grace_period_is_a_duration_of_up_to_a_day() {
 #[test]
 fn only_a_job_that_says_continue_survives_silence() {
     let read = |settings| read_one(request(job(json!({"tidegate": settings})))).unwrap();
-    let (silent, explicit) = (read(json!({})), read(json!({"on_disconnect": "continue"})));
+    let silent = read(json!({}));
+    let explicit = read(json!({"on_disconnect": "continue"}));
     assert!(!silent.settings.survives_silence && explicit.settings.survives_silence);
     assert_eq!(silent.submit.digest, explicit.submit.digest, "0037fe1 did not tell them apart");
     let stops = read(json!({"on_disconnect": "stop"}));

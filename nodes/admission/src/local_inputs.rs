@@ -37,9 +37,11 @@ pub(crate) async fn fill(
     uploader: Option<&str>,
     job: &mut CommandJob,
 ) -> Result<(), AdmissionError> {
-    let (blobs, config) = (admission.controller.blobs(), &admission.config);
+    let blobs = admission.controller.blobs();
+    let config = &admission.config;
     for input in find(&config.outside, job) {
-        let (store, wanted) = (uploader.map(|_| blobs.local().clone()), input.clone());
+        let store = uploader.map(|_| blobs.local().clone());
+        let wanted = input.clone();
         let limits = (config.file_limit, config.folder_limit);
         let stored = blocking(move || put(store.as_ref(), &wanted, limits)).await;
         let stored = stored.map_err(|error| error.at(format!("job.inputs.{}.path", input.name)))?;

@@ -9,7 +9,8 @@ const INPUTS: usize = 3;
 /// Inputs in datastores come first, then uploaded ones, then the environment.
 pub(crate) fn keys(job: &CommandJob) -> Vec<u64> {
     let remote = job.tidegate.data.iter().flat_map(|data| &data.inputs);
-    let is_direct = |name| job.inputs.get(name).and_then(|it| it.data()?.mode) == Some(InputMode::Direct);
+    let is_direct =
+        |name| job.inputs.get(name).and_then(|input| input.data()?.mode) == Some(InputMode::Direct);
     let remote = remote.filter(|(name, _)| !is_direct(*name)).map(|(_, path)| path.url());
     let uploaded = job.inputs.values().filter_map(|input| match &input.data()?.path {
         DataPath::Blob(address) => Some(address.clone()),

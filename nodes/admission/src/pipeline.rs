@@ -105,7 +105,8 @@ impl Submissions<'_> {
         parent: &Submit,
         state: State,
     ) -> Result<(PipelinePlan, Vec<String>), AdmissionError> {
-        let (assets, workspace) = (state.assets().clone(), parent.workspace.clone());
+        let assets = state.assets().clone();
+        let workspace = parent.workspace.clone();
         let is_run = self.purpose == SubmitPurpose::Run;
         let compile = move || {
             if let Some(part) = document.parts().iter().find(|part| is_run && !part.includes.is_empty()) {

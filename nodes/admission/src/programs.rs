@@ -49,7 +49,8 @@ pub(crate) async fn fill(
     job: &mut CommandJob,
 ) -> Result<(), AdmissionError> {
     let entry = |(name, text): &(&str, &str)| {
-        let (digest, size) = (Digest::of(text.as_bytes()), text.len() as u64);
+        let digest = Digest::of(text.as_bytes());
+        let size = text.len() as u64;
         TreeEntry { path: (*name).to_owned(), kind: TreeKind::File { digest, size, executable: false } }
     };
     let tree = FolderTree::new(FILES.iter().map(entry).collect()).map_err(AdmissionError::internal)?;

@@ -100,7 +100,8 @@ impl TagQuestion {
 
     /// The answer after all redirects. Only the registry itself gets the login.
     fn follow(&self, method: &Method, manifest: &Uri) -> Result<Response<Body>, RegistryError> {
-        let (agent, mut address) = (self.agent(), manifest.clone());
+        let agent = self.agent();
+        let mut address = manifest.clone();
         for _ in 0..=MAX_REDIRECTS {
             let is_own = address.authority() == manifest.authority();
             let login = self.basic().filter(|_| is_own);
@@ -139,7 +140,8 @@ impl TagQuestion {
         let to: Uri = location.parse().map_err(|_| RegistryError::Redirect)?;
         let mut parts = to.into_parts();
         if parts.authority.is_none() {
-            (parts.scheme, parts.authority) = (from.scheme().cloned(), from.authority().cloned());
+            parts.scheme = from.scheme().cloned();
+            parts.authority = from.authority().cloned();
         }
         Uri::from_parts(parts).ok().filter(|to| self.may_ask(from, to)).ok_or(RegistryError::Redirect)
     }

@@ -83,7 +83,8 @@ impl RentedSizes {
         let limits =
             self.state.rentals().account(account).map(|known| known.terms.limits).unwrap_or_default();
         let price = size.hourly_price_micros;
-        let (workspace, region) = (self.workspace.clone(), account.to_owned());
+        let workspace = self.workspace.clone();
+        let region = account.to_owned();
         let pool = PoolSettings { workspace, region, tier, ..PoolSettings::new("", size.clone(), 0) };
         (price > 0 || !limits.any())
             && limits.hourly.is_none_or(|most| price <= most)

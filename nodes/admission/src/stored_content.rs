@@ -76,7 +76,8 @@ impl Admission {
     /// others. If none has one, the client must upload it.
     async fn hold(&self, digests: Vec<Digest>) -> Result<(), AdmissionError> {
         let blobs = self.controller.blobs();
-        let (local, asked) = (blobs.local().clone(), digests.clone());
+        let local = blobs.local().clone();
+        let asked = digests.clone();
         for digest in blocking(move || Ok(local.hold(&asked)?)).await? {
             if !blobs.hold(vec![digest]).await?.is_empty() {
                 return Err(AdmissionFault::MissingBlob(digest).into());

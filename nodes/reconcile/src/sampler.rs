@@ -55,7 +55,9 @@ struct LastSamples {
 
 async fn sample(app: &Services, kept: &mut LastSamples) -> ReconcileResult<()> {
     let (state, queues) = app.read(|core| (core.state().fork(), queues(core))).await?;
-    let (controller, store, mut last) = (app.controller.clone(), app.series.clone(), std::mem::take(kept));
+    let controller = app.controller.clone();
+    let store = app.series.clone();
+    let mut last = std::mem::take(kept);
     let work = move || {
         let now = wall().0 / 1_000_000;
         let mut samples = last.of_pools(&state, &queues, now);
@@ -102,7 +104,8 @@ impl LastSamples {
         for (pool, counts) in
             pools.iter().filter_map(|(id, counts)| Some((&state.pool(*id)?.settings, counts)))
         {
-            let (workspace, name) = (Some(pool.workspace.as_str()), Some(pool.name.as_str()));
+            let workspace = Some(pool.workspace.as_str());
+            let name = Some(pool.name.as_str());
             for series in
                 [pool_series(workspace, name), pool_series(workspace, None), pool_series(None, None)]
             {
@@ -129,7 +132,8 @@ impl LastSamples {
         now: u64,
     ) -> Vec<(String, SampleValues)> {
         self.attempts.retain(|fence, _| state.attempt(*fence).is_some());
-        let (least, mut samples) = (self.attempts.len() as u64 / ROWS_A_SECOND, Vec::new());
+        let least = self.attempts.len() as u64 / ROWS_A_SECOND;
+        let mut samples = Vec::new();
         for (id, node) in state.nodes().filter(|(_, node)| !node.attempts.is_empty()) {
             let Some(sample) = controller.node_sample(id) else { continue };
             for fence in &node.attempts {
@@ -149,7 +153,7 @@ fn readings(usage: &AttemptUsage) -> SampleValues {
     let of_gpus = |reading: fn(&GpuUsage) -> Option<u64>| {
         let readings: Vec<u64> = usage.gpus.iter().filter_map(reading).collect();
         (!readings.is_empty())
-            .then(|| (readings.iter().map(|it| *it as f64).sum::<f64>(), readings.len() as f64))
+            .then(|| (readings.iter().map(|reading| *reading as f64).sum::<f64>(), readings.len() as f64))
     };
     [
         usage.cpu_milli.latest.map(|milli| milli as f64 / 1000.0),

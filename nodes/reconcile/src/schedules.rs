@@ -71,7 +71,8 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
 
 /// A restored cluster submits nothing until it takes over.
 fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
-    let (state, mut all) = (core.state(), BTreeMap::new());
+    let state = core.state();
+    let mut all = BTreeMap::new();
     for workspace in state.workspaces().filter(|_| !state.is_standby()) {
         for (name, asset) in state.assets().of_kind(&workspace.name, AssetKind::SCHEDULE) {
             all.insert(AssetKey::new(&workspace.name, AssetKind::SCHEDULE, name), asset.revision());
@@ -83,7 +84,7 @@ fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
 /// Does what is due. Returns when to look again.
 async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
     let schedule = StoredSchedule::load(&app.controller, key).await?;
-    let Some(schedule) = schedule.filter(|it| !it.is_paused()) else { return Ok(i64::MAX) };
+    let Some(schedule) = schedule.filter(|schedule| !schedule.is_paused()) else { return Ok(i64::MAX) };
     let time = |due, missed| TimeRecord { due, missed, ..TimeRecord::default() };
     let record = match schedule.trigger.decide(schedule.facts()) {
         ScheduleAction::Wait(until) => return Ok(until.unwrap_or(i64::MAX)),
@@ -144,7 +145,8 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
         return Err(invalid(why));
     }
     let request = stored::request(&schedule.key, &schedule.definition.create_job, due, None);
-    let (workspace, name) = (schedule.key.workspace.clone(), request.name.clone().unwrap_or_default());
+    let workspace = schedule.key.workspace.clone();
+    let name = request.name.clone().unwrap_or_default();
     if let Some(name) =
         app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await?
     {
@@ -165,11 +167,11 @@ async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) ->
     let last_run = schedule
         .records
         .iter()
-        .position(|it| it.run.is_some())
+        .position(|earlier| earlier.run.is_some())
         .filter(|_| record.run.is_none() || record.is_claim);
     let kept =
         schedule.records.iter().enumerate().filter(|(at, _)| at + 1 < KEPT_TIMES || Some(*at) == last_run);
-    let records: Vec<&TimeRecord> = [&record].into_iter().chain(kept.map(|(_, it)| it)).collect();
+    let records: Vec<&TimeRecord> = [&record].into_iter().chain(kept.map(|(_, earlier)| earlier)).collect();
     let labels = [(TIMES.to_owned(), Some(serde_json::to_string(&records).map_err(internal)?))].into();
     let command = AssetCommand {
         key: schedule.key.clone(),

@@ -27,7 +27,8 @@ pub struct RemoteAccess {
 
 impl Default for RemoteAccess {
     fn default() -> Self {
-        let (allowed, patience) = (AllowedPlaces::default(), Duration::from_secs(120));
+        let allowed = AllowedPlaces::default();
+        let patience = Duration::from_secs(120);
         Self { allowed, secrets: BTreeMap::new(), rclone: None, patience, user: None }
     }
 }
@@ -49,10 +50,10 @@ impl RemoteAccess {
 
     /// Lets the calling thread use files as the user.
     pub fn act(&self) -> std::io::Result<Option<ActingThread>> {
-        let user = self.user.as_ref().map(|it| FileUser {
-            user: it.user,
-            group: it.group,
-            groups: it.groups.clone(),
+        let user = self.user.as_ref().map(|rights| FileUser {
+            user: rights.user,
+            group: rights.group,
+            groups: rights.groups.clone(),
         });
         user.as_ref().map(FileUser::act).transpose()
     }

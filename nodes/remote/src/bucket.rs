@@ -36,7 +36,8 @@ impl From<RcloneEntry> for ListedFile {
         if is_dir {
             return ListedFile { path, is_folder: true, ..ListedFile::default() };
         }
-        let (size, hash) = (size.try_into().unwrap_or(0), hashes.into_values().next().unwrap_or_default());
+        let size = size.try_into().unwrap_or(0);
+        let hash = hashes.into_values().next().unwrap_or_default();
         ListedFile { path, size, modified: mod_time, hash, ..ListedFile::default() }
     }
 }
@@ -190,7 +191,8 @@ impl Rclone {
         on_moved: OnMoved<'_>,
         mut attempt: impl FnMut(OnMoved<'_>) -> Result<(), RemoteFault>,
     ) -> Result<(), RemoteFault> {
-        let (mut pauses, mut before) = (PAUSES.iter(), Moved::default());
+        let mut pauses = PAUSES.iter();
+        let mut before = Moved::default();
         loop {
             let mut all = before;
             let result = attempt(&mut |now| {
@@ -200,7 +202,8 @@ impl Rclone {
             let Err(fault) = result else { return Ok(()) };
             // The bytes of a try that has completed no file are moved again.
             if all.files > before.files {
-                (pauses, before) = (PAUSES.iter(), all);
+                pauses = PAUSES.iter();
+                before = all;
             }
             std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
         }

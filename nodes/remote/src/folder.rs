@@ -73,7 +73,8 @@ impl FolderStore {
         to: &Path,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
-        let ((_, real), mut moved) = (self.resolve()?, Moved::default());
+        let (_, real) = self.resolve()?;
+        let mut moved = Moved::default();
         for entry in &listing.entries {
             let place = to.join(&entry.path);
             if place.symlink_metadata().is_ok() {
@@ -125,7 +126,8 @@ impl FolderStore {
         listing: &RemoteListing,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
-        let (mut moved, mut done) = (Moved::default(), 0);
+        let mut moved = Moved::default();
+        let mut done = 0;
         let sent = self.writable(listing.is_file).and_then(|folder| {
             for entry in &listing.entries {
                 let (parent, name) = entry.path.rsplit_once('/').unwrap_or(("", &entry.path));
@@ -253,7 +255,7 @@ fn described(path: String, found: &Metadata, link: Option<PathBuf>) -> ListedFil
     }
     let nanos = i128::from(found.mtime()) * 1_000_000_000 + i128::from(found.mtime_nsec());
     let modified =
-        OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().and_then(|it| it.format(&Rfc3339).ok());
+        OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().and_then(|moment| moment.format(&Rfc3339).ok());
     ListedFile {
         path,
         size: found.len(),

@@ -221,18 +221,18 @@ impl Rclone {
         };
         let root = Path::new(remote).join(self.cached_below());
         let below = |path: &String| {
-            Path::new(path).strip_prefix(&root).map_or(path.clone(), |it| it.display().to_string())
+            Path::new(path)
+                .strip_prefix(&root)
+                .map_or(path.clone(), |relative| relative.display().to_string())
         };
         let names = |whole: bool| -> Vec<String> {
-            unsent.iter().filter(|it| it.1 == whole).map(|it| below(&it.0)).collect()
+            unsent.iter().filter(|file| file.1 == whole).map(|file| below(&file.0)).collect()
         };
         self.upload_files(&cache.join("vfs").join(&root), names(true), false, on_moved)?;
-        let (files, cause) = (
-            names(false),
-            Box::new(RemoteFault::failed(
-                "they were not closed, or the store did not send their unchanged parts",
-            )),
-        );
+        let files = names(false);
+        let cause = Box::new(RemoteFault::failed(
+            "they were not closed, or the store did not send their unchanged parts",
+        ));
         if files.is_empty() { Ok(()) } else { Err(RemoteFault::Unsent { files, cause }) }
     }
 }

@@ -207,7 +207,8 @@ impl Rclone {
         command: &mut Command,
     ) -> Result<(OwnedChild, Receiver<RcloneLine>), RemoteFault> {
         let mut child = OwnedChild(command.spawn().map_err(RemoteFault::at(&self.program))?);
-        let (lines, log) = (mpsc::channel(), child.0.stderr.take());
+        let lines = mpsc::channel();
+        let log = child.0.stderr.take();
         let read = move || {
             for line in log.into_iter().flat_map(lines_of) {
                 let plain = |_| RcloneLine { msg: line.clone(), ..RcloneLine::default() };
@@ -246,8 +247,9 @@ impl Rclone {
         report: &mut RcloneReport,
         on_moved: OnMoved<'_>,
     ) -> Result<(), RemoteFault> {
-        let (mut moved, mut looked, mut active) =
-            (Moved::default(), Instant::now(), (Instant::now(), (0, 0)));
+        let mut moved = Moved::default();
+        let mut looked = Instant::now();
+        let mut active = (Instant::now(), (0, 0));
         loop {
             match log.recv_timeout(TICK) {
                 Ok(RcloneLine { stats: Some(RcloneStats { bytes, transfers }), .. }) => {

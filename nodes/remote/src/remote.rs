@@ -108,7 +108,8 @@ impl Remote {
         };
         let mut upload = || {
             let from = &std::path::absolute(from).map_err(RemoteFault::at(from))?;
-            let (acting, mut special) = (access.act().map_err(RemoteFault::at(from))?, Vec::new());
+            let acting = access.act().map_err(RemoteFault::at(from))?;
+            let mut special = Vec::new();
             let mut listing = scan(from, ListDepth::All, on_moved, &mut |name| {
                 special.push(name);
                 Ok(())
@@ -236,15 +237,17 @@ fn check_arrival(entry: &ListedFile, place: &Path) -> Result<(), RemoteFault> {
 fn beyond_buckets(from: &Path, listing: &RemoteListing) -> [(&'static str, Vec<String>); 3] {
     let place = |entry: &ListedFile| if listing.is_file { from.to_owned() } else { from.join(&entry.path) };
     let names = |test: &dyn Fn(&ListedFile) -> bool| {
-        listing.entries.iter().filter(|it| test(it)).map(|it| it.path.clone()).collect()
+        listing.entries.iter().filter(|entry| test(entry)).map(|entry| entry.path.clone()).collect()
     };
     let is_program = |found: fs::Metadata| found.is_file() && found.mode() & 0o100 != 0;
     [
-        ("links", names(&|it| it.link.is_some())),
+        ("links", names(&|entry| entry.link.is_some())),
         (
             "empty directories",
-            names(&|it| it.is_folder && fs::read_dir(place(it)).is_ok_and(|mut all| all.next().is_none())),
+            names(&|entry| {
+                entry.is_folder && fs::read_dir(place(entry)).is_ok_and(|mut all| all.next().is_none())
+            }),
         ),
-        ("execute bits", names(&|it| place(it).symlink_metadata().is_ok_and(is_program))),
+        ("execute bits", names(&|entry| place(entry).symlink_metadata().is_ok_and(is_program))),
     ]
 }

@@ -104,7 +104,8 @@ fn sftp_options(store: &RemoteStore, access: &RemoteAccess) -> Result<Options, R
     else {
         return Ok(Vec::new());
     };
-    let (password, key) = (secret(password_secret, access)?, secret(private_key_secret, access)?);
+    let password = secret(password_secret, access)?;
+    let key = secret(private_key_secret, access)?;
     if password.is_none() && key.is_none() {
         return Err(RemoteFault::Invalid("an SFTP server needs a password or a private key".to_owned()));
     }

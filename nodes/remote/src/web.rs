@@ -71,8 +71,8 @@ impl WebFile {
             206 => header(&response, "content-range").rsplit('/').next().unwrap_or_default(),
             _ => header(&response, "content-length"),
         };
-        let (modified, hash) =
-            (header(&response, "last-modified").to_owned(), header(&response, "etag").to_owned());
+        let modified = header(&response, "last-modified").to_owned();
+        let hash = header(&response, "etag").to_owned();
         // Such a file cannot be told from an earlier one.
         let stamp = if modified.is_empty() && hash.is_empty() {
             rand::random::<u64>().to_string()
@@ -101,12 +101,14 @@ impl WebFile {
         let partial = to.with_file_name(".tidegate-partial");
         let at = RemoteFault::at(&partial);
         let mut file = File::options().append(true).create(true).open(&partial).map_err(&at)?;
-        let (mut pauses, mut most) = (PAUSES.iter(), 0);
+        let mut pauses = PAUSES.iter();
+        let mut most = 0;
         while let Err(fault) = self.continue_download(listed, &mut file, on_moved) {
             let have = file.metadata().map_err(&at)?.len();
             on_moved(Moved { bytes: have, files: 0 });
             if have > most {
-                (pauses, most) = (PAUSES.iter(), have);
+                pauses = PAUSES.iter();
+                most = have;
             }
             std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
         }

@@ -12,7 +12,8 @@ pub(crate) fn below(x: f64) -> f64 {
 
 /// The inverse of [`below`], within six standard deviations.
 pub(crate) fn quantile(probability: f64) -> f64 {
-    let (mut low, mut high) = (-6.0, 6.0);
+    let mut low = -6.0;
+    let mut high = 6.0;
     for _ in 0..40 {
         let middle = f64::midpoint(low, high);
         *(if below(middle) < probability { &mut low } else { &mut high }) = middle;

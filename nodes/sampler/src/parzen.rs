@@ -83,7 +83,7 @@ impl Mixture {
         // Kernels narrow as the trials get more, and more slowly in many dimensions.
         let least = (0.5 * (axes.len() as f64).sqrt() / count as f64).clamp(0.01, 0.5);
         for (axis, choices) in axes.iter().enumerate() {
-            let mut centres: Vec<f64> = trials.iter().filter_map(|it| it[axis]).map(middle).collect();
+            let mut centres: Vec<f64> = trials.iter().filter_map(|trial| trial[axis]).map(middle).collect();
             centres.sort_by(f64::total_cmp);
             for (trial, (_, kernels)) in trials.iter().zip(&mut parts[1..]) {
                 kernels.push(match (trial[axis], choices) {
@@ -93,10 +93,11 @@ impl Mixture {
                     }
                     (Some(cell), None) => {
                         // As wide as the larger gap to a neighbour.
-                        let (centre, at) = (middle(cell), centres.partition_point(|it| *it < middle(cell)));
+                        let centre = middle(cell);
+                        let at = centres.partition_point(|other| *other < middle(cell));
                         let neighbours =
                             [centres.get(at.wrapping_sub(1)), centres.get(at + 1)].into_iter().flatten();
-                        let gaps = neighbours.map(|it| (it - centre).abs());
+                        let gaps = neighbours.map(|neighbour| (neighbour - centre).abs());
                         let width = gaps.fold(least.max((cell.1 - cell.0) / 2.0), f64::max);
                         let mass = normal::below((1.0 - centre) / width) - normal::below(-centre / width);
                         Kernel::Bell { centre, width, mass }

@@ -72,7 +72,8 @@ impl Sampler {
                 point = self.draw();
             }
             while self.seen.contains(&point) && self.space.size().is_some_and(|size| self.unseen < size) {
-                (point, self.unseen) = (self.space.point(self.unseen), self.unseen + 1);
+                point = self.space.point(self.unseen);
+                self.unseen += 1;
             }
             self.seen.insert(point.clone());
             self.sequence.push(point);
@@ -81,7 +82,8 @@ impl Sampler {
     }
 
     fn draw(&mut self) -> Value {
-        let (number, seed) = (self.draws, self.seed);
+        let number = self.draws;
+        let seed = self.seed;
         self.draws += 1;
         if self.sampling == Sampling::Random {
             let mut random = SplitMix::new(seed, number);
@@ -106,7 +108,8 @@ impl Sampler {
             .filter_map(|(point, loss)| Some((loss.unwrap_or(f64::INFINITY), self.space.cells(point)?)))
             .collect();
         all.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let valued = Some(all.partition_point(|(loss, _)| loss.is_finite())).filter(|it| *it >= STARTUP)?;
+        let valued =
+            Some(all.partition_point(|(loss, _)| loss.is_finite())).filter(|count| *count >= STARTUP)?;
         let all: Vec<_> = all.into_iter().map(|(_, cells)| cells).collect();
         let estimator = ParzenEstimator::new(&self.space.axes(), &all[..valued], &all[valued..]);
         let mut random = SplitMix::new(!self.seed, position.into());

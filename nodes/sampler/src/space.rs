@@ -119,7 +119,11 @@ impl SearchSpace {
 
     /// The point at a place, which has a number for each axis.
     pub(crate) fn values(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
-        self.0.iter().map(|(name, it)| (name.clone(), it.value(place))).collect::<Map<_, _>>().into()
+        self.0
+            .iter()
+            .map(|(name, parameter)| (name.clone(), parameter.value(place)))
+            .collect::<Map<_, _>>()
+            .into()
     }
 
     /// The cell of a point on each axis; `None` for the axes of what was not chosen. Nothing for a point of another space.
@@ -136,7 +140,7 @@ impl Parameter {
         match self {
             Parameter::Fixed(_) => Some(1),
             Parameter::Choice(all) => {
-                all.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.size()?)))
+                all.iter().try_fold(0_u64, |sum, option| Some(sum.saturating_add(option.size()?)))
             }
             Parameter::Number(scale) => scale.steps().map(|(_, count)| count),
             Parameter::Map(space) => space.size(),
@@ -147,10 +151,10 @@ impl Parameter {
         match self {
             Parameter::Fixed(value) => value.clone(),
             Parameter::Choice(all) => {
-                let mut has_it = |it: &&Parameter| {
-                    number.checked_sub(it.size().unwrap_or(u64::MAX)).map(|rest| number = rest).is_none()
+                let mut has_it = |option: &&Parameter| {
+                    number.checked_sub(option.size().unwrap_or(u64::MAX)).map(|rest| number = rest).is_none()
                 };
-                all.iter().find(|it| has_it(it)).map_or(Value::Null, |it| it.point(number))
+                all.iter().find(|option| has_it(option)).map_or(Value::Null, |option| option.point(number))
             }
             Parameter::Number(scale) => match scale.steps().zip(scale.q) {
                 Some(((first, _), q)) => multiple(first + number as f64, q),
@@ -196,7 +200,7 @@ impl Parameter {
             Parameter::Fixed(own) => (own == value).then(Vec::new),
             Parameter::Choice(all) => {
                 let (chosen, mut own) =
-                    all.iter().enumerate().find_map(|(at, it)| Some((at, it.cells(value)?)))?;
+                    all.iter().enumerate().find_map(|(at, option)| Some((at, option.cells(value)?)))?;
                 let mut cells =
                     vec![Some((chosen as f64 / all.len() as f64, (chosen + 1) as f64 / all.len() as f64))];
                 for (index, option) in all.iter().enumerate() {
@@ -209,8 +213,10 @@ impl Parameter {
                 Some(cells)
             }
             Parameter::Number(scale) => {
-                let (number, half) = (value.as_f64()?, scale.q.unwrap_or(0.0) / 2.0);
-                let (low, high) = (scale.place(number - half), scale.place(number + half));
+                let number = value.as_f64()?;
+                let half = scale.q.unwrap_or(0.0) / 2.0;
+                let low = scale.place(number - half);
+                let high = scale.place(number + half);
                 (high >= 0.0 && low <= 1.0).then(|| vec![Some((low.max(0.0), high.min(1.0)))])
             }
             Parameter::Map(space) => space.cells(value),

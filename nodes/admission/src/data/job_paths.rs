@@ -197,8 +197,12 @@ impl DataPinner<'_> {
         let address = input.path.as_str();
         let is_address = matches!(input.path, DataPath::Uri(_)) && DataAddress::parse(address).is_some();
         let is_folder = matches!(input.kind, Some(DataKind::UriFolder | DataKind::Mltable));
-        let mirror =
-            self.admission.config.outside.mirror(address).filter(|it| DataAddress::parse(it).is_some());
+        let mirror = self
+            .admission
+            .config
+            .outside
+            .mirror(address)
+            .filter(|mirror| DataAddress::parse(mirror).is_some());
         let place = is_address.then(|| self.places.place(mirror.as_deref().unwrap_or(address), is_folder));
         match place.transpose()? {
             Some(DataPlace::Remote(mut path)) => {
@@ -284,7 +288,8 @@ impl DataPinner<'_> {
         output: &JobOutput,
         is_array: bool,
     ) -> Result<(), AdmissionError> {
-        let (mut targets, is_model) = (Vec::new(), output.kind().name().ends_with("_model"));
+        let mut targets = Vec::new();
+        let is_model = output.kind().name().ends_with("_model");
         if let Some(path) = &output.path {
             let repeated = path.matches("${{output_name}}").count() * name.len();
             if repeated > tidegate_scheduler::limits::agreed::BODY_BYTES {
@@ -322,7 +327,11 @@ impl DataPinner<'_> {
         }
         if let Some(asset) = &output.name {
             let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
-            if is_model && output.version.as_ref().is_some_and(|it| !it.parse::<u32>().is_ok_and(|it| it > 0))
+            if is_model
+                && output
+                    .version
+                    .as_ref()
+                    .is_some_and(|version| !version.parse::<u32>().is_ok_and(|number| number > 0))
             {
                 return Err(wrong("the version of a model is a number from 1 on"));
             }
@@ -352,7 +361,8 @@ fn named_command(
 ) -> Result<MountRequest, AdmissionError> {
     let Some(line) = &wanted.shell else { return Ok(wanted.clone()) };
     let is_same = |store: &RemoteStore| matches!(store, RemoteStore::Command { mount, .. } if line.split_whitespace().eq(mount));
-    let found = admission.config.data.commands(&places.workspace).into_iter().find(|(_, it)| is_same(it));
+    let found =
+        admission.config.data.commands(&places.workspace).into_iter().find(|(_, store)| is_same(store));
     let (name, _) = found.ok_or_else(|| {
         wrong(
             "a job cannot bring a mount command of its own, since the agent executes it; an operator of the cluster gives it \
@@ -455,7 +465,8 @@ pub(crate) async fn add_pool_mounts(
     if submit.scheduling.serverless.is_some() {
         return Ok(());
     }
-    let (of, pool) = (submit.workspace.clone(), submit.pool.clone());
+    let of = submit.workspace.clone();
+    let pool = submit.pool.clone();
     let once = known
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -463,7 +474,8 @@ pub(crate) async fn add_pool_mounts(
         .or_default()
         .clone();
     let find = move |core: &Core| {
-        let (state, workspace) = (core.state(), core.state().workspace(&of)?);
+        let state = core.state();
+        let workspace = core.state().workspace(&of)?;
         let (id, pool) =
             pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
         let settings = ProviderSettings::of(state, id).ok()?;

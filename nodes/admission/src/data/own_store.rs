@@ -90,7 +90,8 @@ impl Admission {
         };
         loop {
             let places = self.data_places(workspace).await?;
-            let (known, mut store) = (places.asset(key.kind, OWN_DATASTORE), OwnDatastore::of(&places)?);
+            let known = places.asset(key.kind, OWN_DATASTORE);
+            let mut store = OwnDatastore::of(&places)?;
             let before = self.own_tree(&store).await?;
             let bytes = change(&mut store, before)?.encode();
             if bytes.len() > MAX_TREE_BYTES {
@@ -102,8 +103,9 @@ impl Admission {
             self.controller.blobs().put_many(vec![bytes]).await?;
             store.tree = Some(tree);
             let definition = serde_json::to_vec(&store).map_err(AdmissionError::internal)?;
-            let is_same =
-                known.and_then(|it| it.version(LATEST)).is_some_and(|it| it.definition == definition);
+            let is_same = known
+                .and_then(|asset| asset.version(LATEST))
+                .is_some_and(|latest| latest.definition == definition);
             let expected =
                 known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
             let put =
@@ -127,7 +129,8 @@ impl Admission {
     /// The next run whose outputs are to be published, after the log entry of its end.
     pub async fn next_to_publish(&self, workspace: &str) -> Result<Option<(u64, RunId)>, AdmissionError> {
         let (index, run) = OwnDatastore::of(&self.data_places(workspace).await?)?.published;
-        let (history, workspace) = (self.controller.complete_history().await?, workspace.to_owned());
+        let history = self.controller.complete_history().await?;
+        let workspace = workspace.to_owned();
         blocking(move || Ok(history.next_to_publish(&workspace, (index, RunId(run)))?)).await
     }
 

@@ -70,15 +70,21 @@ impl DataRules {
         let rules = || self.allow.iter().filter(|rule| covers(rule.workspaces.as_ref(), workspace));
         AllowedPlaces {
             hosts: rules().flat_map(|rule| rule.hosts.entries()).map(str::to_owned).collect(),
-            folders: rules().flat_map(|rule| &rule.folders).map(|it| it.0.display().to_string()).collect(),
+            folders: rules()
+                .flat_map(|rule| &rule.folders)
+                .map(|folder| folder.0.display().to_string())
+                .collect(),
         }
     }
 
     /// The mount commands that a workspace may name.
     pub(crate) fn commands(&self, workspace: &str) -> BTreeMap<&str, RemoteStore> {
-        let own = self.mount_commands.iter().filter(|(_, it)| covers(it.workspaces.as_ref(), workspace));
-        let store =
-            |it: &MountCommand| RemoteStore::Command { mount: it.mount.clone(), unmount: it.unmount.clone() };
+        let own =
+            self.mount_commands.iter().filter(|(_, command)| covers(command.workspaces.as_ref(), workspace));
+        let store = |command: &MountCommand| RemoteStore::Command {
+            mount: command.mount.clone(),
+            unmount: command.unmount.clone(),
+        };
         own.map(|(name, command)| (name.as_str(), store(command))).collect()
     }
 }

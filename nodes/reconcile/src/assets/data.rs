@@ -23,8 +23,8 @@ pub async fn describe(
     workspace: &str,
     data: &mut DataDefinition,
 ) -> ReconcileResult<()> {
-    let (given, said_file) =
-        (data.path.clone(), data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name()));
+    let given = data.path.clone();
+    let said_file = data.kind.as_ref().map(|kind| kind == DataKind::UriFile.name());
     if matches!(DataAddress::parse(&given), Some(DataAddress::Asset { .. })) {
         return Err(invalid(
             "this names another data asset; give the `path` that `tidegate data show` has for it",
@@ -41,7 +41,8 @@ pub async fn describe(
     let found = match files {
         FoundFiles::Stored(tree, is_file) => {
             data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
-            (origin.files, origin.bytes) = (Some(tree.files().count() as u64), Some(tree.total_bytes()));
+            origin.files = Some(tree.files().count() as u64);
+            origin.bytes = Some(tree.total_bytes());
             Some((
                 is_file || (said_file == Some(true) && tree.entries().len() == 1),
                 tree.get("MLTable").is_some(),
@@ -84,7 +85,8 @@ async fn list(
     match source::with_remote(app, caller, workspace, path, |remote| remote.list(ListDepth::All)).await? {
         Ok(listing) => {
             origin.files = Some(listing.entries.iter().filter(|entry| !entry.is_folder).count() as u64);
-            (origin.bytes, origin.listing) = (Some(listing.bytes()), Some(listing.digest()));
+            origin.bytes = Some(listing.bytes());
+            origin.listing = Some(listing.digest());
             Ok(Some((listing.is_file, listing.entries.iter().any(|entry| entry.path == "MLTable"))))
         }
         Err(error) if matches!(error.fault, RemoteFault::NoRclone { .. }) => {
@@ -116,8 +118,9 @@ pub(crate) async fn register_output(
     let meant = known.and_then(|known| known.version(put.version.as_deref().unwrap_or(LATEST)));
     for version in known.iter().flat_map(|known| known.versions()).rev() {
         let stored: DataDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
-        let [(was, by), (is, of)] =
-            [&stored, &data].map(|it| it.origin.clone().map(|it| (it.listing, it.run)).unwrap_or_default());
+        let [(was, by), (is, of)] = [&stored, &data].map(|definition| {
+            definition.origin.clone().map(|origin| (origin.listing, origin.run)).unwrap_or_default()
+        });
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         if stored.path == data.path
             && was == is

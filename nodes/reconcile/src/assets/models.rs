@@ -41,7 +41,8 @@ pub async fn complete(
         other => other.to_string(),
     };
     let tags = std::mem::take(&mut definition.tags).into_iter().map(|(key, value)| (key, Some(text(value))));
-    let (stage, description) = (definition.stage.take(), definition.description.take());
+    let stage = definition.stage.take();
+    let description = definition.description.take();
     let labels = labels(ModelChange { stage, description, tags: tags.collect(), ..ModelChange::default() })?;
     let filled = source::fill(app, caller, &asset.workspace, &mut definition).await;
     filled.map_err(|problem| problem.at("definition.path"))?;

@@ -41,7 +41,8 @@ pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileR
         first.path = path.rsplit('/').next().unwrap_or_default().to_owned();
     }
     let digest = app.admission.store_tree(workspace, &tree_of(files)?).await?;
-    let ((kind, key, _), workspace) = (owner(&path), workspace.to_owned());
+    let (kind, key, _) = owner(&path);
+    let workspace = workspace.to_owned();
     history::query(app, move |history| {
         let (item, values) = history
             .with_values(history.tracked(&workspace, kind, &key)?.into_iter().collect())?
@@ -61,7 +62,8 @@ pub async fn folder_of(app: &Services, workspace: &str, uri: &str) -> ReconcileR
 }
 
 pub fn tree_of(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
-    let (mut folders, mut entries) = (BTreeSet::new(), Vec::new());
+    let mut folders = BTreeSet::new();
+    let mut entries = Vec::new();
     for StoredFile { path, digest, size } in files {
         folders.extend(path.match_indices('/').map(|(at, _)| path[..at].to_owned()));
         entries.push(TreeEntry { path, kind: TreeKind::File { digest, size, executable: false } });
@@ -129,7 +131,8 @@ pub async fn files_below(app: &Services, workspace: &str, path: &str) -> Reconci
     if let Some((VERSIONS, rest)) = path.split_once('/') {
         return files_of_version(app, workspace, rest).await;
     }
-    let ((kind, key, path), workspace) = (owner(path), workspace.to_owned());
+    let (kind, key, path) = owner(path);
+    let workspace = workspace.to_owned();
     history::query(app, move |history| {
         let Some(item) = history.tracked(&workspace, kind, &key)? else { return Ok(Vec::new()) };
         let relative = |file: StoredFile| StoredFile {
@@ -161,8 +164,8 @@ pub fn served_path(uri: &str) -> ReconcileResult<String> {
 async fn files_of_version(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
     let (digest, path) = path.split_once('/').unwrap_or((path, ""));
     let Ok(digest) = digest.parse::<Digest>() else { return Ok(Vec::new()) };
-    let (assets, folder) =
-        (app.read(|core| core.state().assets().clone()).await?, KeptBlob::Folder(digest.into()));
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let folder = KeptBlob::Folder(digest.into());
     let mut versions = assets.of_kind(workspace, AssetKind::MODEL).flat_map(|(_, model)| model.versions());
     if !versions.any(|version| version.blobs.contains(&folder)) {
         return Ok(Vec::new());

@@ -134,7 +134,13 @@ impl HistoryAttempt {
         });
         let end = String::from_utf8_lossy(&end.ok()?).into_owned();
         let line = end.trim_end().lines().last()?.trim_start_matches("error: ");
-        Some(tidegate_spec::hide_passwords(line).chars().filter(|it| !it.is_control()).take(400).collect())
+        Some(
+            tidegate_spec::hide_passwords(line)
+                .chars()
+                .filter(|letter| !letter.is_control())
+                .take(400)
+                .collect(),
+        )
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.

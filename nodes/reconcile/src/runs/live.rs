@@ -71,7 +71,8 @@ impl LiveRun {
                 need => Some(need.on(pool.capacity())),
             })
             .unwrap_or_default();
-        let (run_state, mut elements) = (states::run_state(core, run), run.elements.counts());
+        let run_state = states::run_state(core, run);
+        let mut elements = run.elements.counts();
         // The one element of a pipeline waits in the core until its steps have ended.
         if !run.has_pool() && run_state != RunState::Queued {
             elements.placed += std::mem::take(&mut elements.waiting);

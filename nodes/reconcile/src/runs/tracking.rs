@@ -24,9 +24,11 @@ pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileR
     let element = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
     let (name, element) =
         element.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((given, 0));
-    let (place, name) = (workspace.to_owned(), name.to_owned());
+    let place = workspace.to_owned();
+    let name = name.to_owned();
     let job = app.read(move |core| core.state().find_run(&place, &name).map(|(id, _)| id)).await?;
-    let (workspace, key) = (workspace.to_owned(), given.chars().take(300).collect::<String>());
+    let workspace = workspace.to_owned();
+    let key = given.chars().take(300).collect::<String>();
     match job.map(|job| job_run_id(job, element)) {
         // A job may be named like an id, but it cannot hide the run that has this id.
         Some(of_job) if is_id(given) => {
@@ -41,7 +43,8 @@ pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileR
 
 /// A run of the workspace, by its id or the name of its job.
 pub async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResult<TrackedItem> {
-    let (key, workspace) = (run_key(app, workspace, given).await?, workspace.to_owned());
+    let key = run_key(app, workspace, given).await?;
+    let workspace = workspace.to_owned();
     history::query(app, move |history| {
         history
             .tracked(&workspace, Run, &key)?
@@ -58,7 +61,8 @@ pub async fn track(
     (kind, key): (ItemKind, String),
     change: TrackingChange,
 ) -> ReconcileResult<String> {
-    let (user, attempt) = (caller.user.clone(), attempt_of(caller));
+    let user = caller.user.clone();
+    let attempt = attempt_of(caller);
     let is_operator = app.controller.users().role(&user, Some(workspace)) >= Some(AccessRole::Operator);
     let job = job_of_run_id(&key);
     let read = app

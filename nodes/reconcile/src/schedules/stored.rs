@@ -65,7 +65,12 @@ impl StoredSchedule {
 
     /// Its last run, if that has not ended.
     pub(super) fn open_run(&self) -> Option<&str> {
-        self.records.iter().find(|it| it.run.is_some()).filter(|it| it.is_open)?.run.as_deref()
+        self.records
+            .iter()
+            .find(|record| record.run.is_some())
+            .filter(|record| record.is_open)?
+            .run
+            .as_deref()
     }
 
     pub(super) fn facts(&self) -> ScheduleFacts {
@@ -80,7 +85,8 @@ impl StoredSchedule {
     /// Why its owner cannot submit runs.
     pub(super) fn unusable(&self, controller: &Controller) -> Option<String> {
         use tidegate_scheduler::access::AccessRole::Contributor;
-        let (users, ScheduleDefinition { owner, owner_created, .. }) = (controller.users(), &self.definition);
+        let users = controller.users();
+        let ScheduleDefinition { owner, owner_created, .. } = &self.definition;
         let why = if user_created(controller, owner) != Some(*owner_created) {
             "was deleted"
         } else if users.role(owner, Some(&self.key.workspace)) < Some(Contributor) {
@@ -124,7 +130,7 @@ fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Ve
         record.state = run.map(|(_, run)| run_state(core, run));
         record.is_open = run.is_some_and(|(_, run)| run.ending().is_none());
         let trees = core.state().trees();
-        let is_reused = |step| trees.step(step).is_some_and(|it| it.reused_from.is_some());
+        let is_reused = |step| trees.step(step).is_some_and(|step| step.reused_from.is_some());
         record.reused = record.state == Some(RunState::Completed)
             && run.is_some_and(|(id, _)| core.state().has_steps(id) && trees.children(id).all(is_reused));
         !std::mem::take(&mut record.is_claim) || run.is_some()

@@ -30,8 +30,8 @@ pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
     loop {
         sleep(Duration::from_secs(1)).await;
         let due: Vec<_> = (buffers.all().iter())
-            .filter(|(_, it)| it.due <= Instant::now() || it.lines.len() >= FILE_BYTES)
-            .map(|(key, it)| (key.clone(), it.lines.clone(), it.folder_depth))
+            .filter(|(_, buffer)| buffer.due <= Instant::now() || buffer.lines.len() >= FILE_BYTES)
+            .map(|(key, buffer)| (key.clone(), buffer.lines.clone(), buffer.folder_depth))
             .collect();
         for (key, lines, depth) in due {
             let length = lines.len();
@@ -54,8 +54,10 @@ pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
 async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> ReconcileResult<()> {
     app.catch_up().await?;
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let (asset, mut files, mut replaced) = (assets.find(key), Vec::new(), None);
-    if let Some(latest) = asset.and_then(|it| it.version(LATEST)) {
+    let asset = assets.find(key);
+    let mut files = Vec::new();
+    let mut replaced = None;
+    if let Some(latest) = asset.and_then(|asset| asset.version(LATEST)) {
         let keys: Value = serde_json::from_slice(&latest.definition).map_err(internal)?;
         let tree = keys["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok());
         if let Some(tree) = tree.filter(|_| keys["description"] == DESCRIPTION)
@@ -70,7 +72,8 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
             replaced = Some(latest.version.clone());
         }
     }
-    let (size, time) = (lines.len() as u64, format_wall(tidegate_controller::wall()));
+    let size = lines.len() as u64;
+    let time = format_wall(tidegate_controller::wall());
     let folder: Vec<&str> = time.split(['-', 'T', ':']).take(depth).collect();
     let own = app.controller.leadership().borrow().own;
     let path = format!("{}/{}-c{}.jsonl", folder.join("/"), time.replace(['-', ':'], ""), own.0);
@@ -82,7 +85,8 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     let wanted = AssetPut { version: None, definition };
     let change = app.admission.admit_asset(SERVER_USER, &check_data, wanted, SubmitPurpose::Run).await?;
     // Another controller may add its file at the same time.
-    let expected = Some(asset.map_or(ExpectedAsset::Absent, |it| ExpectedAsset::Revision(it.revision())));
+    let expected =
+        Some(asset.map_or(ExpectedAsset::Absent, |asset| ExpectedAsset::Revision(asset.revision())));
     let put = ClientCommand::Asset(Box::new(AssetCommand { key: key.clone(), expected, change }));
     let (version, _) = added(app.controller.ask_leader(None, put).await?)?;
     // An error would store the same lines again.

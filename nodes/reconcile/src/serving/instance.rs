@@ -89,7 +89,7 @@ impl WatchedInstance {
 async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
     let began = Instant::now();
     while let Some((node, fence, retire)) =
-        weak.upgrade().map(|it| (it.node, it.fence, it.retire.subscribe()))
+        weak.upgrade().map(|link| (link.node, link.fence, link.retire.subscribe()))
     {
         let stream = controller.reach_instance(node, fence).await;
         let is_linked = stream.is_ok();

@@ -68,7 +68,7 @@ async fn advance(
     let stored = &*deployment.stored;
     let mut ledger = settle(app, deployment).await?;
     let open: Vec<(&RoutedInstance, InstancePhase)> =
-        deployment.instances.iter().filter_map(|it| Some((it, it.phase()?))).collect();
+        deployment.instances.iter().filter_map(|instance| Some((instance, instance.phase()?))).collect();
     let is_deleted = stored.is_deleted() || !table.endpoints.contains_key(&stored.endpoint);
     if is_deleted && open.is_empty() {
         return change(app, stored, AssetChange::Delete { version: None }).await;
@@ -81,7 +81,7 @@ async fn advance(
         failures: (ledger.failures, Millis(wall().0.saturating_sub(ledger.failed_at) / 1000)),
         is_woken: wall().0.saturating_sub(stored.asset.changed().0) < WOKEN_FOR,
         must_end: is_deleted || table.is_draining,
-        instances: open.iter().map(|(it, phase)| facts_of(it, *phase)).collect(),
+        instances: open.iter().map(|(instance, phase)| facts_of(instance, *phase)).collect(),
     };
     let decision = facts.decide(now, need);
     // An evicted instance gets a successor at once. If it were queued again too, the pool would grow for both.
@@ -158,11 +158,15 @@ fn facts_of(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFacts {
 
 /// The ledger with what has become of its instances.
 async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResult<InstanceLedger> {
-    let (stored, latest) = (&deployment.stored, deployment.stored.latest().build);
+    let stored = &deployment.stored;
+    let latest = deployment.stored.latest().build;
     let mut ledger = InstanceLedger { instances: Vec::new(), ..stored.ledger.clone() };
-    let is_ready = |it: &RoutedInstance| it.build == latest && it.phase() == Some(InstancePhase::Ready);
+    let is_ready = |instance: &RoutedInstance| {
+        instance.build == latest && instance.phase() == Some(InstancePhase::Ready)
+    };
     if deployment.instances.iter().any(is_ready) {
-        (ledger.proven, ledger.rejected) = (Some(latest), None);
+        ledger.proven = Some(latest);
+        ledger.rejected = None;
     }
     for (instance, entry) in deployment.instances.iter().zip(&stored.ledger.instances) {
         let Some(run) = instance.run else { continue };
@@ -204,13 +208,15 @@ fn note_failure(
     run: Option<&str>,
     why: &str,
 ) {
-    let (now, reason) = (wall(), format!("{why:.500}"));
+    let now = wall();
+    let reason = format!("{why:.500}");
     tracing::warn!(deployment = stored.key.name, run, reason, "an instance of a deployment has failed");
     if build == stored.latest().build && ledger.proven != Some(build) {
         ledger.rejected = Some(build);
     }
     let earlier = if now.0.saturating_sub(ledger.failed_at) < FORGIVEN_AFTER { ledger.failures } else { 0 };
-    (ledger.failures, ledger.failed_at) = (earlier + 1, now.0);
+    ledger.failures = earlier + 1;
+    ledger.failed_at = now.0;
     ledger.failure = Some(DeploymentFailure { run: run.map(str::to_owned), reason, at: Timestamp::of(now) });
 }
 

@@ -110,7 +110,9 @@ impl StoredDeployment {
         };
         let mut ledger: InstanceLedger = label(asset, LEDGER)?;
         if label::<u64>(asset, CLEARED)? == ledger.failed_at {
-            (ledger.rejected, ledger.failures, ledger.failure) = (None, 0, None);
+            ledger.rejected = None;
+            ledger.failures = 0;
+            ledger.failure = None;
         }
         let (endpoint, name) = key.name.split_once('.').unwrap_or_default();
         Ok(StoredDeployment {
@@ -128,7 +130,7 @@ impl StoredDeployment {
     }
 
     pub fn version_of(&self, build: Option<u64>) -> Option<&DeploymentVersion> {
-        self.versions.iter().find(|it| Some(it.build) == build)
+        self.versions.iter().find(|version| Some(version.build) == build)
     }
 
     /// The last version before the latest that has worked, of another build if there is one: scaling a bad release must not cost

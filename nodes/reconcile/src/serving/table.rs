@@ -78,7 +78,8 @@ pub(super) struct InstanceRun {
 
 impl InstanceRun {
     fn find(core: &Core, workspace: &str, name: &str) -> Option<InstanceRun> {
-        let (state, (id, run)) = (core.state(), core.state().find_run(workspace, name)?);
+        let state = core.state();
+        let (id, run) = core.state().find_run(workspace, name)?;
         let placed = run.elements.placed().next().and_then(|(_, fence)| Some((fence, state.attempt(fence)?)));
         let node = placed.and_then(|(_, attempt)| state.node(attempt.node));
         Some(InstanceRun {
@@ -109,7 +110,10 @@ impl RoutedInstance {
 
 impl RoutedDeployment {
     pub fn ready(&self) -> impl Iterator<Item = &Arc<WatchedInstance>> {
-        self.instances.iter().filter(|it| it.phase() == Some(InstancePhase::Ready)).flat_map(|it| &it.link)
+        self.instances
+            .iter()
+            .filter(|instance| instance.phase() == Some(InstancePhase::Ready))
+            .flat_map(|instance| &instance.link)
     }
 }
 
@@ -118,8 +122,9 @@ impl RoutingTable {
         &'a self,
         endpoint: &'a StoredEndpoint,
     ) -> impl Iterator<Item = &'a Arc<RoutedDeployment>> {
-        let from_first = self.deployments.range(endpoint.deployment_key("")..).map(|(_, it)| it);
-        from_first.take_while(|it| it.stored.endpoint == endpoint.key)
+        let from_first =
+            self.deployments.range(endpoint.deployment_key("")..).map(|(_, deployment)| deployment);
+        from_first.take_while(|deployment| deployment.stored.endpoint == endpoint.key)
     }
 
     /// Says which deployments of an endpoint are left out, and why.
@@ -152,36 +157,41 @@ impl Serving {
 
     /// Makes the table show the state as it is now.
     pub async fn refresh(&self, controller: &Controller) -> ReconcileResult<Arc<RoutingTable>> {
-        let (_alone, earlier) = (self.refreshing.lock().await, self.table());
+        let _alone = self.refreshing.lock().await;
+        let earlier = self.table();
         let look = |core: &Core| {
             let state = core.state();
-            let workspaces: Vec<String> = state.workspaces().map(|it| it.name.to_string()).collect();
+            let workspaces: Vec<String> =
+                state.workspaces().map(|workspace| workspace.name.to_string()).collect();
             (state.assets().clone(), workspaces, core.is_draining(), state.is_standby())
         };
         let (assets, workspaces, is_draining, is_standby) = controller.read(look).await?;
         let all = |kind| {
-            let (assets, workspaces) = (&assets, workspaces.iter());
+            let assets = &assets;
+            let workspaces = workspaces.iter();
             workspaces.flat_map(move |of| {
-                assets.of_kind(of, kind).map(move |(name, it)| (AssetKey::new(of, kind, name), it))
+                assets.of_kind(of, kind).map(move |(name, asset)| (AssetKey::new(of, kind, name), asset))
             })
         };
         let mut table = RoutingTable { is_draining, is_standby, ..RoutingTable::default() };
         for (key, asset) in all(AssetKind::ENDPOINT) {
             let known = earlier.endpoints.get(&key);
-            let same = known.map(|it| it.stored.clone()).filter(|it| it.asset.revision() == asset.revision());
+            let same = known
+                .map(|known| known.stored.clone())
+                .filter(|stored| stored.asset.revision() == asset.revision());
             let Some(stored) = same.or_else(|| table.readable(&key, StoredEndpoint::read(&key, asset)))
             else {
                 continue;
             };
             table.endpoints.insert(
                 key,
-                RoutedEndpoint { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default() },
+                RoutedEndpoint { stored, meter: known.map(|known| known.meter.clone()).unwrap_or_default() },
             );
         }
         let stored: Vec<Arc<StoredDeployment>> = all(AssetKind::DEPLOYMENT)
             .filter_map(|(key, asset)| {
-                let known = earlier.deployments.get(&key).map(|it| it.stored.clone());
-                let same = known.filter(|it| it.asset.revision() == asset.revision());
+                let known = earlier.deployments.get(&key).map(|known| known.stored.clone());
+                let same = known.filter(|stored| stored.asset.revision() == asset.revision());
                 same.or_else(|| table.readable(&key, StoredDeployment::read(&key, asset)))
             })
             .collect();
@@ -248,5 +258,5 @@ fn linked(
         let link = link.filter(|link| link.fence == fence).cloned();
         instance.link = Some(link.unwrap_or_else(|| WatchedInstance::open(controller, node, fence)));
     }
-    RoutedDeployment { stored, meter: known.map(|it| it.meter.clone()).unwrap_or_default(), instances }
+    RoutedDeployment { stored, meter: known.map(|known| known.meter.clone()).unwrap_or_default(), instances }
 }

@@ -27,7 +27,8 @@ pub struct TreeExplanation {
 }
 
 pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResult<TreeExplanation> {
-    let (trees, mut told) = (state.trees(), TreeExplanation::default());
+    let trees = state.trees();
+    let mut told = TreeExplanation::default();
     let Some(run) = state.run(id) else { return Ok(told) };
     told.notes.extend(trees.step(id).and_then(reuse::note));
     let has_steps = !run.has_pool() && trees.children(id).next().is_some();
@@ -96,7 +97,8 @@ impl UnknownName {
     pub async fn problem(self, app: &Services) -> ReconcileError {
         let problem = ReconcileError::from(Refusal::UnknownRun(self.name.clone()));
         let Some((id, at)) = self.pipeline else { return problem };
-        let (pipeline, step) = (&self.name[..at], &self.name[at + 1..]);
+        let pipeline = &self.name[..at];
+        let step = &self.name[at + 1..];
         if let Ok(plan) = plan_of_run(app, id).await
             && let Some(planned) = plan.steps.iter().find(|planned| planned.name == step && !plan.is_sweep)
         {

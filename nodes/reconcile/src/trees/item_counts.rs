@@ -16,7 +16,8 @@ const SUMMARY_BYTES: u64 = 4096;
 const MOST_STEPS: usize = 5;
 
 pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<String>> {
-    let (app, steps) = (pipeline.app, &pipeline.plan.steps);
+    let app = pipeline.app;
+    let steps = &pipeline.plan.steps;
     let merging = (0..steps.len()).filter(|step| steps[*step].holes.contains_key(SHARDS)).take(MOST_STEPS);
     let mut said = Vec::new();
     for step in merging.clone() {
@@ -42,7 +43,8 @@ pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<Strin
 
 /// Why the first failed shard of this step has failed.
 async fn failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResult<Option<String>> {
-    let (app, id) = (pipeline.app, pipeline.id);
+    let app = pipeline.app;
+    let id = pipeline.id;
     let find = move |core: &Core| {
         let shards = core.state().trees().step_at(id, step as u32)?;
         let run = core.state().run(shards).filter(|run| run.ending() == Some(Ending::Failed))?;

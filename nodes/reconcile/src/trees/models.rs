@@ -19,7 +19,8 @@ pub(super) async fn register(
     position: u32,
     wanted: &ModelToRegister,
 ) -> ReconcileResult<String> {
-    let (app, parent) = (pipeline.app, pipeline.id);
+    let app = pipeline.app;
+    let parent = pipeline.id;
     let step = app.read(move |core| core.state().trees().step_at(parent, position)).await?;
     let step = step.ok_or_else(|| internal("the step is gone"))?;
     // The lineage needs the run that has made the files.

@@ -176,7 +176,7 @@ pub async fn plan_of_run(app: &Services, run: RunId) -> ReconcileResult<Arc<Pipe
 }
 
 pub fn graph_of(plan: &PipelinePlan) -> StepGraph {
-    let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|it| it as u32).collect());
+    let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|need| need as u32).collect());
     StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure }
 }
 

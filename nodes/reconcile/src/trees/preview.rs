@@ -33,13 +33,15 @@ pub async fn as_array(
     {
         return Ok(None);
     }
-    let (own, of_parent) = (&mut job.submit, &parent.submit);
-    (own.count, own.scheduling.max_concurrent) = (sweep.rules.trials, Some(sweep.rules.concurrent));
+    let own = &mut job.submit;
+    let of_parent = &parent.submit;
+    own.count = sweep.rules.trials;
+    own.scheduling.max_concurrent = Some(sweep.rules.concurrent);
     own.priority = of_parent.priority;
     own.scheduling.team.clone_from(&of_parent.scheduling.team);
     own.scheduling.after.clone_from(&of_parent.scheduling.after);
-    (job.settings.tree.parent, job.settings.starts_held) =
-        (parent.settings.tree.parent.clone(), parent.settings.starts_held);
+    job.settings.tree.parent = parent.settings.tree.parent.clone();
+    job.settings.starts_held = parent.settings.starts_held;
     warnings.push(format!(
         "this counts {} whole trials, each with its `tidegate.expected_time` or `limits.trial_timeout`; stopping and reuse make it less",
         own.count
@@ -54,7 +56,9 @@ pub async fn admit_steps(
     parent: &Submit,
     plan: &PipelinePlan,
 ) -> ReconcileResult<(Vec<StepPreview>, Vec<(Job, Option<RunResult>)>)> {
-    let (mut views, mut jobs, mut reused) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut views = Vec::new();
+    let mut jobs = Vec::new();
+    let mut reused = BTreeMap::new();
     let check = FreshnessCheck::new(app);
     for (position, planned) in plan.steps.iter().enumerate() {
         // There may be thousands of steps, and this thread serves other requests too.
@@ -74,9 +78,11 @@ pub async fn admit_steps(
             let time = &mut job.submit.scheduling.expected_time;
             let stated = time.filter(|_| planned.job.tidegate.expected_time.is_some());
             let takes = stated.or(reuse::last_duration(app, &record).await?).or(*time);
-            (view.takes_ms, *time) = (takes.map(|time| time.0), takes.or(Some(LEAST)));
+            view.takes_ms = takes.map(|time| time.0);
+            *time = takes.or(Some(LEAST));
         }
-        (view.reused_from, view.not_reused) = (record.reused_from, record.why_run);
+        view.reused_from = record.reused_from;
+        view.not_reused = record.why_run;
         if !unknown.is_empty() && planned.is_deterministic && !plan.force_rerun {
             view.not_reused = Some(format!("it reads new outputs of {}", named_steps(&unknown)));
         }

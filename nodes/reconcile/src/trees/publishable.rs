@@ -64,8 +64,10 @@ async fn answer(app: &Services, monitor: &LoopMonitor, turns: &Semaphore, check:
 async fn reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<String>> {
     let id = check.run;
     let look = move |core: &Core| {
-        let (state, run) = (core.state(), core.state().run(id)?);
-        let (workspace, user) = (state.workspace_name(run.workspace).to_owned(), state.owner(id).to_owned());
+        let state = core.state();
+        let run = core.state().run(id)?;
+        let workspace = state.workspace_name(run.workspace).to_owned();
+        let user = state.owner(id).to_owned();
         Some((workspace, user, run.name.to_string(), run.elements.count() == 1))
     };
     let Some((workspace, user, name, is_alone)) = app.read(look).await? else { return Ok(Vec::new()) };
@@ -87,7 +89,8 @@ async fn reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<Str
 
 impl EndingRun<'_> {
     async fn check_output(&self, name: &str, output: &JobOutput) -> ReconcileResult<()> {
-        let (admission, kind) = (&self.app.admission, output.kind());
+        let admission = &self.app.admission;
+        let kind = output.kind();
         let filled = |path: &str| path.replace("${{name}}", &self.name);
         let own_path = output.path.as_deref().and_then(DataAddress::own_path).map(|path| filled(&path));
         if let Some(asset) = &output.name {
@@ -98,7 +101,8 @@ impl EndingRun<'_> {
         }
         if let Some(remote) = self.job.tidegate.data.as_ref().and_then(|data| data.outputs.get(name)) {
             if self.is_alone {
-                let (kind, path) = (Some(kind.name().to_owned()), filled(&remote.address));
+                let kind = Some(kind.name().to_owned());
+                let path = filled(&remote.address);
                 let mut wanted = DataDefinition { kind, path, ..DataDefinition::default() };
                 data::describe(self.app, &self.caller, &self.workspace, &mut wanted).await?;
             }

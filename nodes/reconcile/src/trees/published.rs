@@ -106,11 +106,13 @@ async fn publish_or_pass(app: &Services, run: &UnpublishedRun) -> ReconcileResul
 /// One output that cannot be published keeps no other from it.
 async fn publish(app: &Services, workspace: &str, (index, id): (u64, RunId)) -> ReconcileResult<()> {
     let (row, body) = history::run(app, id).await?;
-    let (run, job) = (row.submit.name, CommandJob::from_json_bytes(&body).map_err(internal)?);
+    let run = row.submit.name;
+    let job = CommandJob::from_json_bytes(&body).map_err(internal)?;
     let user = app.read(move |core| core.state().owner(id).to_owned()).await?;
     let caller = Requester { user, from: format!("run {run}") };
     let result = results_of(app, vec![id]).await?.pop().unwrap_or_default();
-    let (mut parts, mut problems) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut problems = Vec::new();
     for (name, output) in &job.outputs {
         let tree = output_of(&result, Some(name));
         let done = async {

@@ -55,15 +55,19 @@ pub(super) async fn look_up(
     let provided = mapped_environment(app, &pinned.environment);
     // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
     let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
-    let (names, experiment) = (Digest::of(names.join(" ").as_bytes()).to_string(), &submit.experiment);
+    let names = Digest::of(names.join(" ").as_bytes()).to_string();
+    let experiment = &submit.experiment;
     let of_step = [json!([names, experiment]), json!([names]), json!(experiment)];
     let of_step = of_step.map(|pipeline| mark(json!([workspace, step.name, pipeline])));
     let described = json!([workspace, parts, provided]);
     let search = move |core: &Core| {
         let state = core.state();
-        let set: Vec<_> =
-            secrets.iter().map(|name| state.secrets().get(&workspace, name).map(|it| it.set)).collect();
-        let (same, once) = (mark(json!([described, set])), mark(json!([described, set, "once"])));
+        let set: Vec<_> = secrets
+            .iter()
+            .map(|name| state.secrets().get(&workspace, name).map(|secret| secret.set))
+            .collect();
+        let same = mark(json!([described, set]));
+        let once = mark(json!([described, set, "once"]));
         let earlier = |run| EarlierStep::of(state, run);
         let completed = state.trees().marked(same).take(SEARCHED);
         let completed =
@@ -98,7 +102,8 @@ pub(super) async fn look_up(
 
 impl EarlierStep {
     pub(super) fn of(state: &State, id: RunId) -> Option<EarlierStep> {
-        let (run, step) = (state.run(id)?, state.trees().step(id)?);
+        let run = state.run(id)?;
+        let step = state.trees().step(id)?;
         let name = run.name.to_string();
         let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
         let has_children = state.trees().children(id).next().is_some();

@@ -45,14 +45,16 @@ pub(super) async fn free_name(
     parent: &Submit,
     step: &PlannedStep,
 ) -> ReconcileResult<String> {
-    let (parent, step) = (parent.clone(), step.name.clone());
+    let parent = parent.clone();
+    let step = step.name.clone();
     app.read(move |core| unused_name(core.state(), &parent, &step)).await
 }
 
 /// `PARENT-STEP`, with a number if another run has that name.
 pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String {
     let usual = format!("{}-{step}", parent.name);
-    let (mut name, mut number) = (usual.clone(), 1);
+    let mut name = usual.clone();
+    let mut number = 1;
     while state.find_run(&parent.workspace, &name).is_some() {
         number += 1;
         name = format!("{usual}-{number}");
@@ -66,7 +68,8 @@ async fn admit_and_send(
     position: u32,
     name: &str,
 ) -> ReconcileResult<()> {
-    let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
+    let app = pipeline.app;
+    let step = &pipeline.plan.steps[position as usize];
     let job = filled(pipeline, step).await?;
     if step.sweep.is_some() {
         let job = sweep_run(pipeline, step, name, job).await?;
@@ -118,7 +121,8 @@ pub(super) async fn admit_below(
 /// A run that is reused needs no node.
 pub(super) fn take_off_queue(submit: &mut Submit) {
     submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
-    (submit.count, submit.pool) = (1, None);
+    submit.count = 1;
+    submit.pool = None;
 }
 
 /// The run of a step that is a sweep. It has a plan of its own, as any sweep has, and the pipeline registers its models.
@@ -148,11 +152,13 @@ async fn sweep_run(
     pipeline.app.controller.blobs().put_many(vec![plan]).await?;
     let body = serde_json::to_vec(&body).map_err(internal)?;
     let parent = &pipeline.submit;
-    let (workspace, experiment, digest) =
-        (parent.workspace.clone(), parent.experiment.clone(), Digest::of(&body).into());
+    let workspace = parent.workspace.clone();
+    let experiment = parent.experiment.clone();
+    let digest = Digest::of(&body).into();
     let mut job =
         Job::from(Submit { workspace, experiment, body, ..Submit::new(name, Need::WholeNode, digest) });
-    (job.settings.tree.parent, job.settings.tree.has_steps) = (Some(parent.name.clone()), true);
+    job.settings.tree.parent = Some(parent.name.clone());
+    job.settings.tree.has_steps = true;
     Ok(Box::new(job))
 }
 
@@ -179,7 +185,8 @@ async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileRes
         }
     }
     if needs_empty {
-        let (app, workspace) = (pipeline.app, &pipeline.submit.workspace);
+        let app = pipeline.app;
+        let workspace = &pipeline.submit.workspace;
         let stored = app.controller.blobs().put_many(vec![FolderTree::default().encode()]).await?;
         app.admission.note_upload(&pipeline.owner, Some(workspace), stored).await?;
     }
@@ -188,8 +195,11 @@ async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileRes
 
 /// Where the best trial has written an output, if it is that of a sweep and goes to a datastore.
 async fn address_of_best(pipeline: &OpenPipeline<'_>, from: &StepOutput) -> ReconcileResult<Option<String>> {
-    let (step, parent, position) = (&pipeline.plan.steps[from.step], pipeline.id, from.step as u32);
-    let output = from.output.as_ref().filter(|it| step.sweep.is_some() && step.remote_output(it).is_some());
+    let step = &pipeline.plan.steps[from.step];
+    let parent = pipeline.id;
+    let position = from.step as u32;
+    let output =
+        from.output.as_ref().filter(|output| step.sweep.is_some() && step.remote_output(output).is_some());
     let Some(output) = output else { return Ok(None) };
     let name =
         move |state: &State| Some(state.run(state.trees().step_at(parent, position)?)?.name.to_string());
@@ -210,7 +220,8 @@ pub(super) fn fill(
     step: &PlannedStep,
     results: &BTreeMap<usize, Artifacts>,
 ) -> ReconcileResult<(CommandJob, bool)> {
-    let (empty, mut needs_empty) = (FolderTree::default(), false);
+    let empty = FolderTree::default();
+    let mut needs_empty = false;
     let job = step.fill(|StepOutput { step, output }| {
         if let Some(address) = output.as_ref().and_then(|output| plan.steps[*step].remote_output(output)) {
             return Ok(address.to_owned());

@@ -53,7 +53,8 @@ async fn act(
     memory: &mut SweepMemory,
     now: &SweepSnapshot,
 ) -> ReconcileResult<()> {
-    let (app, id) = (parent.app, parent.id);
+    let app = parent.app;
+    let id = parent.id;
     let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
     let revision = now.state.steered_revision(id);
     if revision.is_none() && !now.phases.contains(&TrialPhase::Open) {
@@ -74,7 +75,7 @@ async fn act(
         (Some(SweepAction::Start(positions)), Some(revision)) => {
             match memory.starter.start(parent, now, facts.curves, positions).await {
                 // It would be the same for each further trial. Those that run may finish.
-                Err(problem) if !problem.is_transient() && now.phases.iter().any(|it| it.is_open()) => {
+                Err(problem) if !problem.is_transient() && now.phases.iter().any(|phase| phase.is_open()) => {
                     return Ok(());
                 }
                 Err(problem) if !problem.is_transient() => {
@@ -110,7 +111,7 @@ async fn act(
 pub(crate) async fn best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
     let is_completed_parent = move |core: &Core| {
         core.state().has_steps(id)
-            && core.state().run(id).and_then(|it| it.ending()) == Some(Ending::Completed)
+            && core.state().run(id).and_then(|run| run.ending()) == Some(Ending::Completed)
     };
     if !app.read(is_completed_parent).await? {
         return Ok(None);
@@ -129,7 +130,8 @@ async fn result(
     now: &SweepSnapshot,
     limit: Option<SweepLimit>,
 ) -> ReconcileResult<RunResult> {
-    let (counts, app) = (now.counts(), parent.app);
+    let counts = now.counts();
+    let app = parent.app;
     let mut why = vec![words::counts(&counts)];
     why.extend(limit.filter(|limit| *limit != SweepLimit::NoValue).map(|limit| words::limit(sweep, limit)));
     let failed = now.phases.iter().position(|phase| *phase == TrialPhase::Ended(Ending::Failed));
@@ -156,7 +158,8 @@ async fn result(
     why.extend(now.caveats(sweep, &values));
     for trial in &parent.plan.steps {
         for output in trial.job.outputs.keys() {
-            let address = trial.remote_output(output).map(|it| it.replace("${{name}}", &now.name(best)));
+            let address =
+                trial.remote_output(output).map(|address| address.replace("${{name}}", &now.name(best)));
             why.extend(address.map(|address| format!("the output `{output}` is at {address}")));
         }
     }

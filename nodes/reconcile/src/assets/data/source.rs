@@ -37,19 +37,26 @@ pub(super) async fn find(
     address: &str,
     is_folder: bool,
 ) -> ReconcileResult<(FoundFiles, Option<String>)> {
-    let (admission, places) = (&app.admission, app.admission.data_places(workspace).await?);
-    let (mut address, mut is_file, mut run, mut listing) = (address.to_owned(), false, None, None);
+    let admission = &app.admission;
+    let places = app.admission.data_places(workspace).await?;
+    let mut address = address.to_owned();
+    let mut is_file = false;
+    let mut run = None;
+    let mut listing = None;
     if let Some(DataAddress::Asset { name, version }) = DataAddress::parse(&address) {
         let (_, data) = places.data(&name, &version)?;
         listing = data.origin.and_then(|origin| origin.listing);
-        (address, is_file) = (data.path, data.kind.as_deref() == Some(DataKind::UriFile.name()));
+        address = data.path;
+        is_file = data.kind.as_deref() == Some(DataKind::UriFile.name());
     } else if let Some((name, remote)) = remote_output(app, workspace, &address).await? {
-        (address, run) = (remote, Some(name));
+        address = remote;
+        run = Some(name);
     } else if is_logged_address(&address) && !address.starts_with("models:") {
         let mut files = ModelDefinition { path: Some(address), ..ModelDefinition::default() };
         models::source::fill(app, caller, workspace, &mut files).await?;
-        (address, is_file, run) =
-            (files.path.unwrap_or_default(), files.is_file, files.lineage.and_then(|it| it.run));
+        address = files.path.unwrap_or_default();
+        is_file = files.is_file;
+        run = files.lineage.and_then(|lineage| lineage.run);
     }
     let files = if let Some(digest) = address.strip_prefix("tree:").and_then(|digest| digest.parse().ok()) {
         admission
@@ -145,7 +152,7 @@ async fn remote_step(app: &Services, id: RunId, output: &str) -> ReconcileResult
     }
     let plan = plan_of_run(app, id).await?;
     let Some(from) = plan.outputs.get(output).filter(|_| !plan.is_sweep) else { return Ok(None) };
-    let output = from.output.clone().filter(|it| plan.steps[from.step].remote_output(it).is_some());
+    let output = from.output.clone().filter(|output| plan.steps[from.step].remote_output(output).is_some());
     let position = from.step as u32;
     let name = move |core: &Core| {
         Some(core.state().run(core.state().trees().step_at(id, position)?)?.name.to_string())

@@ -74,7 +74,8 @@ pub(crate) async fn fill(
             stored.listed()
         )));
     };
-    let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
+    let store = app.controller.blobs().local().clone();
+    let bytes = tree.encode();
     keep(app, caller, workspace, blocking(move || Ok(store.put(bytes)?)).await?, model).await?;
     model.is_file = is_file;
     model.lineage = Some(ModelLineage { source, run_id: Some(run_id), ..lineage_of(app, run.id).await? });
@@ -128,7 +129,8 @@ pub async fn from_artifacts(
     keep(app, caller, workspace, folder.tree, model).await?;
     model.is_file = folder.is_file;
     let lineage = lineage_of_job(app, workspace, folder.job).await?;
-    let (run_id, model_id) = (folder.run_id, folder.model_id);
+    let run_id = folder.run_id;
+    let model_id = folder.model_id;
     model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });
     Ok(())
 }
@@ -181,7 +183,8 @@ pub async fn lineage_of_job(
     workspace: &str,
     job: Option<String>,
 ) -> ReconcileResult<ModelLineage> {
-    let (of, name) = (workspace.to_owned(), job.clone());
+    let of = workspace.to_owned();
+    let name = job.clone();
     match app.read(move |core| core.state().find_run(&of, &name?).map(|(run, _)| run)).await? {
         Some(run) => lineage_of(app, run).await,
         None => Ok(ModelLineage { run: job, ..ModelLineage::default() }),
@@ -192,9 +195,11 @@ async fn lineage_of(app: &Services, run: RunId) -> ReconcileResult<ModelLineage>
     let (row, body) = history::run(app, run).await?;
     let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
     let text = |key: &str| job[key].as_str().map(str::to_owned);
-    let (command, code) = (text("command"), text("code"));
+    let command = text("command");
+    let code = text("code");
     let mut map = |key: &str| serde_json::from_value(job[key].take()).unwrap_or_default();
-    let (inputs, properties) = (map("inputs"), map("properties"));
+    let inputs = map("inputs");
+    let properties = map("properties");
     Ok(ModelLineage {
         run: Some(row.submit.name),
         command,

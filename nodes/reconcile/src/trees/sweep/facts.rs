@@ -54,7 +54,8 @@ impl SweepSnapshot {
     pub async fn take(app: &Services, sweep: RunId) -> ReconcileResult<SweepSnapshot> {
         let (state, now) = app.read(|core| (core.state().fork(), core.cluster_now())).await?;
         let (phases, runs): (Vec<_>, Vec<_>) = state.trials(sweep).into_iter().unzip();
-        let (run, first) = (state.run(sweep), runs.iter().flatten().next().and_then(|it| state.run(*it)));
+        let run = state.run(sweep);
+        let first = runs.iter().flatten().next().and_then(|trial| state.run(*trial));
         let elapsed = run.zip(first).map_or(Millis(0), |(run, first)| {
             now.since(run.waits_since).min(Millis(wall().0.saturating_sub(first.submitted.0) / 1000))
         });
@@ -157,8 +158,8 @@ impl SweepSnapshot {
 
     /// The metrics that the first completed trials have logged.
     async fn logged_names(&self, app: &Services) -> ReconcileResult<BTreeSet<String>> {
-        let (workspace, runs) =
-            (self.workspace.clone(), Vec::from_iter(self.completed().take(SILENT_TRIALS)));
+        let workspace = self.workspace.clone();
+        let runs = Vec::from_iter(self.completed().take(SILENT_TRIALS));
         history::query(app, move |history| {
             let mut items = Vec::new();
             for run in runs {
@@ -257,7 +258,7 @@ impl ObjectiveMetric {
         if self.score == TrialScore::Last {
             return Ok(summary.map(|summary| summary.last.value).filter(|value| value.is_finite()));
         }
-        match summary.map(|it| if self.goal == Goal::Minimize { it.min } else { it.max }) {
+        match summary.map(|summary| if self.goal == Goal::Minimize { summary.min } else { summary.max }) {
             Some(value) if value.is_infinite() => Ok(self.curve(history, run)?.best()),
             value => Ok(value.filter(|value| !value.is_nan())),
         }
@@ -298,7 +299,8 @@ impl TrialCurves {
         self.curves.resize(now.runs.len(), Curve::default());
         self.read.resize(now.runs.len(), (None, None));
         let due = (0..).zip(&now.runs).zip(&self.read).filter_map(|((at, run), (ended, summary))| {
-            let (run, trial) = ((*run)?, now.run(at)?);
+            let run = (*run)?;
+            let trial = now.run(at)?;
             let is_due = trial.ended != *ended || (has_policy && trial.elements.counts().placed > 0);
             is_due.then_some((run, (at as usize, trial.ended, *summary)))
         });

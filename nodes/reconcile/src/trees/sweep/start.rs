@@ -62,7 +62,7 @@ impl TrialStarter {
         if !again.is_empty() {
             return send(parent.app, TreeCommand::Resume { parent: parent.id, positions: again }).await;
         }
-        let admitted = match self.admitted.take().filter(|it| it.at.elapsed() < ADMISSION_HOLDS) {
+        let admitted = match self.admitted.take().filter(|admitted| admitted.at.elapsed() < ADMISSION_HOLDS) {
             Some(admitted) => admitted,
             None => AdmittedTrial::of(parent, (sweep, planned), &now.state).await?,
         };
@@ -111,7 +111,8 @@ impl AdmittedTrial {
         (sweep, planned): (&SweepSettings, &PlannedStep),
         state: &State,
     ) -> ReconcileResult<AdmittedTrial> {
-        let (app, workspace) = (parent.app, &parent.submit.workspace);
+        let app = parent.app;
+        let workspace = &parent.submit.workspace;
         let mut job = planned.job.clone();
         job.display_name = None;
         let submissions = Submissions::new(&app.admission, &parent.owner, SubmitPurpose::Run);
@@ -120,7 +121,7 @@ impl AdmittedTrial {
             step::admit_below(&submissions, &parent.submit, &name, job).await?;
         let why_never = reuse::why_never(app, planned, &job, &pinned).await?;
         let secrets = Vec::from_iter(
-            pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|it| it.set)),
+            pinned.secrets().iter().map(|name| state.secrets().get(workspace, name).map(|secret| secret.set)),
         );
         let circumstances = json!([workspace, mapped_environment(app, &pinned.environment), secrets]);
         let objective = json!([sweep.metric, sweep.rules.goal]);
@@ -144,7 +145,8 @@ impl AdmittedTrial {
     /// Whether an earlier run is a finished point: it has completed, or the same policy has stopped it.
     fn is_finished(&self, state: &State, run: RunId) -> bool {
         let Some(step) = state.trees().step(run) else { return false };
-        let is_poor = step.trial.as_ref().is_some_and(|it| matches!(it.verdict, Some(TrialVerdict::Poor(_))));
+        let is_poor =
+            step.trial.as_ref().is_some_and(|trial| matches!(trial.verdict, Some(TrialVerdict::Poor(_))));
         let ending = state.run(run).and_then(|run| run.ending());
         ending.is_some_and(|ending| {
             ending == Ending::Completed || (is_poor && step.marks.contains(&self.policy))
@@ -194,7 +196,8 @@ impl AdmittedTrial {
         job.submit.body = serde_json::to_vec(&command).map_err(internal)?;
         job.submit.digest = Digest::of(&job.submit.body).into();
         let trial = Some(TrialRecord { values: point.to_string(), verdict: None });
-        let (mut record, mut result) = (StepRecord { position, trial, ..StepRecord::default() }, None);
+        let mut record = StepRecord { position, trial, ..StepRecord::default() };
+        let mut result = None;
         record.why_run.clone_from(&self.why_never);
         if self.why_never.is_none() {
             let same =
@@ -224,7 +227,7 @@ impl AdmittedTrial {
         let earlier: Vec<_> = finished
             .take(reuse::TRIED)
             .filter_map(|run| EarlierStep::of(state, run))
-            .filter(|it| !it.has_children)
+            .filter(|earlier| !earlier.has_children)
             .collect();
         match reuse::choose(check, &self.job, &self.pinned, earlier).await? {
             Some(ReuseVerdict::Reused { original, result }) => {

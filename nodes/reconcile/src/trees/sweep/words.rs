@@ -19,10 +19,8 @@ pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, bar, among }: &
         Some(StoppingRule::Median) => ("best", format!("the median of the means of {among} trials")),
         _ => ("best", format!("the best of {among} trials with the slack")),
     };
-    let (metric, bound) = (
-        sweep.metric.as_deref().unwrap_or_default(),
-        if sweep.rules.goal == Goal::Minimize { "most" } else { "least" },
-    );
+    let metric = sweep.metric.as_deref().unwrap_or_default();
+    let bound = if sweep.rules.goal == Goal::Minimize { "most" } else { "least" };
     format!(
         "stopped early: at report {reports} its {which} {metric} was {}; it needed at {bound} {}, {rule}",
         number(*value),
@@ -31,7 +29,8 @@ pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, bar, among }: &
 }
 
 pub(super) fn limit(sweep: &SweepSettings, limit: SweepLimit) -> String {
-    let (rules, metric) = (&sweep.rules, sweep.metric.as_deref().unwrap_or_default());
+    let rules = &sweep.rules;
+    let metric = sweep.metric.as_deref().unwrap_or_default();
     match limit {
         SweepLimit::Time => {
             format!("the sweep reached its time limit of {}", time(rules.timeout.unwrap_or_default()))
@@ -66,7 +65,8 @@ pub(super) fn counts(counts: &TrialCounts) -> String {
 
 /// What keeps an open sweep from starting more trials, and how long it may go on.
 pub(crate) fn progress(sweep: &SweepSettings, now: &TrialCounts, elapsed: Millis) -> Vec<String> {
-    let (rules, open) = (&sweep.rules, now.queued + now.running);
+    let rules = &sweep.rules;
+    let open = now.queued + now.running;
     let left = rules.trials.saturating_sub(open + now.completed + now.stopped + now.failed + now.canceled);
     let mut notes = vec![counts(now)];
     if left > 0 && open >= rules.concurrent {
