@@ -18,7 +18,7 @@ pub struct AdmissionConfig {
     pub data: DataRules,
     /// The largest local file that is stored for an input, in bytes.
     pub file_limit: u64,
-    /// The same for a folder.
+    /// The largest local directory that is stored for an input, in bytes.
     pub folder_limit: u64,
 }
 

@@ -24,10 +24,10 @@ impl Admission {
         digests: Vec<Digest>,
     ) -> Result<(), AdmissionError> {
         let uploader = match workspace.or(run_workspace().as_deref()) {
-            Some(workspace) => self.of_workspace(workspace),
+            Some(workspace) => self.workspace_uploader(workspace),
             // This user always owns the cluster.
             None if user == SERVER_USER => return Ok(()),
-            None => self.of_user(user),
+            None => self.user_uploader(user),
         };
         Ok(self.controller.note_uploads(uploader, digests).await?)
     }
@@ -45,15 +45,15 @@ impl Admission {
         let mut uploaders = Vec::new();
         match of_run {
             Some(workspace) => workspaces = vec![workspace],
-            None => uploaders.push(self.of_user(user)),
+            None => uploaders.push(self.user_uploader(user)),
         }
-        uploaders.extend(workspaces.iter().map(|workspace| self.of_workspace(workspace)));
+        uploaders.extend(workspaces.iter().map(|workspace| self.workspace_uploader(workspace)));
         // The cheapest sources come first.
         let history = self.controller.history().clone();
-        let of = workspaces.clone();
+        let readable = workspaces.clone();
         let mut wanted = digests.iter().copied().collect();
         let wanted = blocking(move || {
-            history.take_known_content(&of, &mut wanted);
+            history.take_known_content(&readable, &mut wanted);
             Ok(wanted)
         });
         let mut wanted = wanted.await?;
@@ -88,12 +88,13 @@ impl Admission {
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, AdmissionError> {
         let assets = self.controller.read(|core| core.state().assets().clone()).await?;
-        let of = workspaces.clone();
+        let readable = workspaces.clone();
         let code_times = self.controller.read(move |core| {
             let state = core.state();
             let held = state.code_times().filter_map(|(run, blob)| {
                 let workspace = state.workspace_name(state.run(run)?.workspace);
-                of.iter()
+                readable
+                    .iter()
                     .any(|name| name == workspace)
                     .then(|| (workspace.to_owned(), HeldContent::File(blob.into())))
             });
@@ -113,14 +114,14 @@ impl Admission {
         .await
     }
 
-    fn of_workspace(&self, workspace: &str) -> Uploader {
+    fn workspace_uploader(&self, workspace: &str) -> Uploader {
         self.controller.uploader(&format!("workspace {workspace}"))
     }
 
-    /// A later user of the same name is another one.
-    fn of_user(&self, user: &str) -> Uploader {
+    /// The creation time keeps a new user from inheriting the uploads of a deleted user of the same name.
+    fn user_uploader(&self, user: &str) -> Uploader {
         let created = self.controller.users().get(user).map_or(0, |user| user.created.0);
-        self.controller.uploader(&format!("user {} {created}", user))
+        self.controller.uploader(&format!("user {user} {created}"))
     }
 }
 

@@ -63,7 +63,7 @@ pub enum AdmissionFault {
     /// `errors` is not empty. `prefix` comes before their keys.
     #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Spec { prefix: &'static str, errors: Vec<SpecError> },
-    /// With the keys of the asset's kind.
+    /// The definition is not an object, or is incomplete. The text lists the keys that it needs.
     #[error("a definition is an object with {0}")]
     NoDefinition(&'static str),
     /// What is wrong with a key of a definition.
@@ -161,7 +161,7 @@ pub enum PathError {
     CondaFile(String),
 }
 
-/// Content that must be a folder is none.
+/// Content that must be a directory is something else.
 #[derive(Debug, Error)]
 pub enum TreeFault {
     #[error(

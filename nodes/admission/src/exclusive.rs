@@ -1,5 +1,6 @@
 //! Gives a batch script with `--exclusive` whole nodes that have at least what it names.
 
+use crate::target_pool::target_pool;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::JobSettings;
@@ -61,9 +62,7 @@ async fn find_pool(controller: &Controller, submit: &Submit) -> Result<Option<(P
     let name = submit.pool.clone();
     let find = move |core: &Core| {
         let state = core.state();
-        let workspace = state.workspace(&workspace)?;
-        let (_, pool) =
-            name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
+        let (_, pool) = target_pool(state, &workspace, name.as_deref())?;
         Some((pool.clone(), state.version()))
     };
     controller.read(find).await

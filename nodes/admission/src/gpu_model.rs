@@ -2,6 +2,7 @@
 
 use crate::admission::Admission;
 use crate::error::{AdmissionError, AdmissionFault};
+use crate::target_pool::target_pool;
 use tidegate_controller::on_thread;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::Submit;
@@ -46,9 +47,7 @@ pub(crate) async fn meet_gpu_model(
             let name = submit.pool.clone();
             let size = admission.controller.read(move |core: &Core| {
                 let state = core.state();
-                let workspace = core.state().workspace(&workspace)?;
-                let (id, pool) =
-                    name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
+                let (id, pool) = target_pool(state, &workspace, name.as_deref())?;
                 let is_uniform = !state.machines().has_pool(id) && pool.settings.policy.fallbacks.is_empty();
                 is_uniform.then(|| (pool.settings.region.clone(), pool.settings.size.name.clone()))
             });

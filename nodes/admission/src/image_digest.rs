@@ -12,7 +12,14 @@ const KEY: &str = "job.environment.image";
 /// What registries have answered during one request, by workspace and image. All runs of a batch share one question.
 #[derive(Default)]
 pub(crate) struct ImageDigests {
-    answers: Mutex<BTreeMap<(String, ImageName), (TagAnswer, bool)>>,
+    answers: Mutex<BTreeMap<(String, ImageName), RegistryLookup>>,
+}
+
+#[derive(Clone)]
+struct RegistryLookup {
+    answer: TagAnswer,
+    /// The workspace has a login for the registry.
+    has_login: bool,
 }
 
 impl ImageDigests {
@@ -32,32 +39,33 @@ impl ImageDigests {
         }
         let registry = &image.registry;
         let secret = image.login_secret();
-        let why = match self.ask(admission, workspace, &image).await? {
-            (TagAnswer::Digest(digest), _) => {
+        let RegistryLookup { answer, has_login } = self.ask(admission, workspace, &image).await?;
+        let why = match answer {
+            TagAnswer::Digest(digest) => {
                 *written = format!("{written}@{digest}");
                 return Ok(None);
             }
-            (TagAnswer::Absent, _) => return Err(no_image(UnusableImage::Absent { image })),
-            (TagAnswer::Refused, true) => {
+            TagAnswer::Absent => return Err(no_image(UnusableImage::Absent { image })),
+            TagAnswer::Refused if has_login => {
                 return Err(no_image(UnusableImage::LoginRefused { image, secret }));
             }
-            (TagAnswer::Refused, false) => {
+            TagAnswer::Refused => {
                 format!("the image does not exist, or needs USER:PASSWORD in `tidegate secret set {secret}`")
             }
-            (TagAnswer::Unknown(why), _) => why.to_string(),
+            TagAnswer::Unknown(why) => why.to_string(),
         };
         Ok(Some(format!(
             "the registry {registry} does not name the digest of {image} ({why}), so each node uses what it finds under this tag"
         )))
     }
 
-    /// The registry's answer, and whether the workspace has a login for it.
+    /// The lock is held during the request, so that the other runs of a batch wait for its answer instead of asking too.
     async fn ask(
         &self,
         admission: &Admission,
         workspace: String,
         image: &ImageName,
-    ) -> Result<(TagAnswer, bool), AdmissionError> {
+    ) -> Result<RegistryLookup, AdmissionError> {
         let mut answers = self.answers.lock().await;
         let key = (workspace, image.clone());
         if let Some(known) = answers.get(&key) {
@@ -68,7 +76,7 @@ impl ImageDigests {
         let question =
             TagQuestion { image: image.clone(), login, may_ask_outside: admission.config.outside.allowed };
         let answer = waiting(move || question.ask()).await?;
-        Ok(answers.entry(key).or_insert((answer, has_login)).clone())
+        Ok(answers.entry(key).or_insert(RegistryLookup { answer, has_login }).clone())
     }
 }
 

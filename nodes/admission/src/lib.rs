@@ -38,6 +38,7 @@ mod serverless;
 pub mod shares;
 mod stored_content;
 mod submissions;
+mod target_pool;
 mod this_machine;
 mod try_out;
 

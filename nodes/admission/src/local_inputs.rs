@@ -20,6 +20,13 @@ struct LocalInput {
     kind: Option<DataKind>,
 }
 
+/// The most bytes that are stored for one input.
+#[derive(Clone, Copy)]
+struct LocalCopyLimits {
+    file: u64,
+    folder: u64,
+}
+
 /// Content that replaces an address in a job.
 struct StoredInput {
     /// The content's own address.
@@ -42,7 +49,7 @@ pub(crate) async fn fill(
     for input in find(&config.outside, job) {
         let store = uploader.map(|_| blobs.local().clone());
         let wanted = input.clone();
-        let limits = (config.file_limit, config.folder_limit);
+        let limits = LocalCopyLimits { file: config.file_limit, folder: config.folder_limit };
         let stored = blocking(move || put(store.as_ref(), &wanted, limits)).await;
         let stored = stored.map_err(|error| error.at(format!("job.inputs.{}.path", input.name)))?;
         if let Some(user) = uploader {
@@ -82,7 +89,7 @@ fn find(outside: &OutsideAccess, job: &CommandJob) -> Vec<LocalInput> {
 fn put(
     store: Option<&BlobStore>,
     input: &LocalInput,
-    (file_limit, folder_limit): (u64, u64),
+    limits: LocalCopyLimits,
 ) -> Result<StoredInput, AdmissionError> {
     let LocalInput { address, path, kind, .. } = input;
     let refuse = |error| AdmissionFault::LocalCopy { address: address.clone(), path: path.clone(), error };
@@ -103,12 +110,12 @@ fn put(
         return Ok(StoredInput { path: path.display().to_string(), is_file: false, digests: Vec::new() });
     };
     if is_folder {
-        let scanned = scan_folder(path, &ScanOptions::input(folder_limit)).map_err(unstorable)?;
+        let scanned = scan_folder(path, &ScanOptions::input(limits.folder)).map_err(unstorable)?;
         let tree = scanned.store_in(store).map_err(unstorable)?;
         let digests = scanned.tree.contents().into_iter().chain([tree]).collect();
         return Ok(StoredInput { path: format!("tree:{tree}"), is_file: false, digests });
     }
-    let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, file_limit)?;
+    let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, limits.file)?;
     // Of a model that is a single file, the command gets the path without a name.
     if kind.is_some() && !is(DataKind::UriFile) {
         return Ok(StoredInput { path: format!("blob:{digest}"), is_file: false, digests: vec![digest] });

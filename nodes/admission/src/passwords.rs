@@ -18,7 +18,7 @@ pub(crate) fn check_job_passwords(job: &CommandJob, body: &[u8]) -> Result<(), A
     if body.contains(&b'*') { check_passwords(&json!(job), "job") } else { Ok(()) }
 }
 
-/// Answers hide such a password, so its user would take it for safe.
+/// Warns of a password in a URL of the environment. The API masks it, but the uploaded code may still show it.
 pub(crate) fn password_warning(job: &CommandJob) -> Option<String> {
     job.code.as_ref()?;
     let environment = json!(job.environment);

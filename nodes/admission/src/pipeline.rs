@@ -196,7 +196,7 @@ fn name_remote_outputs(step: &mut PlannedStep, parent: &str) {
     }
 }
 
-/// These are no refusals, because a step that is reused brings the files that the version has.
+/// Warns of output versions that exist already. That is no error yet, because a reused step brings the same files again.
 fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<String> {
     let taken = step.models.iter().filter_map(|model| {
         let known = state.assets().find(&AssetKey::new(&parent.workspace, model.asset_kind(), &model.name))?;
@@ -209,7 +209,7 @@ fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<Str
     taken.collect()
 }
 
-/// Only rented VMs have a bill.
+/// Warns of a sweep whose `max_cost` has no effect, because only rented VMs have a cost.
 fn cost_is_not_counted(step: &PlannedStep, trial: &Submit, state: &State) -> Option<String> {
     step.sweep.as_ref()?.rules.max_cost?;
     let pool = state.workspace(&trial.workspace).and_then(|workspace| match &trial.pool {

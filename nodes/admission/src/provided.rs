@@ -2,6 +2,7 @@
 
 use crate::error::{AdmissionError, UnusableEnvironment};
 use crate::submissions::SubmitPurpose;
+use crate::target_pool::target_pool;
 use tidegate_provider::{InvalidSettings, ProviderSettings};
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
@@ -20,11 +21,9 @@ impl PoolPreparation {
         workspace: &str,
         pool: Option<&str>,
     ) -> Result<PoolPreparation, InvalidSettings> {
-        let found = state.workspace(workspace).and_then(|workspace| match pool {
-            Some(pool) => state.find_pool(workspace, pool),
-            None => state.default_pool(workspace),
-        });
-        let Some((pool, _)) = found else { return Ok(PoolPreparation::default()) };
+        let Some((pool, _)) = target_pool(state, workspace, pool) else {
+            return Ok(PoolPreparation::default());
+        };
         let (conda, containers) = ProviderSettings::of(state, pool)?.preparation();
         Ok(PoolPreparation { conda, containers })
     }

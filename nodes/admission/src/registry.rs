@@ -107,11 +107,11 @@ impl TagQuestion {
             let login = self.basic().filter(|_| is_own);
             let send = |authorization: Option<String>| {
                 let request = if method == Method::GET { agent.get(&address) } else { agent.head(&address) };
-                let request = request.header("Accept", MANIFESTS);
-                authorization
-                    .into_iter()
-                    .fold(request, |request, value| request.header("Authorization", value))
-                    .call()
+                let mut request = request.header("Accept", MANIFESTS);
+                if let Some(value) = authorization {
+                    request = request.header("Authorization", value);
+                }
+                request.call()
             };
             let mut response = send(None)?;
             if response.status() == 401 {
@@ -146,7 +146,7 @@ impl TagQuestion {
         Uri::from_parts(parts).ok().filter(|to| self.may_ask(from, to)).ok_or(RegistryError::Redirect)
     }
 
-    /// Whether an address may be asked that the one at `from` has named.
+    /// Whether to follow a redirect or a token realm: never from TLS to plain HTTP, and to another host only if that is allowed.
     fn may_ask(&self, from: &Uri, to: &Uri) -> bool {
         let is_encrypted = to.scheme_str() == Some("https");
         if to.host() == from.host() {
@@ -174,9 +174,10 @@ impl TagQuestion {
         let repository = path.map_or(self.image.repository.as_str(), |(repository, _)| repository);
         let request = agent.get(issuer).query("scope", format!("repository:{repository}:pull"));
         let service = parameter(challenge, "service");
-        let request = request.query_pairs(service.map(|service| ("service", service)));
-        let request =
-            login.into_iter().fold(request, |request, value| request.header("Authorization", value));
+        let mut request = request.query_pairs(service.map(|service| ("service", service)));
+        if let Some(value) = login {
+            request = request.header("Authorization", value);
+        }
         let mut response = request.call()?;
         match response.status().as_u16() {
             200 => {}

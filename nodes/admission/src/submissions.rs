@@ -18,7 +18,7 @@ use crate::shares::{TakenShare, budgets};
 use crate::this_machine::choose_this_machine;
 use crate::{local_inputs, model_inputs, programs, serverless};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tidegate_api::SubmitRequest;
 use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
@@ -54,7 +54,7 @@ pub struct AdmittedJob {
     pub plan: Option<Box<PipelinePlan>>,
 }
 
-/// The same for a command job.
+/// A command job that only the core can still refuse.
 #[derive(Debug)]
 pub struct AdmittedCommand {
     pub job: Box<Job>,
@@ -253,10 +253,9 @@ impl<'a> Submissions<'a> {
             }
     }
 
-    /// Returns a warning, if there is one.
+    /// Checks each piece of content once for the whole request. In a dry run, missing content is only a warning.
     async fn check_content(&self, reference: &ContentReference) -> Result<Option<String>, AdmissionError> {
-        let contents = || self.contents.lock().unwrap_or_else(PoisonError::into_inner);
-        let once = contents().entry(reference.content()).or_default().clone();
+        let once = locked(&self.contents).entry(reference.content()).or_default().clone();
         match once.get_or_try_init(|| Box::pin(self.admission.check_content(self.user, reference))).await {
             Err(error)
                 if self.purpose == SubmitPurpose::DryRun

@@ -6,10 +6,12 @@ use crate::earlier_job::EarlierJob;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::local_inputs;
 use crate::request::CommandRequest;
+use crate::target_pool::target_pool;
 use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+use tidegate_os::locked;
 use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
@@ -49,13 +51,14 @@ struct DataPinner<'a> {
     earlier: Option<&'a CommandJob>,
     /// Whether there is such a run. It may also be a pipeline.
     is_name_taken: bool,
-    /// It runs later, and earlier steps may write what it reads.
+    /// The job is a step of a pipeline. It runs later, and earlier steps may write what it reads.
     is_step: bool,
     remote: RemoteData,
     warnings: Vec<String>,
 }
 
-/// Returns warnings. Without an `uploader`, no local copy of an address is stored.
+/// Resolves the job's inputs, outputs, mounts and checkpoint store, and returns warnings. Without an `uploader`, mirrored
+/// inputs are checked but not stored.
 pub(crate) async fn pin(
     admission: &Admission,
     request: &mut CommandRequest,
@@ -89,16 +92,19 @@ pub(crate) async fn pin(
     pinner.drop_outdated(job);
     let at = |key: String| move |error: AdmissionError| error.at(format!("job.{key}"));
     for (name, input) in job.data_inputs() {
-        pinner.version(job, &name, &input).map_err(at(format!("inputs.{name}.path")))?;
+        pinner.pin_version(job, &name, &input).map_err(at(format!("inputs.{name}.path")))?;
     }
     // The address of a version may have a local copy too.
     local_inputs::fill(admission, uploader, job).await?;
     for (name, input) in job.data_inputs() {
-        pinner.input(job, &name, &input).await.map_err(at(format!("inputs.{name}.path")))?;
+        pinner.pin_input(job, &name, &input).await.map_err(at(format!("inputs.{name}.path")))?;
     }
     for (name, output) in job.outputs.clone() {
         let key = if output.path.is_some() { "path" } else { "name" };
-        pinner.output(job, &name, &output, is_array).await.map_err(at(format!("outputs.{name}.{key}")))?;
+        pinner
+            .pin_output(job, &name, &output, is_array)
+            .await
+            .map_err(at(format!("outputs.{name}.{key}")))?;
     }
     for (name, wanted) in &job.tidegate.mounts {
         let mount = named_command(admission, &pinner.places, wanted)
@@ -131,7 +137,7 @@ fn version_in<'a>(job: &'a CommandJob, input: &str) -> Option<(&'a str, &'a str)
     split_version(job.property(&format!("{DATA_PROPERTY}{input}"))?)
 }
 
-/// Such a property has `NAME:VERSION`, or else an address.
+/// Splits `NAME:VERSION`. Returns `None` if the property holds an address instead.
 fn split_version(pinned: &str) -> Option<(&str, &str)> {
     pinned.split_once(':').filter(|_| !pinned.contains('/'))
 }
@@ -151,7 +157,7 @@ fn set_kind(job: &mut CommandJob, input: &str, is_file: bool) -> Result<(), Admi
 }
 
 impl DataPinner<'_> {
-    /// The copy of a run has its properties, but may have other inputs and outputs.
+    /// Removes the properties that a resubmitted job has inherited for inputs and outputs that it may no longer have.
     fn drop_outdated(&self, job: &mut CommandJob) {
         let holds = |input: &str, pinned: Option<&str>| {
             let path = job.inputs.get(input).and_then(JobInput::data).map_or("", |data| data.path.as_str());
@@ -172,7 +178,12 @@ impl DataPinner<'_> {
     }
 
     /// Gives an input that names a data asset the path of its version.
-    fn version(&self, job: &mut CommandJob, input: &str, wanted: &DataInput) -> Result<(), AdmissionError> {
+    fn pin_version(
+        &self,
+        job: &mut CommandJob,
+        input: &str,
+        wanted: &DataInput,
+    ) -> Result<(), AdmissionError> {
         let DataPath::Uri(address) = &wanted.path else { return Ok(()) };
         let Some(DataAddress::Asset { name, version }) = DataAddress::parse(address) else { return Ok(()) };
         let version = match self.earlier.and_then(|earlier| version_in(earlier, input)) {
@@ -188,7 +199,7 @@ impl DataPinner<'_> {
         Ok(())
     }
 
-    async fn input(
+    async fn pin_input(
         &mut self,
         job: &mut CommandJob,
         name: &str,
@@ -212,7 +223,7 @@ impl DataPinner<'_> {
                 self.remote.inputs.insert(name.to_owned(), *path);
                 return Ok(());
             }
-            Some(DataPlace::Own(path)) => self.own_input(job, name, input, &path).await?,
+            Some(DataPlace::Own(path)) => self.pin_own_input(job, name, input, &path).await?,
             None => {}
         }
         if input.mode == Some(InputMode::Direct) && input.kind != Some(DataKind::Mltable) {
@@ -224,7 +235,7 @@ impl DataPinner<'_> {
     }
 
     /// The run gets the files as they are now.
-    async fn own_input(
+    async fn pin_own_input(
         &mut self,
         job: &mut CommandJob,
         name: &str,
@@ -281,7 +292,7 @@ impl DataPinner<'_> {
         Some(if versions.is_empty() { last } else { format!("{last} and {} more", versions.len()) })
     }
 
-    async fn output(
+    async fn pin_output(
         &mut self,
         job: &mut CommandJob,
         name: &str,
@@ -327,12 +338,8 @@ impl DataPinner<'_> {
         }
         if let Some(asset) = &output.name {
             let kind = if is_model { AssetKind::MODEL } else { AssetKind::DATA };
-            if is_model
-                && output
-                    .version
-                    .as_ref()
-                    .is_some_and(|version| !version.parse::<u32>().is_ok_and(|number| number > 0))
-            {
+            let is_positive = |version: &String| version.parse::<u32>().is_ok_and(|number| number > 0);
+            if is_model && !output.version.iter().all(is_positive) {
                 return Err(wrong("the version of a model is a number from 1 on"));
             }
             if !self.is_name_taken {
@@ -452,7 +459,7 @@ pub(crate) struct PoolData {
 
 /// `None` for a pool that adds nothing.
 type PoolMounts = Arc<OnceCell<Option<PoolData>>>;
-/// By the workspace and the pool that a job names. So a batch asks the core once, and not for each run.
+/// Caches [`PoolData`] by workspace and pool name, so that a batch asks the core once and not for each run.
 pub(crate) type KnownPoolMounts = Mutex<HashMap<(String, Option<String>), PoolMounts>>;
 
 /// Adds the mounts and the checkpoint store of the run's pool to its job and its body. Those of the job take precedence.
@@ -465,19 +472,12 @@ pub(crate) async fn add_pool_mounts(
     if submit.scheduling.serverless.is_some() {
         return Ok(());
     }
-    let of = submit.workspace.clone();
+    let workspace = submit.workspace.clone();
     let pool = submit.pool.clone();
-    let once = known
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry((of.clone(), pool.clone()))
-        .or_default()
-        .clone();
+    let once = locked(known).entry((workspace.clone(), pool.clone())).or_default().clone();
     let find = move |core: &Core| {
         let state = core.state();
-        let workspace = core.state().workspace(&of)?;
-        let (id, pool) =
-            pool.map_or_else(|| state.default_pool(workspace), |pool| state.find_pool(workspace, &pool))?;
+        let (id, pool) = target_pool(state, &workspace, pool.as_deref())?;
         let settings = ProviderSettings::of(state, id).ok()?;
         let checkpoints = settings.checkpoint_store();
         let data = PoolData { pool: pool.settings.name.clone(), mounts: settings.mounts(), checkpoints };

@@ -14,17 +14,18 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_spec::OWN_DATASTORE;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
 
-/// How often, and after which pause, a reader looks whether the leader has published the outputs of ended runs.
-const LOOKS: (u32, Duration) = (400, Duration::from_millis(50));
+/// How many times a reader checks whether the leader has published the outputs of ended runs, before it gives up.
+const PUBLISH_POLLS: u32 = 400;
+const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The definition of that version.
+/// The stored definition of a workspace's own datastore.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, tag = "type", rename = "workspace")]
 pub struct OwnDatastore {
     tree: Option<Digest>,
-    /// The last run whose outputs were published, after the log entry of its end.
+    /// The last run whose outputs were published: the log index at which it ended, and its id.
     pub published: (u64, u64),
-    /// Why the outputs of a run could not be.
+    /// Why the outputs of a run could not be published.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_problem: Option<String>,
 }
@@ -126,7 +127,7 @@ impl Admission {
         }
     }
 
-    /// The next run whose outputs are to be published, after the log entry of its end.
+    /// The next run whose outputs are to be published, with the log index at which it ended.
     pub async fn next_to_publish(&self, workspace: &str) -> Result<Option<(u64, RunId)>, AdmissionError> {
         let (index, run) = OwnDatastore::of(&self.data_places(workspace).await?)?.published;
         let history = self.controller.complete_history().await?;
@@ -138,11 +139,11 @@ impl Admission {
     /// its outputs.
     pub async fn await_published(&self, workspace: &str) -> Result<(), AdmissionError> {
         let now = self.controller.read(|core| core.state().applied()).await?;
-        for _ in 0..LOOKS.0 {
+        for _ in 0..PUBLISH_POLLS {
             if self.next_to_publish(workspace).await?.is_none_or(|(ended, _)| ended > now) {
                 return Ok(());
             }
-            tokio::time::sleep(LOOKS.1).await;
+            tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
         }
         Err(Refusal::Unavailable("the outputs of completed runs are still being published".to_owned()).into())
     }

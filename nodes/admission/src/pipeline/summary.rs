@@ -72,7 +72,7 @@ fn keys_of_sweep(written: &Map<String, Value>) -> Map<String, Value> {
     keys
 }
 
-/// Another commit alone makes no other pipeline.
+/// Leaves out the Git properties, so that a request which is repeated from another commit counts as the same.
 fn without_commit(shown: &Map<String, Value>) -> Map<String, Value> {
     let mut keys = shown.clone();
     if let Some(Value::Object(mut properties)) = keys.remove("properties") {
