@@ -65,7 +65,9 @@ async fn sample(app: &Services, kept: &mut LastSamples) -> ReconcileResult<()> {
         if !samples.is_empty() {
             store.add(now, &samples)?;
         }
-        if std::mem::replace(&mut last.cleared, now / 86_400) != now / 86_400 {
+        let today = now / 86_400;
+        if last.cleared != today {
+            last.cleared = today;
             store.forget_before(now.saturating_sub(KEPT_SECONDS))?;
         }
         ReconcileResult::Ok(last)
@@ -109,7 +111,9 @@ impl LastSamples {
             for series in
                 [pool_series(workspace, name), pool_series(workspace, None), pool_series(None, None)]
             {
-                sums.entry(series).or_default().iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+                for (sum, count) in sums.entry(series).or_default().iter_mut().zip(counts) {
+                    *sum += count;
+                }
             }
         }
         self.pools.retain(|series, _| sums.contains_key(series));

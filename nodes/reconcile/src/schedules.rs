@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stored::{StoredSchedule, TIMES, TimeRecord, now};
 use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
 use tidegate_scheduler::job::Job;
@@ -27,6 +26,9 @@ use tidegate_spec::ScheduleAction;
 /// How often the leader looks at its wall clock, which may jump.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_SECONDS: i64 = 5;
+/// The next look at a schedule that has to be read again, and at one that has nothing to do until it is changed.
+const AT_ONCE: i64 = 0;
+const NEVER: i64 = i64::MAX;
 
 /// So many times of a schedule are remembered, with so many characters of each reason. Together they fit into a label.
 const KEPT_TIMES: usize = 10;
@@ -84,10 +86,10 @@ fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
 /// Does what is due. Returns when to look again.
 async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
     let schedule = StoredSchedule::load(&app.controller, key).await?;
-    let Some(schedule) = schedule.filter(|schedule| !schedule.is_paused()) else { return Ok(i64::MAX) };
+    let Some(schedule) = schedule.filter(|schedule| !schedule.is_paused()) else { return Ok(NEVER) };
     let time = |due, missed| TimeRecord { due, missed, ..TimeRecord::default() };
     let record = match schedule.trigger.decide(schedule.facts()) {
-        ScheduleAction::Wait(until) => return Ok(until.unwrap_or(i64::MAX)),
+        ScheduleAction::Wait(until) => return Ok(until.unwrap_or(NEVER)),
         ScheduleAction::Skip { due, missed } => {
             let reason =
                 format!("skipped, since run {} had not ended", schedule.open_run().unwrap_or_default());
@@ -95,7 +97,7 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
         }
         ScheduleAction::Submit { due, missed } => match submit(app, &schedule, time(due, missed)).await {
             Ok(Some(run)) => TimeRecord { run: Some(run), ..time(due, missed) },
-            Ok(None) => return Ok(0),
+            Ok(None) => return Ok(AT_ONCE),
             Err(problem) if problem.is_transient() => return Err(problem),
             Err(problem) => {
                 tracing::warn!(
@@ -116,7 +118,8 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
             }
         },
     };
-    write(app, &schedule, record).await.map(|_| 0)
+    write(app, &schedule, record).await?;
+    Ok(AT_ONCE)
 }
 
 /// Returns the name of the run, or `None` if the schedule has changed.
@@ -130,10 +133,7 @@ async fn submit(
     if !write(app, schedule, TimeRecord { run: Some(name.clone()), is_claim: true, ..time }).await? {
         return Ok(None);
     }
-    let by = Requester {
-        user: schedule.definition.owner.clone(),
-        from: format!("schedule {}", schedule.key.name),
-    };
+    let by = schedule.requester();
     match app.controller.ask(None, ClientCommand::SubmitJob(job).requested_by(Some(by))).await {
         Ok(_) | Err(Refusal::NameConflict { .. }) => Ok(Some(name)),
         Err(refusal) => Err(refusal.into()),
@@ -152,10 +152,7 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
     {
         return Err(invalid(format!("another run has the name {name}")));
     }
-    let by = Requester {
-        user: schedule.definition.owner.clone(),
-        from: format!("schedule {}", schedule.key.name),
-    };
+    let by = schedule.requester();
     let submissions = Submissions::new(&app.admission, &schedule.definition.owner, SubmitPurpose::Run);
     Ok(admit_request(app, &by, &submissions, request, &String::new).await?.job)
 }

@@ -16,6 +16,12 @@ use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_spec::{DataAddress, DataKind, OWN_DATASTORE, RemotePath, RemoteStore};
 use tidegate_store::TreeError;
 
+/// What decides the type of a data asset.
+struct DataShape {
+    is_file: bool,
+    has_mltable: bool,
+}
+
 /// Looks at the files, and writes what it has found into the definition.
 pub async fn describe(
     app: &Services,
@@ -43,24 +49,24 @@ pub async fn describe(
             data.path = format!("tree:{}", app.admission.store_tree(workspace, &tree).await?);
             origin.files = Some(tree.files().count() as u64);
             origin.bytes = Some(tree.total_bytes());
-            Some((
-                is_file || (said_file == Some(true) && tree.entries().len() == 1),
-                tree.get("MLTable").is_some(),
-            ))
+            Some(DataShape {
+                is_file: is_file || (said_file == Some(true) && tree.entries().len() == 1),
+                has_mltable: tree.get("MLTable").is_some(),
+            })
         }
         FoundFiles::Remote(path) => {
             data.path.clone_from(&path.address);
             list(app, caller, workspace, *path, &mut origin).await?
         }
     };
-    if let Some((is_file, has_table)) = found {
+    if let Some(DataShape { is_file, has_mltable }) = found {
         let kind = if is_file { DataKind::UriFile } else { DataKind::UriFolder };
         let kind = data.kind.get_or_insert_with(|| kind.name().to_owned());
         if said_file == Some(!is_file) {
             let is = if is_file { "file" } else { "directory" };
             return Err(invalid(format!("this is a {is}, but the `type` is `{kind}`")));
         }
-        if kind == DataKind::Mltable.name() && !has_table {
+        if kind == DataKind::Mltable.name() && !has_mltable {
             return Err(invalid("the directory has no file `MLTable`; add it, or set `type: uri_folder`"));
         }
     }
@@ -68,14 +74,14 @@ pub async fn describe(
     Ok(())
 }
 
-/// Records the listing. Returns whether the path is a file, and whether it has an `MLTable`, unless only nodes can tell.
+/// Records the listing in `origin`. Returns `None` if only nodes can list the path.
 async fn list(
     app: &Services,
     caller: &Requester,
     workspace: &str,
     path: RemotePath,
     origin: &mut DataOrigin,
-) -> ReconcileResult<Option<(bool, bool)>> {
+) -> ReconcileResult<Option<DataShape>> {
     if let Some(why) = source::only_for_nodes(app, caller, &path.store) {
         origin.not_listed = Some(why.to_owned());
         return Ok(None);
@@ -87,7 +93,8 @@ async fn list(
             origin.files = Some(listing.entries.iter().filter(|entry| !entry.is_folder).count() as u64);
             origin.bytes = Some(listing.bytes());
             origin.listing = Some(listing.digest());
-            Ok(Some((listing.is_file, listing.entries.iter().any(|entry| entry.path == "MLTable"))))
+            let has_mltable = listing.entries.iter().any(|entry| entry.path == "MLTable");
+            Ok(Some(DataShape { is_file: listing.is_file, has_mltable }))
         }
         Err(error) if matches!(error.fault, RemoteFault::NoRclone { .. }) => {
             origin.not_listed = Some(format!("on the server's machine, {}", error.fault));
@@ -116,16 +123,14 @@ pub(crate) async fn register_output(
     let assets = app.read(|core| core.state().assets().clone()).await?;
     let known = assets.find(key);
     let meant = known.and_then(|known| known.version(put.version.as_deref().unwrap_or(LATEST)));
+    let origin = data.origin.clone().unwrap_or_default();
     for version in known.iter().flat_map(|known| known.versions()).rev() {
         let stored: DataDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
-        let [(was, by), (is, of)] = [&stored, &data].map(|definition| {
-            definition.origin.clone().map(|origin| (origin.listing, origin.run)).unwrap_or_default()
-        });
+        let stored_origin = stored.origin.unwrap_or_default();
+        let has_same_files = stored.path == data.path && stored_origin.listing == origin.listing;
+        let is_from_same_run = origin.run.is_some() && stored_origin.run == origin.run;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
-        if stored.path == data.path
-            && was == is
-            && (is_meant || (of.is_some() && by == of && put.version.is_none()))
-        {
+        if has_same_files && (is_meant || (is_from_same_run && put.version.is_none())) {
             return Ok(version.version.clone());
         }
     }

@@ -8,6 +8,7 @@ use tidegate_api::{
     RunState, ScheduleDefinition, ScheduleStatus, ScheduledTime, StallSubject, SubmitRequest, format_wall,
 };
 use tidegate_controller::Controller;
+use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, LATEST, PAUSED};
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::time::WallMicros;
@@ -46,7 +47,8 @@ pub struct StoredSchedule {
 impl StoredSchedule {
     /// `None` if there is no such schedule.
     pub async fn load(controller: &Controller, key: &AssetKey) -> ReconcileResult<Option<StoredSchedule>> {
-        let (key, wanted) = (key.clone(), key.clone());
+        let key = key.clone();
+        let wanted = key.clone();
         let read = move |core: &Core| {
             let asset = core.state().assets().find(&wanted)?;
             Some((asset.clone(), records(core, &wanted.workspace, asset)))
@@ -57,6 +59,11 @@ impl StoredSchedule {
         let definition: ScheduleDefinition = serde_json::from_slice(&version.definition).map_err(internal)?;
         let trigger = Trigger::from_json(&definition.trigger).map_err(internal)?;
         Ok(Some(StoredSchedule { key, asset, definition, trigger, records: records.map_err(internal)? }))
+    }
+
+    /// Its runs are submitted on behalf of its owner.
+    pub(super) fn requester(&self) -> Requester {
+        Requester { user: self.definition.owner.clone(), from: format!("schedule {}", self.key.name) }
     }
 
     pub fn is_paused(&self) -> bool {
@@ -133,7 +140,9 @@ fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Ve
         let is_reused = |step| trees.step(step).is_some_and(|step| step.reused_from.is_some());
         record.reused = record.state == Some(RunState::Completed)
             && run.is_some_and(|(id, _)| core.state().has_steps(id) && trees.children(id).all(is_reused));
-        !std::mem::take(&mut record.is_claim) || run.is_some()
+        // A claim becomes a record if its run was submitted, and is dropped otherwise.
+        let was_claim = std::mem::take(&mut record.is_claim);
+        !was_claim || run.is_some()
     });
     Ok(records)
 }

@@ -1,9 +1,10 @@
 //! What this controller knows of a placed instance, from a stream on which the instance reports.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tidegate_controller::Controller;
+use tidegate_os::locked;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::serve::{FromInstance, InstanceReport, ToInstance};
@@ -42,14 +43,19 @@ struct HeardOfInstance {
 impl WatchedInstance {
     /// Watches the instance until the result is dropped.
     pub(super) fn open(controller: &Controller, node: NodeId, fence: Fence) -> Arc<WatchedInstance> {
-        let (own, heard, retire) = Default::default();
-        let link = Arc::new(WatchedInstance { node, fence, own, heard, retire });
+        let link = Arc::new(WatchedInstance {
+            node,
+            fence,
+            own: AtomicU32::new(0),
+            heard: Mutex::default(),
+            retire: watch::Sender::default(),
+        });
         tokio::spawn(keep_watching(controller.clone(), Arc::downgrade(&link)));
         link
     }
 
     fn heard(&self) -> MutexGuard<'_, HeardOfInstance> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.heard)
     }
 
     pub fn report(&self) -> InstanceReport {
@@ -100,7 +106,11 @@ async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
             let mut heard = link.heard();
             heard.report =
                 InstanceReport { is_stopping: heard.report.is_stopping, ..InstanceReport::default() };
-            heard.unlinked_since = heard.unlinked_since.or(Some(Instant::now())).filter(|_| !is_linked);
+            if is_linked {
+                heard.unlinked_since = None;
+            } else if heard.unlinked_since.is_none() {
+                heard.unlinked_since = Some(Instant::now());
+            }
         }
         // Its socket appears when the node has prepared the run, which takes a moment or many minutes.
         sleep((began.elapsed() / 20).clamp(Duration::from_millis(15), Duration::from_millis(250))).await;

@@ -27,10 +27,10 @@ use tidegate_scheduler::version::NODE_SPREAD;
 use tidegate_spec::OnDisconnect;
 use tokio::time::Instant;
 
-/// A request that waits says so every second. In microseconds.
-const WOKEN_FOR: u64 = 2_000_000;
-/// A failure after so long a time is the first of a new row.
-const FORGIVEN_AFTER: u64 = 1_200_000_000;
+/// How long a wake-up lasts. A request that waits for an instance repeats it every second.
+const WOKEN_FOR_MICROS: u64 = 2_000_000;
+/// After this time without a failure, the count of consecutive failures starts again.
+const FORGIVEN_AFTER_MICROS: u64 = 1_200_000_000;
 
 /// Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
@@ -51,7 +51,7 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
             let now = Millis(began.elapsed().as_millis() as u64);
             let mut tries = Vec::new();
             for (deployment, (need, reconciliation)) in table.deployments.values().zip(known.values_mut()) {
-                tries.push(reconciliation.attempt(Box::pin(advance(app, &table, deployment, (now, need)))));
+                tries.push(reconciliation.attempt(Box::pin(advance(app, &table, deployment, now, need))));
             }
             join_all(tries).await;
         }
@@ -63,7 +63,8 @@ async fn advance(
     app: &Services,
     table: &RoutingTable,
     deployment: &RoutedDeployment,
-    (now, need): (Millis, &mut RecentNeed),
+    now: Millis,
+    need: &mut RecentNeed,
 ) -> ReconcileResult<()> {
     let stored = &*deployment.stored;
     let mut ledger = settle(app, deployment).await?;
@@ -79,7 +80,7 @@ async fn advance(
         proven: ledger.proven,
         is_rejected: ledger.rejected == Some(stored.latest().build),
         failures: (ledger.failures, Millis(wall().0.saturating_sub(ledger.failed_at) / 1000)),
-        is_woken: wall().0.saturating_sub(stored.asset.changed().0) < WOKEN_FOR,
+        is_woken: wall().0.saturating_sub(stored.asset.changed().0) < WOKEN_FOR_MICROS,
         must_end: is_deleted || table.is_draining,
         instances: open.iter().map(|(instance, phase)| facts_of(instance, *phase)).collect(),
     };
@@ -116,10 +117,9 @@ async fn advance(
         let labels = [(LEDGER.to_owned(), Some(serde_json::to_string(&ledger).map_err(internal)?))].into();
         change(app, stored, AssetChange::Label { version: None, labels }).await?;
     }
-    join_all(jobs.into_iter().map(|job| app.controller.ask(None, job)))
-        .await
-        .into_iter()
-        .try_for_each(|done| done.map(drop))?;
+    for submitted in join_all(jobs.into_iter().map(|job| app.controller.ask(None, job))).await {
+        submitted?;
+    }
     Ok(())
 }
 
@@ -214,7 +214,8 @@ fn note_failure(
     if build == stored.latest().build && ledger.proven != Some(build) {
         ledger.rejected = Some(build);
     }
-    let earlier = if now.0.saturating_sub(ledger.failed_at) < FORGIVEN_AFTER { ledger.failures } else { 0 };
+    let earlier =
+        if now.0.saturating_sub(ledger.failed_at) < FORGIVEN_AFTER_MICROS { ledger.failures } else { 0 };
     ledger.failures = earlier + 1;
     ledger.failed_at = now.0;
     ledger.failure = Some(DeploymentFailure { run: run.map(str::to_owned), reason, at: Timestamp::of(now) });

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
+use tidegate_os::locked;
 use tokio::time::Instant;
 
 /// The upper bounds of the histogram of latency, in seconds.
@@ -39,7 +40,7 @@ impl RequestCounts {
 
 impl RequestMeter {
     pub fn counts(&self) -> MutexGuard<'_, RequestCounts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.counts)
     }
 
     pub fn count(&self, status: u16, latency: Duration) {

@@ -1,8 +1,9 @@
 //! Holds sampled requests and answers until they are stored.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
+use tidegate_os::locked;
 use tidegate_scheduler::asset::AssetKey;
 use tokio::time::Instant;
 
@@ -21,7 +22,7 @@ pub(super) struct SampleBuffer {
 
 impl SampleBuffers {
     pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<AssetKey, SampleBuffer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 
     /// Returns `false` if there is no room.

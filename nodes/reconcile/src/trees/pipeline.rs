@@ -262,7 +262,9 @@ impl<'a> OpenPipeline<'a> {
                             model.name
                         ));
                     }
-                    done => self.registered.extend([((position, index), done?)]),
+                    done => {
+                        self.registered.insert((position, index), done?);
+                    }
                 }
             }
         }

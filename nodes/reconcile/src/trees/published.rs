@@ -80,7 +80,7 @@ async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: U
     let mut next = Some(first);
     while let Some(run) = next {
         let work = async {
-            publish_or_pass(app, &run).await?;
+            publish_or_skip(app, &run).await?;
             next_run(app, &run.subject.workspace).await
         };
         next = rounds.attempt(Some(run.subject.clone()), Box::pin(work)).await.flatten();
@@ -88,9 +88,9 @@ async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: U
 }
 
 /// A run that can never be published is passed over, and the datastore notes why.
-async fn publish_or_pass(app: &Services, run: &UnpublishedRun) -> ReconcileResult<()> {
+async fn publish_or_skip(app: &Services, run: &UnpublishedRun) -> ReconcileResult<()> {
     let workspace = &run.subject.workspace;
-    let problem = match publish(app, workspace, (run.index, run.id)).await {
+    let problem = match publish(app, workspace, run.index, run.id).await {
         Err(problem) if !problem.is_transient() => problem.to_string(),
         done => return done,
     };
@@ -104,7 +104,7 @@ async fn publish_or_pass(app: &Services, run: &UnpublishedRun) -> ReconcileResul
 }
 
 /// One output that cannot be published keeps no other from it.
-async fn publish(app: &Services, workspace: &str, (index, id): (u64, RunId)) -> ReconcileResult<()> {
+async fn publish(app: &Services, workspace: &str, index: u64, id: RunId) -> ReconcileResult<()> {
     let (row, body) = history::run(app, id).await?;
     let run = row.submit.name;
     let job = CommandJob::from_json_bytes(&body).map_err(internal)?;
@@ -122,7 +122,7 @@ async fn publish(app: &Services, workspace: &str, (index, id): (u64, RunId)) -> 
                 let is_file = output.kind() == DataKind::UriFile && tree.entries().len() == 1;
                 parts.push((name, path.replace("${{name}}", &run), tree, is_file));
             }
-            register(app, &caller, (workspace, &run), (name, output)).await
+            register(app, &caller, workspace, &run, name, output).await
         };
         match done.await {
             Err(problem) if !problem.is_transient() => problems.push(format!("`{name}`: {problem}")),
@@ -150,8 +150,10 @@ async fn publish(app: &Services, workspace: &str, (index, id): (u64, RunId)) -> 
 async fn register(
     app: &Services,
     caller: &Requester,
-    (workspace, run): (&str, &str),
-    (name, output): (&str, &JobOutput),
+    workspace: &str,
+    run: &str,
+    name: &str,
+    output: &JobOutput,
 ) -> ReconcileResult<()> {
     let Some(asset) = &output.name else { return Ok(()) };
     let definition =

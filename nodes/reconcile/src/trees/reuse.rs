@@ -76,7 +76,7 @@ pub(super) async fn look_up(
         ([same, once], completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
     };
     let ([same, once], completed, last) = app.read(search).await?;
-    // No search for a result finds the other mark.
+    // Only `same` is searched for results, so a step that is marked `once` is never reused.
     let own = if step.is_deterministic && step.why_it_differs().is_none() { same } else { once };
     let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
@@ -170,6 +170,7 @@ pub(super) async fn choose(
     Ok(Some(ReuseVerdict::Reused { original: earlier.original.clone(), result }))
 }
 
+/// A cache key by which later steps find a run.
 pub(super) fn mark(described: Value) -> ContentId {
     Digest::of(described.to_string().as_bytes()).into()
 }
@@ -185,7 +186,9 @@ pub(super) fn content(body: &[u8], settings: &JobSettings) -> ReconcileResult<BT
             Value::Object(map) => {
                 parts.extend(map.into_iter().map(|(name, part)| (format!("{key}.{name}"), part)))
             }
-            value => parts.extend([(key, value)]),
+            value => {
+                parts.insert(key, value);
+            }
         }
     }
     // The core keeps this key in place of the body.

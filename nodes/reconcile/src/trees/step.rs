@@ -136,12 +136,18 @@ async fn sweep_run(
     shown.extend(shown_of_trial(&trial));
     shown.insert("type".to_owned(), "sweep".into());
     let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
-    let (holes, depends_on, models, outputs) = Default::default();
-    let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
+    let steps = vec![PlannedStep {
+        job: trial,
+        holes: Default::default(),
+        depends_on: Default::default(),
+        models: Vec::new(),
+        is_deterministic,
+        ..step.clone()
+    }];
     let force_rerun = pipeline.plan.force_rerun;
     let plan = PipelinePlan {
         steps,
-        outputs,
+        outputs: Default::default(),
         continue_on_step_failure: true,
         force_rerun,
         is_sweep: true,

@@ -23,8 +23,9 @@ use tidegate_wire::artifacts::Artifacts;
 
 /// Reports, time and cost change no revision, so they are looked at this often.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// While so many trials wait for nodes, a decision can wait this long, and then starts many at once.
-const LONG_QUEUE: (usize, Duration) = (512, Duration::from_millis(50));
+/// While so many trials wait for nodes, the sweep pauses between decisions, so that each starts many trials at once.
+const LONG_QUEUE: usize = 512;
+const LONG_QUEUE_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the leader has computed for a sweep. A new leader computes it again.
 #[derive(Default)]
@@ -42,8 +43,8 @@ pub(super) fn ticks(sweep: &SweepSettings) -> bool {
 pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ReconcileResult<()> {
     let now = SweepSnapshot::take(parent.app, parent.id).await?;
     act(parent, memory, &now).await?;
-    if now.queued() >= LONG_QUEUE.0 {
-        tokio::time::sleep(LONG_QUEUE.1).await;
+    if now.queued() >= LONG_QUEUE {
+        tokio::time::sleep(LONG_QUEUE_PAUSE).await;
     }
     Ok(())
 }
@@ -139,10 +140,14 @@ async fn result(
         failed.map(|at| format!("`tidegate run show {}` says why the first has failed", now.name(at as u32))),
     );
     let Some(metric) = &sweep.metric else {
-        let ending = [(counts.failed, Ending::Failed), (counts.canceled, Ending::Canceled)]
-            .into_iter()
-            .find(|(count, _)| *count > 0);
-        return Ok(RunResult::new(ending.map_or(Ending::Completed, |(_, ending)| ending), why.join("; ")));
+        let ending = if counts.failed > 0 {
+            Ending::Failed
+        } else if counts.canceled > 0 {
+            Ending::Canceled
+        } else {
+            Ending::Completed
+        };
+        return Ok(RunResult::new(ending, why.join("; ")));
     };
     let values = now.values(app, sweep).await?;
     let is_usable = |at: &u32| {

@@ -189,7 +189,7 @@ pub async fn with_remote<T: Send + 'static>(
     start(app, caller, workspace, path, work).await?.await.map_err(internal)
 }
 
-/// The same work, which goes on without its future.
+/// Starts work with a store on another thread. The work continues even if the returned future is dropped.
 pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static>(
     app: &Services,
     caller: &Requester,
@@ -219,7 +219,7 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
     }))
 }
 
-/// No client repeats these, so the user sees what the store has said.
+/// Converts a store's error into one that clients do not retry, so that the user sees what the store has said.
 pub fn problem(error: &RemoteError) -> ReconcileError {
     let is_top = matches!(DataAddress::parse(&error.address), Some(DataAddress::Datastore { path, .. }) if path.is_empty());
     let advice = match error.fault {

@@ -107,14 +107,14 @@ impl SweepSnapshot {
     pub fn counts(&self) -> TrialCounts {
         let mut counts = TrialCounts::default();
         for state in (0..self.phases.len() as u32).filter_map(|at| self.trial_state(at)) {
-            *match state {
-                TrialState::Queued => &mut counts.queued,
-                TrialState::Running => &mut counts.running,
-                TrialState::Completed => &mut counts.completed,
-                TrialState::Stopped => &mut counts.stopped,
-                TrialState::Failed => &mut counts.failed,
-                TrialState::Canceled => &mut counts.canceled,
-            } += 1;
+            match state {
+                TrialState::Queued => counts.queued += 1,
+                TrialState::Running => counts.running += 1,
+                TrialState::Completed => counts.completed += 1,
+                TrialState::Stopped => counts.stopped += 1,
+                TrialState::Failed => counts.failed += 1,
+                TrialState::Canceled => counts.canceled += 1,
+            }
         }
         let steps = self.runs.iter().flatten().filter_map(|run| self.state.trees().step(*run));
         TrialCounts { reused: steps.filter(|step| step.reused_from.is_some()).count() as u32, ..counts }
@@ -324,7 +324,9 @@ impl TrialCurves {
         });
         for (at, known, curve) in read.await? {
             self.read[at] = known;
-            curve.into_iter().for_each(|curve| self.curves[at] = curve);
+            if let Some(curve) = curve {
+                self.curves[at] = curve;
+            }
         }
         Ok(())
     }

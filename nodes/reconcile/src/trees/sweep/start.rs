@@ -64,7 +64,7 @@ impl TrialStarter {
         }
         let admitted = match self.admitted.take().filter(|admitted| admitted.at.elapsed() < ADMISSION_HOLDS) {
             Some(admitted) => admitted,
-            None => AdmittedTrial::of(parent, (sweep, planned), &now.state).await?,
+            None => AdmittedTrial::of(parent, sweep, planned, &now.state).await?,
         };
         let admitted = &*self.admitted.insert(admitted);
         let check = &FreshnessCheck::new(parent.app);
@@ -89,7 +89,7 @@ impl TrialStarter {
             new.iter().map(|at| sampler.propose(*at, &[])).collect()
         };
         let submit = |(at, point)| async move {
-            send(parent.app, admitted.trial(parent, check, sweep, &now.state, (at, point)).await?).await
+            send(parent.app, admitted.trial(parent, check, sweep, &now.state, at, point).await?).await
         };
         join_all(new.into_iter().zip(points).map(submit)).await.into_iter().collect()
     }
@@ -108,7 +108,8 @@ fn outcomes(sweep: &SweepSettings, now: &SweepSnapshot, curves: &[Curve]) -> Vec
 impl AdmittedTrial {
     async fn of(
         parent: &OpenPipeline<'_>,
-        (sweep, planned): (&SweepSettings, &PlannedStep),
+        sweep: &SweepSettings,
+        planned: &PlannedStep,
         state: &State,
     ) -> ReconcileResult<AdmittedTrial> {
         let app = parent.app;
@@ -184,7 +185,8 @@ impl AdmittedTrial {
         check: &FreshnessCheck<'_>,
         sweep: &SweepSettings,
         state: &State,
-        (position, point): (u32, Value),
+        position: u32,
+        point: Value,
     ) -> ReconcileResult<TreeCommand> {
         let mut job = self.job.clone();
         job.submit.name = step::unused_name(state, &parent.submit, &(position + 1).to_string());
