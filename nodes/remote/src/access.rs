@@ -83,8 +83,14 @@ fn passing(
     resolved: impl IntoIterator<Item = SocketAddr>,
 ) -> Result<Vec<SocketAddr>, RemoteFault> {
     let mut why = HostRefusal::NotListed;
-    let passes = |address: &SocketAddr| hosts.check(host, *address).map_err(|refusal| why = refusal).is_ok();
-    let passed: Vec<SocketAddr> = resolved.into_iter().filter(passes).collect();
+    let mut passed = Vec::new();
+    for address in resolved {
+        if let Err(refusal) = hosts.check(host, address) {
+            why = refusal;
+        } else {
+            passed.push(address);
+        }
+    }
     if passed.is_empty() { Err(RemoteFault::Host { host: host.to_owned(), why }) } else { Ok(passed) }
 }
 

@@ -84,7 +84,7 @@ impl Rclone {
         report.first_error.map_or_else(|| listing.checked(), |line| Err(self.fault(&line)))
     }
 
-    /// Files that exist are complete, since rclone renames each when it is.
+    /// Skips the files that exist: rclone gives a file its final name only once it is complete.
     pub(crate) fn download(
         &self,
         listing: &RemoteListing,
@@ -205,7 +205,10 @@ impl Rclone {
                 pauses = PAUSES.iter();
                 before = all;
             }
-            std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
+            match pauses.next() {
+                Some(pause) if !fault.is_lasting() => std::thread::sleep(*pause),
+                _ => return Err(fault),
+            }
         }
     }
 }

@@ -39,7 +39,8 @@ pub struct RcloneMount {
     log: Receiver<RcloneLine>,
     socket: PathBuf,
     /// The names and bytes of the downloads at the last look.
-    downloads: (Vec<(String, u64)>, Instant),
+    downloads: Vec<(String, u64)>,
+    looked_at: Instant,
     /// For how long any transfer had been in progress at the last look.
     transfer_seconds: f64,
     /// How many looks have found the same downloads. A clock would also count a pause of the machine.
@@ -77,13 +78,13 @@ impl RcloneMount {
             command.args([format!("--uid={}", user.user), format!("--gid={}", user.group)]);
         }
         let (child, log) = rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point))?;
-        let downloads = (Vec::new(), Instant::now());
         Ok(Self {
             child,
             rclone,
             log,
             socket: places.socket.clone(),
-            downloads,
+            downloads: Vec::new(),
+            looked_at: Instant::now(),
             transfer_seconds: 0.0,
             silent_seconds: 0,
             io_error: None,
@@ -113,7 +114,7 @@ impl RcloneMount {
     ///
     /// The store is silent.
     pub fn check_downloads(&mut self) -> Result<(), RemoteFault> {
-        if self.downloads.1.elapsed() < Duration::from_secs(1) {
+        if self.looked_at.elapsed() < Duration::from_secs(1) {
             return Ok(());
         }
         // Without an answer nothing is known against the store, and the end of rclone is noticed elsewhere.
@@ -131,9 +132,10 @@ impl RcloneMount {
             now.push((stats["transfers"].to_string(), stats["bytes"].as_u64().unwrap_or(0)));
         }
         now.sort();
-        let is_silent = !now.is_empty() && now == self.downloads.0;
+        let is_silent = !now.is_empty() && now == self.downloads;
         self.silent_seconds = if is_silent { self.silent_seconds + 1 } else { 0 };
-        self.downloads = (now, Instant::now());
+        self.downloads = now;
+        self.looked_at = Instant::now();
         let limit = self.rclone.access.patience.as_secs().saturating_mul(3).max(LEAST_SILENCE_SECONDS);
         if self.silent_seconds < limit { Ok(()) } else { Err(RemoteFault::Silent(limit)) }
     }
@@ -226,7 +228,7 @@ impl Rclone {
                 .map_or(path.clone(), |relative| relative.display().to_string())
         };
         let names = |whole: bool| -> Vec<String> {
-            unsent.iter().filter(|file| file.1 == whole).map(|file| below(&file.0)).collect()
+            unsent.iter().filter(|(_, is_whole)| *is_whole == whole).map(|(path, _)| below(path)).collect()
         };
         self.upload_files(&cache.join("vfs").join(&root), names(true), false, on_moved)?;
         let files = names(false);

@@ -6,12 +6,13 @@
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use rustix::io::retry_on_intr;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
+use tidegate_os::locked;
 use tidegate_transport::host_list::HostList;
 
 use crate::access::resolve;
@@ -60,7 +61,7 @@ impl CheckingProxy {
 
     /// Why the last connection was not made. `only_lasting`: only if its host is refused.
     pub(crate) fn take_fault(&self, only_lasting: bool) -> Option<RemoteFault> {
-        let mut fault = self.shared.fault.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fault = locked(&self.shared.fault);
         fault.take_if(|fault| !only_lasting || fault.is_lasting())
     }
 }
@@ -76,13 +77,21 @@ fn serve(mut client: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     client.set_read_timeout(Some(CONNECT_TIMEOUT))?;
     let [_, methods] = take(&mut client)?;
     client.read_exact(&mut vec![0; methods.into()])?;
+    // SOCKS version 5, without authentication (RFC 1928).
     client.write_all(&[5, 0])?;
     let (host, port) = read_target(&mut client)?;
     let dialled = dial(&shared.hosts, &host, port);
+    // Success or a general failure, and then a bound address of 0.0.0.0:0.
     let answer = [5, u8::from(dialled.is_err()), 0, 1, 0, 0, 0, 0, 0, 0];
-    let mut fault = shared.fault.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut fault = locked(&shared.fault);
     fault.take_if(|fault| !fault.is_lasting());
-    let server = dialled.map_err(|new| fault.get_or_insert(new)).ok();
+    let server = match dialled {
+        Ok(server) => Some(server),
+        Err(new) => {
+            fault.get_or_insert(new);
+            None
+        }
+    };
     drop(fault);
     client.write_all(&answer)?;
     let Some(server) = server else { return Ok(()) };
@@ -104,6 +113,7 @@ fn take<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
 }
 
 fn read_target(from: &mut impl Read) -> io::Result<(String, u16)> {
+    // A CONNECT request, whose fourth byte announces an IPv4 address (1), an IPv6 address (4) or a name (3).
     let host = match take(from)? {
         [5, 1, 0, 1] => IpAddr::from(take::<4>(from)?).to_string(),
         [5, 1, 0, 4] => IpAddr::from(take::<16>(from)?).to_string(),

@@ -207,16 +207,16 @@ impl Rclone {
         command: &mut Command,
     ) -> Result<(OwnedChild, Receiver<RcloneLine>), RemoteFault> {
         let mut child = OwnedChild(command.spawn().map_err(RemoteFault::at(&self.program))?);
-        let lines = mpsc::channel();
+        let (sender, lines) = mpsc::channel();
         let log = child.0.stderr.take();
         let read = move || {
             for line in log.into_iter().flat_map(lines_of) {
                 let plain = |_| RcloneLine { msg: line.clone(), ..RcloneLine::default() };
-                let _unheard = lines.0.send(serde_json::from_str(&line).unwrap_or_else(plain));
+                let _unheard = sender.send(serde_json::from_str(&line).unwrap_or_else(plain));
             }
         };
         thread::Builder::new().spawn(read).map_err(RemoteFault::failed)?;
-        Ok((child, lines.1))
+        Ok((child, lines))
     }
 
     /// Runs a command to its end. `output` reads what it prints, on another thread.
@@ -249,7 +249,8 @@ impl Rclone {
     ) -> Result<(), RemoteFault> {
         let mut moved = Moved::default();
         let mut looked = Instant::now();
-        let mut active = (Instant::now(), (0, 0));
+        let mut active_at = Instant::now();
+        let mut last_work = (0, 0);
         loop {
             match log.recv_timeout(TICK) {
                 Ok(RcloneLine { stats: Some(RcloneStats { bytes, transfers }), .. }) => {
@@ -265,12 +266,15 @@ impl Rclone {
             if looked.elapsed() >= TICK {
                 looked = Instant::now();
                 on_moved(moved);
-                self.proxy.take_fault(true).map_or(Ok(()), Err)?;
+                if let Some(fault) = self.proxy.take_fault(true) {
+                    return Err(fault);
+                }
                 // While rclone checks a large file, it reads the disk and not the store.
                 let work = (self.proxy.bytes(), bytes_read(&child.0) >> 24);
-                if work != active.1 {
-                    active = (looked, work);
-                } else if active.0.elapsed() > self.access.patience {
+                if work != last_work {
+                    active_at = looked;
+                    last_work = work;
+                } else if active_at.elapsed() > self.access.patience {
                     return Err(self
                         .proxy
                         .take_fault(false)

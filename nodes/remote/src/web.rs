@@ -110,7 +110,10 @@ impl WebFile {
                 pauses = PAUSES.iter();
                 most = have;
             }
-            std::thread::sleep(*pauses.next().filter(|_| !fault.is_lasting()).ok_or(fault)?);
+            match pauses.next() {
+                Some(pause) if !fault.is_lasting() => std::thread::sleep(*pause),
+                _ => return Err(fault),
+            }
         }
         complete(&partial, to)
     }
@@ -125,8 +128,11 @@ impl WebFile {
         let version = if listed.hash.starts_with('"') { &listed.hash } else { &listed.modified };
         let range = format!("bytes={bytes}-");
         let continues = bytes > 0 && bytes < listed.size && !version.is_empty();
-        let response =
-            self.get(&[("range", range.as_str()), ("if-range", version)][..if continues { 2 } else { 0 }])?;
+        let response = if continues {
+            self.get(&[("range", range.as_str()), ("if-range", version.as_str())])?
+        } else {
+            self.get(&[])?
+        };
         on_moved(Moved { bytes, files: 0 });
         if !header(&response, "content-range").starts_with(&format!("bytes {bytes}-")) {
             file.set_len(0).map_err(RemoteFault::failed)?;

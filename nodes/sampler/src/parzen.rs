@@ -58,15 +58,11 @@ impl ParzenEstimator {
 
     /// A place near a good trial.
     pub(crate) fn draw(&self, random: &mut SplitMix) -> Vec<f64> {
-        let mut left = random.unit();
-        let chosen = self.good.0.iter().find(|(weight, _)| {
-            left -= weight;
-            left < 0.0
-        });
-        chosen.unwrap_or(&self.good.0[0]).1.iter().map(|kernel| kernel.draw(random)).collect()
+        self.good.component_at(random.unit()).iter().map(|kernel| kernel.draw(random)).collect()
     }
 
-    pub(crate) fn promise(&self, cells: &AxisCells) -> f64 {
+    /// How much likelier a point is among the good trials than among the others.
+    pub(crate) fn density_ratio(&self, cells: &AxisCells) -> f64 {
         self.good.density(cells) / self.others.density(cells)
     }
 }
@@ -99,7 +95,7 @@ impl Mixture {
                             [centres.get(at.wrapping_sub(1)), centres.get(at + 1)].into_iter().flatten();
                         let gaps = neighbours.map(|neighbour| (neighbour - centre).abs());
                         let width = gaps.fold(least.max((cell.1 - cell.0) / 2.0), f64::max);
-                        let mass = normal::below((1.0 - centre) / width) - normal::below(-centre / width);
+                        let mass = normal::cdf((1.0 - centre) / width) - normal::cdf(-centre / width);
                         Kernel::Bell { centre, width, mass }
                     }
                 });
@@ -107,6 +103,19 @@ impl Mixture {
         }
         let sum: f64 = parts.iter().map(|(weight, _)| weight).sum();
         Mixture(parts.into_iter().map(|(weight, kernels)| (weight / sum, kernels)).collect())
+    }
+
+    /// The kernels of the component at which the cumulative weight passes `quantile`.
+    fn component_at(&self, quantile: f64) -> &[Kernel] {
+        let mut left = quantile;
+        for (weight, kernels) in &self.0 {
+            left -= weight;
+            if left < 0.0 {
+                return kernels;
+            }
+        }
+        // After rounding, the weights may add up to less than one.
+        &self.0[0].1
     }
 
     fn density(&self, cells: &AxisCells) -> f64 {
@@ -125,7 +134,7 @@ impl Kernel {
     fn draw(self, random: &mut SplitMix) -> f64 {
         match self {
             Kernel::Bell { centre, width, mass } => {
-                centre + width * normal::quantile(normal::below(-centre / width) + mass * random.unit())
+                centre + width * normal::quantile(normal::cdf(-centre / width) + mass * random.unit())
             }
             Kernel::Peak { cell, share } if random.unit() < share => middle(cell),
             Kernel::Uniform | Kernel::Peak { .. } => random.unit(),
@@ -141,7 +150,7 @@ impl Kernel {
                 let mean = if to - from < 0.01 {
                     (-from * from / 2.0).exp() / TAU.sqrt()
                 } else {
-                    (normal::below(to) - normal::below(from)) / (to - from)
+                    (normal::cdf(to) - normal::cdf(from)) / (to - from)
                 };
                 mean / (width * mass)
             }

@@ -108,15 +108,18 @@ impl Sampler {
             .filter_map(|(point, loss)| Some((loss.unwrap_or(f64::INFINITY), self.space.cells(point)?)))
             .collect();
         all.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let valued =
-            Some(all.partition_point(|(loss, _)| loss.is_finite())).filter(|count| *count >= STARTUP)?;
+        let valued = all.partition_point(|(loss, _)| loss.is_finite());
+        if valued < STARTUP {
+            return None;
+        }
         let all: Vec<_> = all.into_iter().map(|(_, cells)| cells).collect();
         let estimator = ParzenEstimator::new(&self.space.axes(), &all[..valued], &all[valued..]);
         let mut random = SplitMix::new(!self.seed, position.into());
         let drawn =
             (0..CANDIDATES * 4).map(|_| self.space.values(&mut estimator.draw(&mut random).into_iter()));
         let new = drawn.filter(|point| !tried.contains(point)).take(CANDIDATES);
-        let judged = new.filter_map(|point| Some((estimator.promise(&self.space.cells(&point)?), point)));
+        let judged =
+            new.filter_map(|point| Some((estimator.density_ratio(&self.space.cells(&point)?), point)));
         judged.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, point)| point)
     }
 }

@@ -58,7 +58,7 @@ impl NumberScale {
         let number = if self.is_log { value.max(f64::MIN_POSITIVE).ln() } else { value };
         match self.spread {
             NumberSpread::Uniform { low, high } => (number - low) / (high - low),
-            NumberSpread::Normal { mu, sigma } => normal::below((number - mu) / sigma),
+            NumberSpread::Normal { mu, sigma } => normal::cdf((number - mu) / sigma),
         }
     }
 
@@ -91,12 +91,13 @@ fn rounded(number: f64, digits: usize) -> f64 {
 
 /// A whole `q` gives 32, never 32.0, and 0.1 gives 0.3, never 0.30000000000000004.
 fn multiple(factor: f64, q: f64) -> Value {
+    // Adding zero turns -0.0 into 0.0.
     let number = factor * q + 0.0;
     if q.fract() == 0.0 && number.abs() < 9e15 { json!(number as i64) } else { json!(rounded(number, 14)) }
 }
 
 impl SearchSpace {
-    /// The number of points, unless it has no end.
+    /// The number of points, or `None` if there are infinitely many.
     pub fn size(&self) -> Option<u64> {
         self.0.iter().try_fold(1_u64, |size, (_, parameter)| Some(size.saturating_mul(parameter.size()?)))
     }
@@ -135,7 +136,7 @@ impl SearchSpace {
 }
 
 impl Parameter {
-    /// The number of values, unless it has no end.
+    /// The number of values, or `None` if there are infinitely many.
     pub fn size(&self) -> Option<u64> {
         match self {
             Parameter::Fixed(_) => Some(1),
@@ -151,10 +152,14 @@ impl Parameter {
         match self {
             Parameter::Fixed(value) => value.clone(),
             Parameter::Choice(all) => {
-                let mut has_it = |option: &&Parameter| {
-                    number.checked_sub(option.size().unwrap_or(u64::MAX)).map(|rest| number = rest).is_none()
-                };
-                all.iter().find(|option| has_it(option)).map_or(Value::Null, |option| option.point(number))
+                for option in all {
+                    let size = option.size().unwrap_or(u64::MAX);
+                    if number < size {
+                        return option.point(number);
+                    }
+                    number -= size;
+                }
+                Value::Null
             }
             Parameter::Number(scale) => match scale.steps().zip(scale.q) {
                 Some(((first, _), q)) => multiple(first + number as f64, q),
@@ -185,7 +190,10 @@ impl Parameter {
                     if index == chosen.min(all.len() - 1) {
                         value = option.value(place);
                     } else {
-                        option.axes().iter().zip(&mut *place).for_each(drop);
+                        // Skip the axes of this option, so that later parameters keep theirs.
+                        for _axis in option.axes() {
+                            place.next();
+                        }
                     }
                 }
                 value
