@@ -89,6 +89,7 @@ impl Submissions<'_> {
             }
         };
         submit.digest = Digest::of(&submit.body).into();
+        tracing::debug!(run = submit.name, purpose = ?self.purpose, steps = plan.steps.len(), "admitted a pipeline");
         Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: Some(Box::new(plan)) })
     }
 

@@ -120,7 +120,15 @@ impl<'a> Submissions<'a> {
     /// The same for a job that is known to be a command, such as a step, a trial or an instance of a deployment.
     pub async fn admit_command(&self, request: CommandRequest) -> Result<AdmittedCommand, AdmissionError> {
         self.check_role(&request.workspace)?;
+        tracing::debug!(
+            workspace = request.workspace,
+            run = request.name,
+            user = self.user,
+            "admitting a job"
+        );
         let mut admitted = self.pin_and_check(request, false).await?;
+        let submit = &admitted.job.submit;
+        tracing::debug!(run = submit.name, purpose = ?self.purpose, pool = submit.pool.as_deref(), "admitted a job");
         admitted.job.settings.owner = Some(self.user.to_owned());
         Ok(admitted)
     }

@@ -118,6 +118,13 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
             }
         },
     };
+    tracing::debug!(
+        due = record.due,
+        missed = record.missed,
+        run = record.run.as_deref(),
+        reason = record.reason.as_deref(),
+        "a schedule was due"
+    );
     write(app, &schedule, record).await?;
     Ok(AT_ONCE)
 }

@@ -129,6 +129,7 @@ async fn stop(
     instance: &RoutedInstance,
     phase: InstancePhase,
 ) -> ReconcileResult<()> {
+    tracing::debug!(run = instance.name, ?phase, "stopping an instance");
     match &instance.link {
         Some(link) if phase == InstancePhase::Ready => link.retire(),
         _ => {
@@ -254,6 +255,7 @@ async fn admit(
     }
     let by = Requester { user: owner.clone(), from: format!("deployment {}", stored.key.name) };
     app.try_out(&by, ClientCommand::SubmitJob(job.clone())).await?;
+    tracing::debug!(run = name, version = version.version, "starting an instance");
     Ok(ClientCommand::SubmitJob(job).requested_by(Some(by)))
 }
 

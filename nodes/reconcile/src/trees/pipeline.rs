@@ -151,11 +151,34 @@ async fn advance<'a>(
 
 /// A parent that was cancelled meanwhile needs nothing more.
 pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResult<()> {
+    log_decision(&command);
     match app.controller.ask(None, ClientCommand::Tree(Box::new(command))).await {
         Ok(_) | Err(Refusal::AlreadyEnded(_)) => Ok(()),
         // The next try chooses another name.
         Err(taken @ Refusal::NameConflict { .. }) => Err(Refusal::Unavailable(taken.to_string()).into()),
         Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// The span of the reconciliation names the parent.
+fn log_decision(command: &TreeCommand) {
+    match command {
+        TreeCommand::Step { job, record, result: None, .. } => {
+            tracing::debug!(
+                run = job.submit.name,
+                not_reused = record.why_run.as_deref(),
+                "submitting a step"
+            );
+        }
+        TreeCommand::Step { job, result: Some(result), .. } => {
+            tracing::debug!(run = job.submit.name, reason = result.why, "ending a step without running it");
+        }
+        TreeCommand::Cancel { positions, .. } => tracing::debug!(?positions, "cancelling steps"),
+        TreeCommand::Stop { trials, .. } => tracing::debug!(?trials, "stopping trials"),
+        TreeCommand::Resume { positions, .. } => tracing::debug!(?positions, "resuming trials"),
+        TreeCommand::End { result, .. } => {
+            tracing::debug!(ending = ?result.ending, reason = result.why, "ending a pipeline or sweep");
+        }
     }
 }
 

@@ -84,6 +84,7 @@ async fn reasons(app: &Services, check: &OutputCheck) -> ReconcileResult<Vec<Str
             checked => checked?,
         }
     }
+    tracing::debug!(obstacles = ?found, "checked whether the outputs can be published");
     Ok(found)
 }
 

@@ -89,6 +89,7 @@ async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: U
 
 /// A run that can never be published is passed over, and the datastore notes why.
 async fn publish_or_skip(app: &Services, run: &UnpublishedRun) -> ReconcileResult<()> {
+    tracing::debug!("publishing the outputs of a run");
     let workspace = &run.subject.workspace;
     let problem = match publish(app, workspace, run.index, run.id).await {
         Err(problem) if !problem.is_transient() => problem.to_string(),

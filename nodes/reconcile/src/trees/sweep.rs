@@ -77,6 +77,7 @@ async fn act(
             match memory.starter.start(parent, now, facts.curves, positions).await {
                 // It would be the same for each further trial. Those that run may finish.
                 Err(problem) if !problem.is_transient() && now.phases.iter().any(|phase| phase.is_open()) => {
+                    tracing::debug!(reason = %problem, "a trial was refused; waiting for the open ones");
                     return Ok(());
                 }
                 Err(problem) if !problem.is_transient() => {
