@@ -41,11 +41,7 @@ pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
                 sleep(Duration::from_millis(rand::random_range(0..3000))).await;
                 continue;
             }
-            let mut all = buffers.all();
-            if let Some(buffer) = all.get_mut(&key) {
-                buffer.lines.drain(..length);
-            }
-            all.retain(|_, buffer| !buffer.lines.is_empty());
+            buffers.remove_stored(&key, length);
         }
         rounds.end_round();
     }

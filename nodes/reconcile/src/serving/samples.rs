@@ -17,6 +17,8 @@ pub struct SampleBuffers(Mutex<BTreeMap<AssetKey, SampleBuffer>>);
 pub(super) struct SampleBuffer {
     pub(super) lines: Vec<u8>,
     pub(super) due: Instant,
+    /// The time between two files.
+    every: Duration,
     pub(super) folder_depth: usize,
 }
 
@@ -25,15 +27,48 @@ impl SampleBuffers {
         locked(&self.0)
     }
 
+    /// Removes the first `length` bytes of a buffer. Lines that arrived while those were stored wait for the next file.
+    pub(super) fn remove_stored(&self, data: &AssetKey, length: usize) {
+        let mut all = self.all();
+        if let Some(buffer) = all.get_mut(data) {
+            buffer.lines.drain(..length);
+            buffer.due = Instant::now() + buffer.every;
+        }
+        all.retain(|_, buffer| !buffer.lines.is_empty());
+    }
+
     /// Returns `false` if there is no room.
     pub fn keep(&self, data: AssetKey, line: &str, every: Duration, folder_depth: usize) -> bool {
         let mut all = self.all();
-        let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, folder_depth };
-        let lines = &mut all.entry(data).or_insert_with(new).lines;
+        let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, every, folder_depth };
+        let buffer = all.entry(data).or_insert_with(new);
+        buffer.every = every;
+        let lines = &mut buffer.lines;
         let has_room = lines.len() < 4 * FILE_BYTES;
         if has_room {
             lines.extend(line.as_bytes());
         }
         has_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scheduler::asset::AssetKind;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_line_that_arrives_during_a_write_waits_for_the_next_interval() {
+        let every = Duration::from_secs(60);
+        let data = AssetKey::new("default", AssetKind::DATA, "requests");
+        let buffers = SampleBuffers::default();
+        assert!(buffers.keep(data.clone(), "first\n", every, 1));
+        tokio::time::advance(every).await;
+        assert!(buffers.keep(data.clone(), "second\n", every, 1));
+        buffers.remove_stored(&data, "first\n".len());
+
+        let all = buffers.all();
+        assert_eq!(all[&data].lines, b"second\n");
+        assert_eq!(all[&data].due, Instant::now() + every);
     }
 }
