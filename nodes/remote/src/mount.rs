@@ -2,7 +2,7 @@
 //! records in that cache do.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
@@ -197,8 +197,12 @@ pub fn unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFault> {
     let listing = scan(&records, ListDepth::All, &mut |_| (), &mut |name| Err(RemoteFault::Name(name)))?;
     let unsent = listing.files().filter_map(|file| {
         let path = records.join(&file.path);
-        // A record that cannot be read is being written, so it counts.
-        let record: Value = serde_json::from_slice(&fs::read(path).ok()?).unwrap_or_default();
+        // Only a record that says so proves that the file has arrived. One that is half written or unreadable does not.
+        let record: Value = match fs::read(path) {
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            Err(_) => Value::Null,
+        };
         // Its size and parts are written at the first change, and again when the file is closed.
         let size = fs::metadata(cache.join("vfs").join(&file.path)).ok()?.len();
         let parts = record["Rs"].as_array().into_iter().flatten();
@@ -236,5 +240,24 @@ impl Rclone {
             "they were not closed, or the store did not send their unchanged parts",
         ));
         if files.is_empty() { Ok(()) } else { Err(RemoteFault::Unsent { files, cause }) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_whose_record_cannot_be_read_counts_as_unsent() {
+        let directory = tempfile::tempdir().unwrap();
+        let cache = directory.path();
+        fs::create_dir(cache.join("vfs")).unwrap();
+        fs::create_dir(cache.join("vfsMeta")).unwrap();
+        fs::write(cache.join("vfs/sent"), "data").unwrap();
+        fs::write(cache.join("vfsMeta/sent"), r#"{"Dirty": false}"#).unwrap();
+        fs::write(cache.join("vfs/unknown"), "data").unwrap();
+        // Reading a directory fails even for root.
+        std::os::unix::fs::symlink(".", cache.join("vfsMeta/unknown")).unwrap();
+        assert_eq!(unsent_files(cache).unwrap(), [("unknown".to_owned(), false)]);
     }
 }
