@@ -52,7 +52,10 @@ impl ListedFile {
     fn links_outside(&self) -> bool {
         self.link.as_ref().is_some_and(|target| {
             let steps_up = target.split('/').filter(|name| *name == "..").count();
-            target.starts_with('/') || steps_up > self.path.matches('/').count()
+            // The name before a `..` may be a link itself, and then the `..` can lead anywhere.
+            let mut names = target.split('/').skip_while(|name| matches!(*name, "" | "." | ".."));
+            let climbs_after_name = names.any(|name| name == "..");
+            target.starts_with('/') || climbs_after_name || steps_up > self.path.matches('/').count()
         })
     }
 }
@@ -152,6 +155,7 @@ mod tests {
         };
         assert!(has_one("today", None) && has_one("today", Some("../c")));
         assert!(!has_one("", None) && !has_one("today", Some("../../c")) && !has_one("today", Some("/c")));
+        assert!(!has_one("today", Some("top/../c")), "`top` may be a link to `..`");
     }
 
     #[test]
