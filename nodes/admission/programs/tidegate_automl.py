@@ -25,14 +25,15 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0)
     for name in ("model", *TABLES):
         parser.add_argument(f"--{name}", type=Path)
-    given, settings = parser.parse_args(), json.loads(os.environ["AUTOML_SETTINGS"])
-    # MLflow would tell its makers of each trial.
+    given = parser.parse_args()
+    settings = json.loads(os.environ["AUTOML_SETTINGS"])
+    # MLflow would send usage data to an outside host for each trial.
     os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
     try:
         import tidegate_automl_search as search
         from tidegate_automl_task import Task, training_reader
     except ImportError as error:
-        packages = " ".join(f"'{it}'" for it in settings["packages"])
+        packages = " ".join(f"'{package}'" for package in settings["packages"])
         sys.exit(NO_PACKAGES.format(python=sys.executable, error=error, packages=packages))
     except OSError as error:
         sys.exit(f"AutoML cannot start: {error}. LightGBM needs OpenMP on the node: `apt-get install libgomp1`")

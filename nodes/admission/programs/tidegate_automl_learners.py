@@ -38,14 +38,17 @@ def _multinomial(alpha: float) -> Any:
 
 class Learner:
     def __init__(self, name: str, classes: int, shape: tuple[int, int], threads: int, seed: int) -> None:
-        self.name, self.threads, self.seed = name, threads, seed
+        self.name = name
+        self.threads = threads
+        self.seed = seed
         self.task = task_factory("regression" if not classes else "binary" if classes == 2 else "multiclass")
         if name in OF_FLAML:
             self.space = OF_FLAML[name].search_space(data_size=shape, task=self.task)
             return
-        strength, ratio = _log(1e-4, 1.0, 1e4), {"domain": tune.uniform(0.01, 1), "init_value": 0.5}
+        strength = _log(1e-4, 1.0, 1e4)
+        ratio = {"domain": tune.uniform(0.01, 1), "init_value": 0.5}
         penalty = _log(1e-6, 1e-3, 1.0)
-        orders = {it: {"domain": tune.randint(0, most), "init_value": 1} for it, most in dict(p=5, d=2, q=4).items()}
+        orders = {order: {"domain": tune.randint(0, most), "init_value": 1} for order, most in dict(p=5, d=2, q=4).items()}
         known: dict[str, tuple[Any, dict[str, Any]]] = {
             "logistic_regression": (linear_model.LogisticRegression, dict(C=strength, max_iter=1000)),
             "linear_svm": (svm.LinearSVC, dict(C=strength)),
@@ -65,11 +68,11 @@ class Learner:
             ),
             "exponential_smoothing": (None, dict(trend=_choice("damped", "linear", "none"), seasonal=_choice(True, False))),
             "auto_arima": (None, dict(orders, seasonal=_choice(False, True))),
-            **{it: (None, {}) for it in ("naive", "seasonal_naive", "average", "seasonal_average")},
+            **{method: (None, {}) for method in ("naive", "seasonal_naive", "average", "seasonal_average")},
         }
         known["sgd"][1].update(penalty="elasticnet", loss="log_loss" if classes else "squared_error")
         self.make, settings = known[name]
-        self.space = {key: it if isinstance(it, dict) else {"domain": it} for key, it in settings.items()}
+        self.space = {key: setting if isinstance(setting, dict) else {"domain": setting} for key, setting in settings.items()}
 
     def train(self, config: dict[str, Any], matrix: Any, target: Any, weights: Any, seconds: float | None) -> Any:
         """An estimator of scikit-learn's kind, which needs no FLAML to be loaded; for a method of one series, its settings."""

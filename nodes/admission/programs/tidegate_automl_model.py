@@ -30,7 +30,9 @@ class Features:
     """Turns columns into a matrix of standardised numbers."""
 
     def __init__(self, kinds: dict[str, str], imputers: dict[str, dict[str, Any]], blocked: list[str]) -> None:
-        self.kinds, self.imputers, self.blocked = kinds, imputers, blocked
+        self.kinds = kinds
+        self.imputers = imputers
+        self.blocked = blocked
 
     def fit(self, rows: Any) -> Any:
         self.fills = {name: self._fill(rows[name], name) for name in self.imputers if name in self.kinds}
@@ -92,13 +94,15 @@ class Model:
     estimator: Any = None
 
     def __init__(self, features: Features, columns: list[str]) -> None:
-        self.features, self.columns = features, columns
+        self.features = features
+        self.columns = columns
         # How the training table wrote each column. Later rows are read in the same way, however few they are.
         self.formats: dict[str, Format] = {}
 
     def prepare(self, rows: Any, target: Any) -> tuple[Any, Any]:
         """Learns what it needs of the training rows. Returns what the estimator is to learn from."""
-        self.mean, self.scale = target.mean(), target.std() or 1.0
+        self.mean = target.mean()
+        self.scale = target.std() or 1.0
         return self.features.fit(rows), (target - self.mean) / self.scale
 
     def encode(self, rows: Any) -> Any:
@@ -158,20 +162,26 @@ class Forecaster(Model):
 
     def __init__(self, features: Features, columns: list[str], target: str, settings: dict[str, Any]) -> None:
         super().__init__(features, columns)
-        self.target, self.time, self.ids = target, settings["time_column_name"], settings["time_series_id_column_names"]
-        self.frequency, self.season = settings["frequency"], settings["seasonality"]
-        self.lags, self.window = numpy.array(settings["target_lags"]), settings["target_rolling_window_size"]
+        self.target = target
+        self.time = settings["time_column_name"]
+        self.ids = settings["time_series_id_column_names"]
+        self.frequency = settings["frequency"]
+        self.season = settings["seasonality"]
+        self.lags = numpy.array(settings["target_lags"])
+        self.window = settings["target_rolling_window_size"]
         self.country = settings.get("country_or_region_for_holidays")
 
     def prepare(self, rows: Any, target: Any) -> tuple[Any, Any]:
         rows = rows.reset_index(drop=True)
         known = self._with_holidays(self.features.fit(rows), rows)
-        past, change = numpy.zeros((len(rows), len(self.lags))), numpy.zeros(len(rows))
+        past = numpy.zeros((len(rows), len(self.lags)))
+        change = numpy.zeros(len(rows))
         self.series = {}
         for key, part in series_of(rows, self.ids):
             values = pandas.Series(target[part.index], index=part[self.time]).sort_index()
             values = values.reindex(pandas.date_range(values.index[0], values.index[-1], freq=self.frequency)).interpolate()
-            history, scale = values.to_numpy(), values.std(ddof=0) or 1.0
+            history = values.to_numpy()
+            scale = values.std(ddof=0) or 1.0
             self.series[key] = (values.index[-1], history, scale)
             for row, at in zip(part.index, values.index.get_indexer(part[self.time])):
                 level, past[row] = self._past(history[: max(at, 1)], scale)
@@ -205,7 +215,9 @@ class Forecaster(Model):
         for step in range(0 if isinstance(self.estimator, dict) else max(len(actual) for *_, actual in encoded)):
             open_series = [(key, known[step], actual[step]) for key, _, _, known, actual in encoded if step < len(actual)]
             pasts = [self._past(values[key], self.series[key][2]) for key, *_ in open_series]
-            changes = self.estimator.predict(numpy.array([numpy.r_[it[1], past[1]] for it, past in zip(open_series, pasts)]))
+            changes = self.estimator.predict(
+                numpy.array([numpy.r_[series[1], past[1]] for series, past in zip(open_series, pasts)])
+            )
             for (key, _, actual), (level, _), change in zip(open_series, pasts, changes):
                 values[key].append(level + float(change) * self.series[key][2] if numpy.isnan(actual) else actual)
         forecast = numpy.zeros(sum(len(rows) for _, rows, *_ in encoded))

@@ -72,7 +72,8 @@ def _listed(names: list[str]) -> str:
 
 
 def _described(task: Task, name: str, kind: str) -> str:
-    column, form = task.rows[name], task.reader.formats.get(name)
+    column = task.rows[name]
+    form = task.reader.formats.get(name)
     details = []
     if kind == "categorical":
         count = column.dropna().map(as_text).nunique()
@@ -93,7 +94,8 @@ def _described(task: Task, name: str, kind: str) -> str:
 
 
 def _simplest_guess(task: Task, learnt: Any, held: Any) -> Any:
-    truth, weights = task.truth(learnt), task.weights(learnt)
+    truth = task.truth(learnt)
+    weights = task.weights(learnt)
     if task.kind == "classification":
         counts = numpy.bincount(truth, weights, len(task.classes))
         return numpy.tile(counts / counts.sum(), (len(held), 1))

@@ -17,7 +17,8 @@ class Judge:
     """Knows the truth about some rows. Each metric is a function of a model's outputs for them."""
 
     def __init__(self, task: Task, rows: Any) -> None:
-        self.truth, weights = task.truth(rows), task.weights(rows)
+        self.truth = task.truth(rows)
+        weights = task.weights(rows)
         self.weights = numpy.ones(len(rows)) if weights is None else weights
         self.metrics = self._of_classes(task) if task.kind == "classification" else self._of_numbers(task, rows)
 
@@ -25,18 +26,21 @@ class Judge:
         return {prefix + name: float(metric(outputs)) for name, metric in self.metrics.items()}
 
     def _of_classes(self, task: Task) -> dict[str, Callable[[Any], Any]]:
-        truth, weights, present = self.truth, self.weights, numpy.unique(self.truth)
+        truth = self.truth
+        weights = self.weights
+        present = numpy.unique(self.truth)
 
         def of_labels(metric: Any, **options: Any) -> Callable[[Any], Any]:
             return lambda chances: metric(truth, chances.argmax(axis=1), sample_weight=weights, **options)
 
         def of_ranks(metric: Any) -> Callable[[Any], Any]:
-            sizes = [weights[truth == it].sum() for it in present]
+            sizes = [weights[truth == label].sum() for label in present]
             return lambda chances: numpy.average(
-                [metric(truth == it, chances[:, it], sample_weight=weights) for it in present], weights=sizes
+                [metric(truth == label, chances[:, label], sample_weight=weights) for label in present], weights=sizes
             )
 
-        balanced, guess = of_labels(metrics.recall_score, average="macro", labels=present), 1 / len(task.classes)
+        balanced = of_labels(metrics.recall_score, average="macro", labels=present)
+        guess = 1 / len(task.classes)
         found = {
             "accuracy": lambda chances: numpy.average(chances.argmax(axis=1) == truth, weights=weights),
             "AUC_weighted": of_ranks(metrics.roc_auc_score),
@@ -56,12 +60,16 @@ class Judge:
             }
         for name in ("precision_score", "recall_score", "f1_score"):
             found.update(
-                {f"{name}_{how}": of_labels(getattr(metrics, name), zero_division=0, **it) for how, it in averages.items()}
+                {
+                    f"{name}_{how}": of_labels(getattr(metrics, name), zero_division=0, **options)
+                    for how, options in averages.items()
+                }
             )
         return found
 
     def _of_numbers(self, task: Task, rows: Any) -> dict[str, Callable[[Any], Any]]:
-        truth, weights = self.truth, self.weights
+        truth = self.truth
+        weights = self.weights
         # An error is divided by the range of the training rows. Each series counts the same, however large its values are.
         ranges = {key: numpy.ptp(task.truth(part)) or 1.0 for key, part in series_of(task.rows, task.ids)}
         series = [(part.index, ranges.get(key, 1.0)) for key, part in series_of(rows.reset_index(drop=True), task.ids)]

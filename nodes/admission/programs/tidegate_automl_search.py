@@ -43,7 +43,8 @@ class Fold:
     """A model whose features are learnt, with its rows in random order, so that the first ones are a sample."""
 
     def __init__(self, task: Task, rows: Any) -> None:
-        self.model, order = task.new_model(), numpy.random.default_rng(0).permutation(len(rows))
+        self.model = task.new_model()
+        order = numpy.random.default_rng(0).permutation(len(rows))
         matrix, target = self.model.prepare(rows, task.truth(rows))
         if task.kind == "classification":
             # A sample must have each class.
@@ -55,19 +56,22 @@ class Fold:
     def train(self, learner: Learner, config: dict[str, Any], seconds: float | None) -> Model:
         config = dict(config)
         rows = min(int(config.pop("rows", len(self.parts[1]))), MAX_ROWS.get(learner.name, len(self.parts[1])))
-        matrix, target, weights = (it if it is None else it[:rows] for it in self.parts)
+        matrix, target, weights = (part if part is None else part[:rows] for part in self.parts)
         self.model.estimator = learner.train(config, matrix, target, weights, seconds)
         return self.model
 
 
 class Search:
     def __init__(self, task: Task, learner: str, seed: int) -> None:
-        self.task, self.metric, self.seed = task, task.settings["primary_metric"], seed
+        self.task = task
+        self.metric = task.settings["primary_metric"]
+        self.seed = seed
         self.sign = 1 if self.metric.endswith("_error") else -1
         folds = task.folds()
         if any(len(learnt) < 2 or held.empty for learnt, held in folds):
             raise UnusableRows("a fold has no rows to learn from or to be judged by; its column needs the values 1 and 0")
-        self.folds, self.held = [Fold(task, learnt) for learnt, _ in folds], [held for _, held in folds]
+        self.folds = [Fold(task, learnt) for learnt, _ in folds]
+        self.held = [held for _, held in folds]
         self.encoded = [fold.model.encode(held[task.columns]) for fold, held in zip(self.folds, self.held)]
         self.judge = Judge(task, pandas.concat(self.held))
         print(report(task, folds, self.judge), flush=True)
@@ -87,13 +91,17 @@ class Search:
 
     def best(self) -> tuple[dict[str, Any], Any]:
         """The best settings that the time allows to find, and their outputs for the rows that were held out."""
-        settings, saved = self.task.settings, Path(os.environ.get("TIDEGATE_CHECKPOINT_DIR") or tempfile.mkdtemp()) / "search.json"
+        settings = self.task.settings
+        saved = Path(os.environ.get("TIDEGATE_CHECKPOINT_DIR") or tempfile.mkdtemp()) / "search.json"
         earlier: dict[str, Any] = json.loads(saved.read_text()) if saved.exists() else {"seconds": 0, "step": 0}
-        began, searcher = time.monotonic() - earlier["seconds"], self._searcher(earlier.get("config"))
-        tuned = sum(hasattr(it["domain"], "sample") for it in self.learner.space.values())
+        began = time.monotonic() - earlier["seconds"]
+        searcher = self._searcher(earlier.get("config"))
+        tuned = sum(hasattr(axis["domain"], "sample") for axis in self.learner.space.values())
         best: tuple[float, dict[str, Any], Any] | None = None
         step = gained = earlier["step"]
-        failure, took, repeats = "the score is no number", 0.0, 0
+        failure = "the score is no number"
+        took = 0.0
+        repeats = 0
         while repeats < 100:
             left = settings["seconds"] - (time.monotonic() - began)
             is_stale = settings["early_termination"] and step - gained >= max(PATIENCE * tuned, gained)
@@ -103,7 +111,8 @@ class Search:
             if config is None:
                 repeats += 1
                 continue
-            started, loss = time.monotonic(), math.inf
+            started = time.monotonic()
+            loss = math.inf
             try:
                 outputs = self.outputs(config, max(left, 1) if best else None)
                 score = float(self.judge.metrics[self.metric](outputs))
@@ -116,11 +125,12 @@ class Search:
             took = time.monotonic() - started
             if tuned:
                 searcher.on_trial_complete(f"{step}-{repeats}", {**config, "config": config, "worse": loss, "time_total_s": took})
-            step, repeats = step + 1, 0
+            step = step + 1
+            repeats = 0
             if loss < (best[0] if best else math.inf):
                 gained = step if not best or best[0] - loss > 1e-4 * abs(loss) else gained
                 best = (loss, config, outputs)
-                tried = ", ".join(f"{key}={_short(it)}" for key, it in config.items())
+                tried = ", ".join(f"{key}={_short(value)}" for key, value in config.items())
                 print(f"step {step}: {self.metric} {score:.6g}{tried and ' with '}{tried}")
                 mlflow.log_metric(self.metric, score, step=step)
             if best:
@@ -135,28 +145,37 @@ class Search:
         return best[1], best[2]
 
     def _searcher(self, first: dict[str, Any] | None) -> Any:
-        space, rows = self.learner.space, len(self.folds[0].parts[1])
+        space = self.learner.space
+        rows = len(self.folds[0].parts[1])
         if not space:
             return None
         samples = dict(resource_attr="rows", min_resource=FIRST_ROWS, max_resource=rows) if rows > 4 * FIRST_ROWS else {}
         return flaml.CFO(
             metric="worse",
             mode="min",
-            space={key: it["domain"] for key, it in space.items()},
-            points_to_evaluate=[first or {key: it["init_value"] for key, it in space.items() if "init_value" in it}],
-            low_cost_partial_config={key: it["low_cost_init_value"] for key, it in space.items() if "low_cost_init_value" in it},
+            space={key: axis["domain"] for key, axis in space.items()},
+            points_to_evaluate=[first or {key: axis["init_value"] for key, axis in space.items() if "init_value" in axis}],
+            low_cost_partial_config={
+                key: axis["low_cost_init_value"] for key, axis in space.items() if "low_cost_init_value" in axis
+            },
             seed=self.seed,
             **samples,
         )
 
     def importances(self, config: dict[str, Any]) -> Any:
         """How much worse the score gets when the values of a column are shuffled."""
-        model, rows = self.folds[0].train(self.learner, config, None), self.held[0].head(1000)
-        metric, rows = Judge(self.task, rows).metrics[self.metric], rows[self.task.columns]
+        model = self.folds[0].train(self.learner, config, None)
+        rows = self.held[0].head(1000)
+        metric = Judge(self.task, rows).metrics[self.metric]
+        rows = rows[self.task.columns]
         fixed = [self.task.forecasting.get("time_column_name"), *self.task.ids]
-        shuffled = {it: rows[it].sample(frac=1, random_state=0).to_numpy() for it in model.features.kinds if it not in fixed}
+        shuffled = {
+            column: rows[column].sample(frac=1, random_state=0).to_numpy() for column in model.features.kinds if column not in fixed
+        }
         base = metric(model.outputs(model.encode(rows)))
-        losses = {it: metric(model.outputs(model.encode(rows.assign(**{it: new})))) - base for it, new in shuffled.items()}
+        losses = {
+            column: metric(model.outputs(model.encode(rows.assign(**{column: new})))) - base for column, new in shuffled.items()
+        }
         found = pandas.Series(losses, name="importance", dtype=float) * self.sign
         return found.sort_values(ascending=False).rename_axis("column")
 
@@ -192,10 +211,13 @@ def run(task: Task, learner: str, seed: int, folder: Path) -> None:
 
 def save(model: Model, folder: Path) -> None:
     names = ["mlflow-skinny", "cloudpickle", "numpy", "pandas", "scipy", "scikit-learn"]
-    names += [PACKAGES.get(type(model.estimator).__module__.split(".")[0], "")] + ["holidays"] * bool(
-        getattr(model, "country", None)
-    )
-    versions = {it.metadata["Name"].lower().replace("_", "-"): it.version for it in importlib.metadata.distributions()}
+    if library := PACKAGES.get(type(model.estimator).__module__.split(".")[0]):
+        names.append(library)
+    if getattr(model, "country", None):
+        names.append("holidays")
+    versions = {
+        package.metadata["Name"].lower().replace("_", "-"): package.version for package in importlib.metadata.distributions()
+    }
     types = {name: "raw_number" if isinstance(form, tidegate_columns.Numbers) else "raw" for name, form in model.formats.items()}
     with tempfile.TemporaryDirectory() as scratch:
         # The shipped files are read-only, and their copies in the model would be so too.
@@ -206,5 +228,5 @@ def save(model: Model, folder: Path) -> None:
             code_paths=[str(shutil.copyfile(file, Path(scratch, file.name))) for file in files],
             metadata={RAW_COLUMNS: types},
             serialization_format="cloudpickle",
-            pip_requirements=[f"{name}=={versions[name]}" if name in versions else name for name in names if name],
+            pip_requirements=[f"{name}=={versions[name]}" if name in versions else name for name in names],
         )

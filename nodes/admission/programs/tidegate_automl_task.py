@@ -23,7 +23,8 @@ COUNTS_ROWS = "it numbers the rows; to use it, set its type in `featurization.co
 
 
 def training_reader(settings: dict[str, Any]) -> TableReader:
-    featurization, forecasting = settings.get("featurization") or {}, settings.get("forecasting") or {}
+    featurization = settings.get("featurization") or {}
+    forecasting = settings.get("forecasting") or {}
     reader = TableReader(Purpose.TRAINING, date_order=featurization.get("date_order"))
     named = [settings.get(key) for key in ("target_column_name", "weight_column_name", "cv_split_column_names")]
     named += [
@@ -39,9 +40,12 @@ class Task:
 
     def __init__(self, settings: dict[str, Any], tables: dict[str, Any], reader: TableReader | None = None) -> None:
         self.reader = reader or training_reader(settings)
-        self.notes, self.kind = self.reader.notes, settings["task"]
+        self.notes = self.reader.notes
+        self.kind = settings["task"]
         self.named = (settings.get("featurization") or {}).get("column_name_and_types") or {}
-        self.settings, self.target, self.weight = settings, settings["target_column_name"], settings.get("weight_column_name")
+        self.settings = settings
+        self.target = settings["target_column_name"]
+        self.weight = settings.get("weight_column_name")
         self.forecasting = dict(settings.get("forecasting") or {})
         self.ids = self.forecasting["time_series_id_column_names"] = _listed(self.forecasting.get("time_series_id_column_names"))
         self.marks = settings.get("cv_split_column_names") or []
@@ -52,7 +56,9 @@ class Task:
         self.left_out.update(dict.fromkeys(self.marks, "it marks a fold"))
         self.left_out.update(dict.fromkeys(_listed(self.weight), "it has the weights"))
         tables = {name: self._with_target(table, name) for name, table in tables.items()}
-        self.rows, self.validation, self.test = tables["training_data"], tables.get("validation_data"), tables.get("test_data")
+        self.rows = tables["training_data"]
+        self.validation = tables.get("validation_data")
+        self.test = tables.get("test_data")
         if self.kind == "classification":
             self.classes = self._classes(pandas.concat([table[self.target] for table in tables.values()]))
         if self.kind == "forecasting":
@@ -80,7 +86,7 @@ class Task:
     def truth(self, rows: Any) -> Any:
         """The target as numbers; of classes, their positions."""
         if self.kind == "classification":
-            return pandas.Index([as_text(it) for it in self.classes.tolist()]).get_indexer(rows[self.target].map(as_text))
+            return pandas.Index([as_text(label) for label in self.classes.tolist()]).get_indexer(rows[self.target].map(as_text))
         return rows[self.target].to_numpy(float)
 
     def weights(self, rows: Any) -> Any:
@@ -92,7 +98,8 @@ class Task:
             return [(self.rows, self.validation)]
         if self.marks:
             return [(self.rows[self.rows[name] == 1], self.rows[self.rows[name] == 0]) for name in self.marks]
-        count, share = self.settings.get("n_cross_validations"), self.settings.get("validation_data_size")
+        count = self.settings.get("n_cross_validations")
+        share = self.settings.get("validation_data_size")
         if not isinstance(count, int):
             share = share or (0.1 if len(self.rows) > 20_000 and self.kind != "forecasting" else None)
             count = 1 if share else 5 if len(self.rows) < 1000 and self.kind != "forecasting" else 3
@@ -106,12 +113,16 @@ class Task:
         target = self._typed(table[self.target], name)
         if target.hasnans:
             self.notes.append(f"{name}: rows without a value of `{self.target}` are left out: {target.isna().sum()}")
-        table, target = table[target.notna()], target.dropna().infer_objects()
+        table = table[target.notna()]
+        target = target.dropna().infer_objects()
         if len(table) < (MIN_ROWS if name == "training_data" else 1):
             raise UnusableRows(f"{name} has only {len(table)} rows with a `{self.target}`; AutoML needs more")
         columns = {column: target if column == self.target else self._typed(table[column], name) for column in table}
         table = pandas.DataFrame(columns).reset_index(drop=True)
-        for column in [self.target] * (self.settings["task"] != "classification") + [self.weight] * (self.weight in table):
+        numeric = [] if self.kind == "classification" else [self.target]
+        if self.weight in table:
+            numeric.append(self.weight)
+        for column in numeric:
             wrong = table[column][~numpy.isfinite(pandas.to_numeric(table[column], errors="coerce").astype(float))]
             if len(wrong):
                 raise UnusableRows(f"{name}: `{column}` must have finite numbers, but has {wrong.iloc[0]}; correct it")
@@ -122,7 +133,9 @@ class Task:
 
     def _typed(self, column: Any, table: str) -> Any:
         """The values of a column. The training table comes first, and its formats hold for the others."""
-        reader, name, wanted = self.reader, column.name, self._wanted_type(column.name)
+        reader = self.reader
+        name = column.name
+        wanted = self._wanted_type(column.name)
         # Parquet has these types, and later rows may have them as text.
         wanted = wanted or {"date": "datetime", "boolean": "boolean"}.get(pandas.api.types.infer_dtype(column))
         is_label = name == self.target and self.kind == "classification"
@@ -169,8 +182,9 @@ class Task:
         return classes
 
     def _features(self, given: dict[str, Any]) -> tuple[dict[str, str], dict[str, dict[str, Any]], list[str]]:
-        named, blocked = self.named, given.get("blocked_transformers") or []
-        imputers = {name: it.get("parameters") or {} for it in given.get("imputers") or [] for name in it["fields"]}
+        named = self.named
+        blocked = given.get("blocked_transformers") or []
+        imputers = {name: imputer.get("parameters") or {} for imputer in given.get("imputers") or [] for name in imputer["fields"]}
         require_columns(self.rows, [*named, *imputers], "featurization")
         kinds = {}
         for name in self.columns:
@@ -217,7 +231,8 @@ class Task:
     def _origins(self, count: int, share: float | None) -> list[tuple[Any, Any]]:
         """Each fold learns from the past of each series, and is judged by the horizon that follows."""
         times = self.rows.groupby(self.ids or numpy.zeros(len(self.rows)), dropna=False)[self.forecasting["time_column_name"]]
-        from_end, length = times.rank(ascending=False).to_numpy(), times.transform("size").to_numpy()
+        from_end = times.rank(ascending=False).to_numpy()
+        length = times.transform("size").to_numpy()
         horizon = numpy.ceil(length * share) if share else self.forecasting["forecast_horizon"]
         step = self.forecasting.get("cv_step_size") or horizon
         is_long = length >= horizon + step * (count - 1) + 5
@@ -240,10 +255,11 @@ class Task:
         """The table in the order of its times, with one row for each series and time."""
         if table[time].isna().any():
             raise UnusableRows(f"{name}: some rows have no `{time}`; remove them")
-        how, frequency = self.forecasting.get("target_aggregate_function"), self._frequency()
+        how = self.forecasting.get("target_aggregate_function")
+        frequency = self._frequency()
         if how and how != "none":
-            others = [it for it in table if it not in (time, *self.ids)]
-            ways = {it: "mean" if pandas.api.types.is_numeric_dtype(table[it]) else "first" for it in others}
+            others = [column for column in table if column not in (time, *self.ids)]
+            ways = {column: "mean" if pandas.api.types.is_numeric_dtype(table[column]) else "first" for column in others}
             groups = table.groupby([*self.ids, pandas.Grouper(key=time, freq=frequency)])
             table = groups.agg({**ways, self.target: how})[groups.size() > 0].reset_index()
         twice = table[time][table.duplicated([*self.ids, time])]
@@ -264,16 +280,20 @@ class Task:
             raise UnusableRows(f"`{written}` is no frequency; write one such as H, D, B, W, MS or QS") from None
 
     def _complete_forecasting(self) -> None:
-        given, time = self.forecasting, self.forecasting["time_column_name"]
+        given = self.forecasting
+        time = self.forecasting["time_column_name"]
         series = [pandas.DatetimeIndex(part[time]) for _, part in series_of(self.rows, self.ids)]
-        longest, stated = max(series, key=len), self._frequency()
+        longest = max(series, key=len)
+        stated = self._frequency()
         # With gaps pandas finds no frequency in the whole series, but in parts of it.
         parts = (longest[at : at + size] for size in (len(longest), 8, 3) for at in range(min(len(longest) - size + 1, 200)))
         found = (pandas.infer_freq(part) for part in parts if len(part) > 2)
         # `W` means Sundays to pandas, and any day to people.
         likely = [stated, f"W-{longest[0].day_name()[:3].upper()}"] if stated == "W-SUN" else [stated] if stated else found
         fits = (
-            it for it in likely if it and all(times.isin(pandas.date_range(times[0], times[-1], freq=it)).all() for times in series)
+            frequency
+            for frequency in likely
+            if frequency and all(times.isin(pandas.date_range(times[0], times[-1], freq=frequency)).all() for times in series)
         )
         given["frequency"] = next(fits, None)
         if not given["frequency"]:

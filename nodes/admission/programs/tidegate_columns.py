@@ -80,7 +80,8 @@ class Cells:
     """A column by its distinct values, so that each is parsed once. JSON and Parquet may have other values among the texts."""
 
     def __init__(self, column: Any) -> None:
-        self.column, self.name = column, column.name
+        self.column = column
+        self.name = column.name
         try:
             self.codes, distinct = column.factorize()
         except TypeError:

@@ -38,7 +38,10 @@ class Upload(io.BytesIO):
 
     def __init__(self, content: bytes, filename: str, content_type: str) -> None:
         super().__init__(content)
-        self.filename, self.content_type, self.mimetype, self.stream = filename, content_type, content_type, self
+        self.filename = filename
+        self.content_type = content_type
+        self.mimetype = content_type
+        self.stream = self
 
     def save(self, path: str) -> None:
         with open(path, "wb") as file:
@@ -50,11 +53,16 @@ class AMLRequest:
 
     def __init__(self, method: str, target: str, headers: Message, body: bytes) -> None:
         url = urlsplit(target)
-        self.method, self.path, self.headers, self.data = method, url.path, headers, body
-        self.full_path, self.query_string = f"{url.path}?{url.query}", url.query.encode("latin-1")
+        self.method = method
+        self.path = url.path
+        self.headers = headers
+        self.data = body
+        self.full_path = f"{url.path}?{url.query}"
+        self.query_string = url.query.encode("latin-1")
         self.url = f"http://{headers['Host']}{target}"
         self.args = MultiDict(parse_qsl(url.query, keep_blank_values=True))
-        self.content_type, self.content_length = headers["Content-Type"], len(body)
+        self.content_type = headers["Content-Type"]
+        self.content_length = len(body)
         self.mimetype = (self.content_type or "").split(";")[0].strip().lower()
         self.is_json = self.mimetype == "application/json" or self.mimetype.endswith("+json")
         self.stream = io.BytesIO(body)
@@ -121,9 +129,12 @@ class AMLResponse:
         json_str: bool = False,
         run_function_failed: bool = False,
     ) -> None:
-        self.status_code, self.headers, self.mimetype = int(status_code), Message(), "text/html"
+        self.status_code = int(status_code)
+        self.headers = Message()
+        self.mimetype = "text/html"
         if json_str or message is None:
-            message, self.mimetype = json.dumps({} if message is None else message), "application/json"
+            message = json.dumps({} if message is None else message)
+            self.mimetype = "application/json"
         self.data = message.encode() if isinstance(message, str) else message
         self.headers["x-ms-run-function-failed"] = str(run_function_failed)
         for name, value in (response_headers or {}).items():

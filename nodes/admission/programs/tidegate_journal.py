@@ -43,7 +43,9 @@ def link_or_copy(source: str | Path, target: str | Path) -> None:
 class Journal:
     def __init__(self, folder: Path, plan: str) -> None:
         """Takes up what earlier attempts have left of the same `plan`."""
-        self.folder, self.plan, self.outputs = folder, plan, folder / "outputs"
+        self.folder = folder
+        self.plan = plan
+        self.outputs = folder / "outputs"
         self.records: dict[int, Record] = {}
         self.sizes: dict[str, int] = {}
         self.unsaved: list[tuple[Record, bytes]] = []
@@ -65,11 +67,17 @@ class Journal:
 
     def whole_segments(self, heads: list[dict[str, Any]]) -> int:
         """A checkpoint is not taken in one instant. So a segment counts only if the files that were there before it are too."""
-        present, missing, whole = self.output_sizes(), set(), 0
+        present = self.output_sizes()
+        missing = set()
+        whole = 0
         for count, head in enumerate(heads, 1):
             for name, size in head["files"].items():
-                missing.add(name) if present.get(name, -1) < size else missing.discard(name)
-            whole = whole if missing else count
+                if present.get(name, -1) < size:
+                    missing.add(name)
+                else:
+                    missing.discard(name)
+            if not missing:
+                whole = count
         return whole
 
     def output_sizes(self) -> dict[str, int]:
@@ -103,7 +111,10 @@ class Journal:
             file.write(json.dumps(head).encode() + b"\n")
             file.writelines(rows for _, rows in self.unsaved)
         os.replace(file.name, self.folder / "segments" / str(self.count))
-        self.count, self.sizes, self.unsaved, self.saved_at = self.count + 1, sizes, [], time.monotonic()
+        self.count = self.count + 1
+        self.sizes = sizes
+        self.unsaved = []
+        self.saved_at = time.monotonic()
 
     def publish(self, target: Path) -> None:
         """The checkpoint stays whole, because the attempt may still be lost."""

@@ -112,7 +112,8 @@ def main() -> int:
         sys.exit("error: the shards did not see the same input; submit the step again with `force_rerun` once it stays unchanged")
     records = [by_index[index] for index in range(len(by_index))]
     os.makedirs("outputs", exist_ok=True)
-    warnings, totals = gather_files(shards), Totals(records)
+    warnings = gather_files(shards)
+    totals = Totals(records)
     if options.rows:
         join_rows(records, options.rows)
     report_failures(records)

@@ -64,7 +64,8 @@ class MlflowModel:
                 f"the environment lacks `{error.name}`; give it the packages of the model's requirements.txt"
             ) from None
         self.model = mlflow.pyfunc.load_model(str(file.parent))
-        self.schema, self.types = self.model.metadata.get_input_schema(), column_types(folder)
+        self.schema = self.model.metadata.get_input_schema()
+        self.types = column_types(folder)
         # What the reader has said about the last mini-batch, or about all requests.
         self.notes: list[str] = []
 
@@ -103,7 +104,8 @@ class MlflowModel:
 
         if request.mimetype == "text/csv":
             return "csv", self.read_csv(request), None
-        body, metadata = json.loads(request.data), self.model.metadata
+        body = json.loads(request.data)
+        metadata = self.model.metadata
         forms = [key for key in FORMS if key in body] if isinstance(body, dict) else FORMS
         if len(forms) > 1 or not forms and LLM_KEYS.isdisjoint(body):
             raise ValueError(NEEDS_FORM)
@@ -111,7 +113,8 @@ class MlflowModel:
             declared = getattr(metadata.signature, "params", None) or []
             params = {param.name: body.pop(param.name) for param in declared if param.name in body}
             return None, body, params
-        form, data = forms[0], body[forms[0]]
+        form = forms[0]
+        data = body[forms[0]]
         if form == "inputs" and getattr(metadata, "_is_signature_from_type_hint", lambda: False)():
             return form, data, body.get("params")
         if form == "dataframe_split" or form == "input_data" and isinstance(data, dict) and {"columns", "data"} <= set(data):
@@ -177,7 +180,8 @@ class MlflowModel:
 
             image = numpy.asarray(Image.open(path))[None]
             return image.astype(self.schema.numpy_types()[0]) if self.schema else image
-        file, reader = Path(path), TableReader(Purpose.MODEL, self.types)
+        file = Path(path)
+        reader = TableReader(Purpose.MODEL, self.types)
         if not reader_of(file) or ending == ".txt" and not self.types:
             raise ScriptError(f"without a scoring script, only tables and images are read, not {file.name}")
         cells = reader.read_file(file)
@@ -195,7 +199,8 @@ def require_whole(column: Any, dtype: Any) -> None:
     """A cast would cut off a fraction, and wrap a number that is too large."""
     import numpy
 
-    values, limits = column.dropna(), numpy.iinfo(dtype)
+    values = column.dropna()
+    limits = numpy.iinfo(dtype)
     is_rounded = (values.abs() >= EXACT_FLOATS) & (values.dtype.kind == "f")
     wrong = values[(values % 1 != 0) | (values < limits.min) | (values > limits.max) | is_rounded]
     if len(wrong):

@@ -37,9 +37,11 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
     if path.name == "MLTable":
         path = path.parent
     if (path / "MLTable").is_file():
-        files, steps = table_files(path), [_step(step) for step in _definition(path).get("transformations") or []]
+        files = table_files(path)
+        steps = [_step(step) for step in _definition(path).get("transformations") or []]
     else:
-        files, steps = [file for file in _files(path) if file == path or reader_of(file, READERS)], []
+        files = [file for file in _files(path) if file == path or reader_of(file, READERS)]
+        steps = []
         files = files or [file for file in _files(path) if file.suffix.lower() == ".xlsx"]
     if not files:
         raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)} or .xlsx")
@@ -90,7 +92,7 @@ def require_columns(table: Any, names: list[str], what: str) -> None:
 
     known = [str(column) for column in table.columns]
     for name in (name for name in names if name not in known):
-        near = [it for it in known if it.strip().lower() == name.lower()] or difflib.get_close_matches(name, known, 1)
+        near = [column for column in known if column.strip().lower() == name.lower()] or difflib.get_close_matches(name, known, 1)
         advice = f"did you mean `{near[0]}`?" if near else "name one of them"
         listed = ", ".join(known[:30]) + (" and others" if len(known) > 30 else "")
         raise TableError(f"{what}: there is no column `{name}`. The columns are {listed}; {advice}")

@@ -42,13 +42,16 @@ class Plan:
     """The mini-batches of the whole input. Each has the positions of its items, and the values of its partition."""
 
     def __init__(self, options: argparse.Namespace) -> None:
-        self.root, self.table, self.files = Path(options.input), None, []
+        self.root = Path(options.input)
+        self.table = None
+        self.files = []
         self.notes: list[str] = []
         keys: list[str] = options.partition_key
         if options.unit == "files":
             self.files = self.list_files()
             described: Any = [(self.name(path), path.stat().st_size) for path in self.files]
-            total, size = len(self.files), options.size
+            total = len(self.files)
+            size = options.size
             values: Any = ([self.folder_value(path, key) for key in keys] for path in self.files)
         else:
             reader = TableReader() if options.script else TableReader(Purpose.MODEL, column_types(os.environ["AZUREML_MODEL_DIR"]))
@@ -59,7 +62,8 @@ class Plan:
             if unknown := [key for key in keys if key not in table.columns]:
                 raise ScriptError(f"the table has no column `{unknown[0]}` to partition by; it has {', '.join(map(str, table))}")
             sample = table.head(1000).to_csv(header=False, index=False).encode()
-            total, described = len(table), sample.hex()
+            total = len(table)
+            described = sample.hex()
             size = options.size if options.unit == "rows" else max(1, options.size * min(total, 1000) // max(1, len(sample)))
             # As text, missing values are equal.
             values = zip(*(map(str, table[key]) for key in keys))
@@ -112,7 +116,8 @@ class Worker:
             self.process = subprocess.Popen(command, pass_fds=[theirs.fileno()], start_new_session=True)
         self.connection = Connection(ours.detach())
         self.connection.send((options, [options.script or "model", *arguments]))
-        self.is_ready, self.since = False, 0.0
+        self.is_ready = False
+        self.since = 0.0
         self.index: int | None = None
 
     def receive(self, timeout: float | None) -> dict[str, Any] | None:
@@ -150,12 +155,16 @@ class Worker:
 
 class Shard:
     def __init__(self, options: argparse.Namespace, arguments: list[str], limits: dict[str, Any]) -> None:
-        self.options, self.limits, self.plan = options, limits, Plan(options)
-        self.number, count = int(os.environ["TIDEGATE_ARRAY_INDEX"]), int(os.environ["TIDEGATE_ARRAY_COUNT"])
+        self.options = options
+        self.limits = limits
+        self.plan = Plan(options)
+        self.number = int(os.environ["TIDEGATE_ARRAY_INDEX"])
+        count = int(os.environ["TIDEGATE_ARRAY_COUNT"])
         self.journal = Journal(Path(os.environ["TIDEGATE_CHECKPOINT_DIR"]), self.plan.digest)
         self.own = range(self.number, len(self.plan.batches), count)
         self.waiting = deque(index for index in self.own if index not in self.journal.records)
-        self.totals, self.is_stopped = Totals(self.journal.records.values()), False
+        self.totals = Totals(self.journal.records.values())
+        self.is_stopped = False
         self.tries: Counter[int] = Counter()
         self.workers: list[Worker] = []
         outputs = str(self.journal.outputs)
@@ -208,7 +217,8 @@ class Shard:
                 raise ScriptError(f"the script could not start:\n{answer['error'].rstrip()}")
             if worker.index is not None:
                 self.note(worker.index, answer)
-            worker.is_ready, worker.index = True, None
+            worker.is_ready = True
+            worker.index = None
         self.workers = [worker for worker in self.workers if not worker.connection.closed]
         if self.journal.unsaved and self.journal.is_due():
             self.journal.save()
@@ -223,7 +233,8 @@ class Shard:
         record: dict[str, Any] = {"index": index, "read": len(positions), "scored": 0}
         if "error" in answer:
             self.tries[index] += 1
-            names, line = self.plan.item_names(index), answer["error"].splitlines()[-1]
+            names = self.plan.item_names(index)
+            line = answer["error"].splitlines()[-1]
             what = f"mini-batch {index} ({names[0]}{', ...' if len(names) > 1 else ''}) failed in try {self.tries[index]}"
             print(f"{what}: {answer['error'].rstrip() if sum(self.tries.values()) <= TRACEBACKS else line}", file=sys.stderr)
             if self.tries[index] <= self.options.retries:
@@ -261,7 +272,8 @@ def main() -> int:
         parser.add_argument(f"--{name}", action="append", default=[])
     parser.add_argument("--keep-rows", action="store_true")
     split = sys.argv.index("--")
-    options, arguments = parser.parse_args(sys.argv[1:split]), sys.argv[split + 1 :]
+    options = parser.parse_args(sys.argv[1:split])
+    arguments = sys.argv[split + 1 :]
     azure = argparse.ArgumentParser("program_arguments", add_help=False, allow_abbrev=False)
     azure.add_argument("--allowed_failed_count", type=int, default=options.mini_batch_error_threshold)
     azure.add_argument("--allowed_failed_percent", type=float, default=100)

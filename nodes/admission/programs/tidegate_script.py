@@ -61,7 +61,8 @@ def describe(error: BaseException) -> str:
     """The traceback, from the first frame that is not in these programs."""
     if isinstance(error, ScriptError):
         return f"error: {error}\n"
-    frames, own = error.__traceback__, (os.path.dirname(__file__), "<frozen")
+    frames = error.__traceback__
+    own = (os.path.dirname(__file__), "<frozen")
     while frames and frames.tb_next and frames.tb_frame.f_code.co_filename.startswith(own):
         frames = frames.tb_next
     return "".join(traceback.format_exception(type(error), error, frames))

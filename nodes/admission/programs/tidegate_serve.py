@@ -120,7 +120,8 @@ class Server(socketserver.ThreadingTCPServer):
 
     def __init__(self, options: argparse.Namespace, answer: Callable[[AMLRequest], Any]) -> None:
         super().__init__((options.host, options.port), Connection)
-        self.options, self.answer = options, answer
+        self.options = options
+        self.answer = answer
         self.calls: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
         self.open: set[Connection] = set()
         self.is_stopping = False
@@ -158,7 +159,8 @@ class Connection(BaseHTTPRequestHandler):
             response = self.route(AMLRequest(self.command, self.path, self.headers, self.read_body()))
         except Refusal as refusal:
             # The rest of the body is unread.
-            self.close_connection, response = True, error_answer(*refusal.args)
+            self.close_connection = True
+            response = error_answer(*refusal.args)
         except BaseException:
             self.server.open.discard(self)
             raise
@@ -172,7 +174,8 @@ class Connection(BaseHTTPRequestHandler):
     do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = serve
 
     def read_body(self) -> bytes:
-        is_chunked, body = "chunked" in self.headers.get("Transfer-Encoding", "").lower(), bytearray()
+        is_chunked = "chunked" in self.headers.get("Transfer-Encoding", "").lower()
+        body = bytearray()
         while True:
             try:
                 size = int(self.rfile.readline(100).split(b";")[0], 16) if is_chunked else int(self.headers["Content-Length"] or 0)
@@ -206,7 +209,8 @@ class Connection(BaseHTTPRequestHandler):
         return result.result()
 
     def score(self, request: AMLRequest) -> AMLResponse | None:
-        flask, began = self.server.flask, time.perf_counter()
+        flask = self.server.flask
+        began = time.perf_counter()
         with flask.request_context(request.environ()) if flask else contextlib.nullcontext():
             try:
                 response = as_response(self.server.answer(request))
@@ -255,7 +259,9 @@ class Connection(BaseHTTPRequestHandler):
             "Connection": "close" if self.close_connection else None,
         }
         headers = [(name, value) for name, value in own.items() if value and name not in response.headers]
-        headers += [it for it in response.headers.items() if it[0].lower() not in ("content-length", "transfer-encoding")]
+        headers += [
+            header for header in response.headers.items() if header[0].lower() not in ("content-length", "transfer-encoding")
+        ]
         # A line break in a value that a script has copied from the request must not begin another header.
         lines = [" ".join(f"{name}: {value}".splitlines()) for name, value in headers]
         status = f"HTTP/1.1 {response.status_code} {self.responses.get(response.status_code, [''])[0]}"

@@ -73,7 +73,8 @@ class Layout:
         likely = max(DELIMITERS, key=fitness)
         self.delimiter = delimiter or likely
         skipped = titles[self.delimiter]
-        self.title, self.rows = rows[self.delimiter][:skipped], rows[self.delimiter][skipped:]
+        self.title = rows[self.delimiter][:skipped]
+        self.rows = rows[self.delimiter][skipped:]
         if self.delimiter in DELIMITERS and len(self.rows[0]) == 1 and len(rows[likely][titles[likely]]) > 1:
             raise TableError(f"it has {likely!r} between its columns, not {delimiter!r}; change `delimiter` in MLTable")
         self.start += sum(map(len, lines[: list(split[self.delimiter])[skipped]]))
@@ -84,7 +85,8 @@ def _records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
     # A cell may hold a whole document.
     csv.field_size_limit(2**31 - 1)
     reader = csv.reader((line.decode().replace("\0", "") for line in lines), delimiter=delimiter[0])
-    records, line = {}, 0
+    records = {}
+    line = 0
     for row in reader:
         if len(row) > 1 or "".join(row).strip():
             records[line] = row

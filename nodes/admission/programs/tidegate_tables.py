@@ -72,7 +72,9 @@ class TableReader:
     """
 
     def __init__(self, purpose: Purpose = Purpose.SCRIPT, types: dict[Any, str] | None = None, date_order: str | None = None):
-        self.purpose, self.types, self.date_order = purpose, dict(types or {}), date_order
+        self.purpose = purpose
+        self.types = dict(types or {})
+        self.date_order = date_order
         self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and set(RAW_TYPES).isdisjoint(self.types.values())
         # Columns that the job or the model names. They show where the header is, and keep their spaces.
         self.names = set(self.types)
@@ -89,7 +91,8 @@ class TableReader:
         def note(text: str) -> None:
             self.notes.append(f"{file.name}: {text}")
 
-        reader, options = reader or reader_of(file), options or {}
+        reader = reader or reader_of(file)
+        options = options or {}
         try:
             if reader == "read_parquet":
                 return read_parquet(file)
@@ -107,13 +110,15 @@ class TableReader:
     def read_text(self, data: bytes, options: dict[str, Any], note: Note) -> Any:
         import pandas
 
-        data, has_header = as_utf8(data, options.get("encoding"), note), options.get("header") != "no_header"
+        data = as_utf8(data, options.get("encoding"), note)
+        has_header = options.get("header") != "no_header"
         delimiter = str(options.get("delimiter", "")).replace("\\t", "\t")
         keeps_rows = options.get("counts_rows") or self.purpose is Purpose.REQUEST
         layout = Layout(data, delimiter, self.names, has_header and not keeps_rows)
         if title := " ".join(cell for row in layout.title for cell in row if cell):
             note(f"the lines above the header are skipped: {title[:60]!r}")
-        self.delimiter, header = layout.delimiter, layout.rows[0]
+        self.delimiter = layout.delimiter
+        header = layout.rows[0]
         if self.delimiter != ",":
             found = (decimal_marks([cell.strip()]) for row in layout.rows for cell in row)
             self.marks.update(marks[0] for marks in found if len(marks) == 1)
@@ -164,7 +169,8 @@ class TableReader:
 
     def _data_rows(self, table: Any, note: Note) -> Any:
         """In scoring, only empty rows at the end are dropped, so that results stay beside their rows."""
-        is_training, is_filled = self.purpose is Purpose.TRAINING, table.notna().any(axis=1)
+        is_training = self.purpose is Purpose.TRAINING
+        is_filled = table.notna().any(axis=1)
         kept = is_filled if is_training else is_filled[::-1].cummax()[::-1]
         if not kept.all():
             note(f"empty rows are skipped: {(~kept).sum()}")
