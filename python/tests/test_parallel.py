@@ -1,5 +1,6 @@
 """Parallel jobs: tables, scripts that fail, Azure ML's public pipelines, and batch endpoints from Python."""
 
+import errno
 import json
 import os
 import shutil
@@ -40,6 +41,28 @@ def files() -> dict[str, str]:
     for name in ["a", "crashes", "flaky", "hangs", "raises", "short", "z"]:
         Path("in", name).touch()
     return {"path": "in"}
+
+
+UNLISTED = """
+import argparse, os, sys
+from tidegate_parallel import Plan
+def scandir(path, real=os.scandir):
+    if os.path.basename(path) == "part":
+        raise OSError(int(sys.argv[1]), "mocked", path)
+    return real(path)
+os.scandir = scandir
+print(Plan(argparse.Namespace(input="in", partition_key=[], unit="files", size=1)).notes)
+"""
+
+
+@pytest.mark.parametrize(("error", "exit_code"), [(errno.EIO, 1), (errno.EACCES, 0)])
+def test_a_directory_that_cannot_be_listed_is_reported(tmp_path: Path, error: int, exit_code: int) -> None:
+    (tmp_path / "in/part").mkdir(parents=True)
+    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/admission/programs")}
+    command = [sys.executable, "-B", "-c", UNLISTED, str(error)]
+    ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert "the directory part of the input cannot be listed" in ended.stdout + ended.stderr
+    assert ended.returncode == exit_code
 
 
 FAULTS = """

@@ -10,7 +10,7 @@ import os
 import shutil
 import time
 from pathlib import Path
-from typing import Any, Iterator
+from typing import Any, Callable, Iterator
 
 # What is known of one mini-batch: its `index`, the items `read` and `scored`, the rows `returned` and their `bytes`, and any
 # `error` or `notes`.
@@ -27,8 +27,8 @@ def segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
         number += 1
 
 
-def files_below(folder: Path) -> Iterator[Path]:
-    for parent, folders, files in os.walk(folder):
+def files_below(folder: Path, on_error: Callable[[OSError], None] | None = None) -> Iterator[Path]:
+    for parent, folders, files in os.walk(folder, onerror=on_error):
         folders.sort()
         yield from (Path(parent, name) for name in sorted(files))
 

@@ -80,7 +80,14 @@ class Plan:
     def list_files(self) -> list[Path]:
         if (self.root / "MLTable").is_file():
             return table_files(self.root)
-        return list(files_below(self.root)) if self.root.is_dir() else [self.root]
+        return list(files_below(self.root, self.report_unlisted)) if self.root.is_dir() else [self.root]
+
+    def report_unlisted(self, error: OSError) -> None:
+        """A closed directory, such as `lost+found`, is only noted. Any other error would hide items that should be scored."""
+        what = f"the directory {self.name(Path(error.filename))} of the input cannot be listed: {error.strerror}"
+        if not isinstance(error, PermissionError):
+            raise ScriptError(f"{what}; check its datastore, and retry the run")
+        self.notes.append(f"{what}; its files are skipped")
 
     def name(self, path: Path) -> str:
         return os.path.relpath(path, self.root) if path != self.root else path.name
