@@ -44,7 +44,8 @@ impl Controller {
         // Before the state: a controller follows a renewal that its CA lacks, but not one that its state lacks.
         let ca = self.authority();
         let kept = self.blobs().local().keep_for_backup();
-        let (writer, (reply, pinned)) = (self.0.handles.history_writer.clone(), oneshot::channel());
+        let writer = self.0.handles.history_writer.clone();
+        let (reply, pinned) = oneshot::channel();
         // From the core's thread, so that history gets this after the last event of the fork, and before any later one.
         let fork = move |core: &Core| {
             writer.do_send(PinHistory(reply));

@@ -145,7 +145,8 @@ impl LiveSettings {
         };
         // Settings that cannot be read fail the pool's nodes, with that reason.
         let Ok(pool) = ProviderSettings::of(state, of.pool) else { return };
-        let (settings, (conda, containers)) = (self.now(), pool.preparation());
+        let settings = self.now();
+        let (conda, containers) = pool.preparation();
         let message = ToNode::Configure(NodeConfiguration {
             environments: Value::Object(settings.environments()).to_string(),
             conda: conda.unwrap_or(settings.conda()),

@@ -342,7 +342,7 @@ impl Controller {
 
 /// How long a new node of such a pool takes until it is ready, as its provider states it.
 pub fn usual_boot_time(pool: &PoolSettings) -> Option<Millis> {
-    // A pool that was made for runs on rented VMs has stored nothing either.
+    // Empty settings usually mean local nodes, but serverless pools of rented VMs have none either.
     let is_rented =
         pool.provider.is_empty() && pool.name.starts_with(&format!("{SERVERLESS}{}-", pool.region));
     let settings = LocalSettings::parse(&pool.provider).ok().filter(|_| !is_rented)?;

@@ -101,7 +101,8 @@ impl Effects {
 
     /// Passes on what the controllers have agreed on about their CA. The leader also gives new certificates to nodes.
     fn follow_authority(&mut self, state: &State) {
-        let (handles, agreed) = (&self.handles, state.authority());
+        let handles = &self.handles;
+        let agreed = state.authority();
         let step =
             |authority: &Authority| (authority.present(), authority.renewal().map(|renewal| renewal.new.id));
         handles.agreed_authority.send_if_modified(|known| {

@@ -45,8 +45,8 @@ pub fn read(data: &Path) -> Result<Option<Membership>, MembershipError> {
     read_file(&data.join(FILE))
 }
 
-pub(crate) fn write(data: &Path, of: &Membership) -> Result<(), MembershipError> {
-    write_file(&data.join(FILE), of)
+pub(crate) fn write(data: &Path, member: &Membership) -> Result<(), MembershipError> {
+    write_file(&data.join(FILE), member)
 }
 
 /// The last known addresses of the other controllers.

@@ -22,7 +22,8 @@ pub fn program_digest(path: &Path) -> io::Result<Digest> {
 
 /// ring has assembly also for processors without SHA instructions.
 fn hash(mut file: File) -> io::Result<Digest> {
-    let (mut context, mut piece) = (Context::new(&SHA256), vec![0; 1 << 20]);
+    let mut context = Context::new(&SHA256);
+    let mut piece = vec![0; 1 << 20];
     loop {
         match file.read(&mut piece) {
             Ok(0) => break,

@@ -52,7 +52,8 @@ impl Recorder {
     }
 
     fn state(&mut self, core: &Core) {
-        let (applied, hash) = (core.state().applied(), core.state().hash());
+        let applied = core.state().applied();
+        let hash = core.state().hash();
         let written = self.write(&Recorded::State { applied, hash }).and_then(|()| self.out.flush());
         self.stop_on_error(written);
     }

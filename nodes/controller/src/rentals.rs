@@ -60,7 +60,7 @@ async fn lead(controller: Controller) -> Option<()> {
     }
 }
 
-/// Ends with the term.
+/// Reconciles the VMs of one account until this Raft term ends.
 async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     let account = controller.accounts().get(name);
     let mut reconciler =
@@ -91,7 +91,8 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
                 let step = reconciler.step(now, &state, &pools(&state, name, account));
                 step.events.into_iter().for_each(|(node, event)| controller.0.handles.core.input(Input::Provider { node, event }));
                 for call in step.calls {
-                    let (answer, answers) = (call_cloud(controller.clone(), account.clone(), name, &state, call), answers.clone());
+let answer = call_cloud(controller.clone(), account.clone(), name, &state, call);
+let answers = answers.clone();
                     // The receiver is gone if the term has ended.
                     actix_rt::spawn(async move { drop(answers.send(answer.await)) });
                 }
@@ -126,7 +127,7 @@ fn storable_terms(account: &CloudAccount, state: &State) -> AccountTerms {
     terms
 }
 
-/// Whether the state lacks something of the file that it would take.
+/// Whether the stored terms need an update from the file. The location cannot change while VMs exist.
 fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
     state.rentals().account(name).is_some_and(|known| {
         let terms = storable_terms(account, state);
@@ -157,7 +158,7 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
     }
 }
 
-/// What is refused is sent again as long as the state differs.
+/// Only logs a refusal: callers repeat the command until the state reflects it.
 async fn send(controller: &Controller, command: RentalCommand) {
     let answer = controller.ask(None, ClientCommand::Rental(Box::new(command))).await;
     // Of several accounts that are set up at once, one makes the key.
@@ -184,7 +185,8 @@ fn call_cloud(
     state: &State,
     call: CloudCall,
 ) -> impl Future<Output = CloudAnswer> + use<> {
-    let (owner, name) = (owner_tag(state.rentals().cluster(), name), name.to_owned());
+    let owner = owner_tag(state.rentals().cluster(), name);
+    let name = name.to_owned();
     async move {
         match call {
             CloudCall::List { with_leftovers } => {

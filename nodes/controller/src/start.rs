@@ -40,8 +40,10 @@ use crate::start::error::StartError;
 use crate::stop_signals::{FatalSignal, RemovalSignal};
 use crate::trust::ca::{HeldAuthority, id_of};
 use crate::trust::ca_renewal::CertificateKeeper;
+use crate::trust::certificate::Certificate;
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Arbiter, Context};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::consensus::Restored;
@@ -50,6 +52,7 @@ use tidegate_scheduler::record::Start;
 use tidegate_scheduler::version;
 use tidegate_scheduler::{Core, Limits, Loaded, Member, State};
 use tidegate_store::{BlobStore, LogCopies, RunHistory, StoreOptions};
+use tidegate_transport::endpoint::Endpoint;
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::{broadcast, watch};
 
@@ -75,7 +78,8 @@ impl RunningController {
     /// Tells the cluster this controller's file as soon as there is a leader. A controller without others waits for that, so its
     /// first client sees what was edited.
     pub async fn adopt_file(&self) {
-        let (controller, (done, adopted)) = (self.controller.clone(), tokio::sync::oneshot::channel());
+        let controller = self.controller.clone();
+        let (done, adopted) = tokio::sync::oneshot::channel();
         let Some(thread) = self.arbiters.last() else { return };
         thread.spawn_fn(move || {
             actix_rt::spawn(async move { done.send(configuration::adopt(&controller).await) });
@@ -153,9 +157,12 @@ fn start_history(
     history: &RunHistory,
     blobs: &ReplicatedBlobs,
     fatal: &FatalSignal,
-    (behind, alone): (u64, bool),
+    behind: u64,
+    alone: bool,
 ) -> Addr<HistoryActor> {
-    let (history, fatal, blobs) = (history.clone(), fatal.clone(), blobs.clone());
+    let history = history.clone();
+    let fatal = fatal.clone();
+    let blobs = blobs.clone();
     let actor = HistoryActor::start_in_arbiter(&threads.history.handle(), move |_| {
         HistoryActor::new(history, fatal, blobs, alone)
     });
@@ -167,7 +174,8 @@ fn start_history(
 fn start_core(
     threads: &Threads,
     mailbox: AddressReceiver<CoreActor>,
-    (core, recorder): (Core, Option<Recorder>),
+    core: Core,
+    recorder: Option<Recorder>,
     clock: Clock,
     effects: Effects,
 ) {
@@ -198,22 +206,24 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let Network { endpoint, authority, certificate, controllers, address } = network;
     let address = config.advertise.unwrap_or(address).to_string();
 
-    let (clock, fatal, behind) = (Clock::start(), FatalSignal::default(), restored.point.index);
-    let core = make_core(&config, &member, state, restored, &clock, &fatal)?;
+    let clock = Clock::start();
+    let fatal = FatalSignal::default();
+    let behind = restored.point.index;
+    let (core, recorder) = make_core(&config, &member, state, restored, &clock, &fatal)?;
     let info = member_info(address.clone(), &config, &authority);
     let authority = HeldAuthority::new(authority);
     let peers = Peers::new(member.id, info, endpoint.clone(), threads.net.handle());
-    let roster = watch::Sender::new(core.0.roster());
+    let roster = watch::Sender::new(core.roster());
     let blobs = ReplicatedBlobs::new(blobs, member.id, peers.clone(), roster.subscribe());
     let (sender, mailbox) = channel(MAILBOX);
     let core_handle = CoreHandle::new(Addr::<CoreActor>::new(sender).recipient());
-    let settings = LiveSettings::new(config.file.clone(), config.catalogue.clone(), core.0.state());
+    let settings = LiveSettings::new(config.file.clone(), config.catalogue.clone(), core.state());
     keep_and_expire_blobs(&history, &core_handle, settings.clone());
     let handles = Arc::new(Handles {
         authority: authority.clone(),
         agreed_authority: watch::Sender::default(),
         core: core_handle,
-        history_writer: start_history(&threads, &history, &blobs, &fatal, (behind, alone)),
+        history_writer: start_history(&threads, &history, &blobs, &fatal, behind, alone),
         history,
         log_copies: LockedCopies::new(LogCopies::new(folder.store().join("logs"), blobs.local().clone())),
         blobs,
@@ -223,11 +233,11 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         node_links: NodeLinks::default(),
         forwarder: Forwarder::new(peers.clone()),
         peers,
-        leadership: watch::Sender::new(Leadership::of(&core.0)),
+        leadership: watch::Sender::new(Leadership::of(&core)),
         process: Process::new(folder.path()),
         settings,
         roster,
-        users: watch::Sender::new(core.0.state().users().clone()),
+        users: watch::Sender::new(core.state().users().clone()),
         events: broadcast::channel(MAX_EVENTS_BEHIND).0,
         progress: watch::channel(0).0,
         fatal,
@@ -237,17 +247,27 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let nodes = config.nodes_folder(&folder);
     let providers = Providers::new(nodes, authority, controllers.path().to_owned(), &member.cluster, &config);
     let pools = Pools::new(threads.pool.handle(), providers, handles.core.clone());
-    let (data, nodes) = (folder.path().to_owned(), handles.node_links.clone());
+    let data = folder.path().to_owned();
+    let nodes = handles.node_links.clone();
     let addresses = ControllerAddresses::new((member.id, address), seeds, data, controllers, nodes);
     let shared = handles.clone();
     let disk = DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| DiskActor::new(log, shared));
     let effects = Effects::new(handles.clone(), disk, folder.format(), addresses, pools);
-    start_core(&threads, mailbox, core, clock, effects);
-    let (tls, shared) = (folder.tls(), handles.clone());
-    let keeper = CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: shared };
-    start_tasks(&threads, keeper);
-    let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
+    start_core(&threads, mailbox, core, recorder, clock, effects);
+    start_tasks(&threads, folder.tls(), certificate, &endpoint, &handles);
     let controller = Controller::new(handles, endpoint, config, member, folder);
+    finish_start(controller, threads, notices, alone).await
+}
+
+/// Hands the controller to its owner, once it can answer or has to wait for others.
+async fn finish_start(
+    controller: Controller,
+    threads: Threads,
+    notices: Vec<String>,
+    alone: bool,
+) -> Result<RunningController, StartError> {
+    let fatal = controller.0.handles.fatal.clone();
+    let removed = controller.0.handles.removed.clone();
     wait_if_alone(&controller, &fatal, alone).await?;
     start_watchers(&threads, &controller);
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
@@ -260,8 +280,16 @@ fn start_watchers(threads: &Threads, controller: &Controller) {
     crate::webhooks::start(&threads.pool, controller.clone());
 }
 
-/// Starts the tasks that are no actors.
-fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
+/// Starts the background tasks that are not actors.
+fn start_tasks(
+    threads: &Threads,
+    tls: PathBuf,
+    certificate: Certificate,
+    endpoint: &Endpoint,
+    handles: &Arc<Handles>,
+) {
+    let keeper =
+        CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: handles.clone() };
     // Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
     let handles = keeper.handles.clone();
     threads.history.spawn_fn(move || drop(actix_rt::spawn(survey::run(handles))));

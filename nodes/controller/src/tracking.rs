@@ -45,7 +45,8 @@ pub(crate) struct TrackingQueue {
 impl TrackingQueue {
     /// Takes the next batch. An empty one ends the sending.
     fn take(&mut self) -> Vec<WaitingRequest> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while self.waiting.front().is_some_and(|(next, _)| bytes + next.len() <= MAX_BATCH)
             && let Some(next) = self.waiting.pop_front()
         {
@@ -62,7 +63,8 @@ impl Controller {
     /// Changes a tracked item, and returns its id. Then the change is durable on a majority of the controllers, and in this
     /// controller's history. Must be called inside an actix system.
     pub async fn track(&self, request: &TrackingRequest) -> Result<String, TrackError> {
-        let (request, (reply, replied)) = (request.encode(), oneshot::channel());
+        let request = request.encode();
+        let (reply, replied) = oneshot::channel();
         if request.len() > MAX_BATCH {
             return Err(TrackError::TooLarge(request.len()));
         }

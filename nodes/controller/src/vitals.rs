@@ -27,20 +27,20 @@ pub(crate) struct EventCounters([AtomicU64; COUNTED.len()]);
 
 impl EventCounters {
     pub(crate) fn count(&self, what: &What) {
-        let ended = |wanted| matches!(what, What::RunEnded { ending, .. } if *ending == wanted);
-        let kinds = [
-            matches!(what, What::Submitted { .. }),
-            ended(Ending::Completed),
-            ended(Ending::Failed),
-            ended(Ending::Canceled),
-            matches!(what, What::Started { .. }),
-            matches!(what, What::Requeued { .. }),
-            matches!(what, What::Preempted { .. }),
-            matches!(what, What::Node { change: NodeChange::Requested, .. }),
-            matches!(what, What::Node { change: NodeChange::Failed { .. }, .. }),
-            matches!(what, What::Node { change: NodeChange::Lost, .. }),
-        ];
-        if let Some(kind) = kinds.iter().position(|is| *is) {
+        let name = match what {
+            What::Submitted { .. } => "run_submitted",
+            What::RunEnded { ending: Ending::Completed, .. } => "run_completed",
+            What::RunEnded { ending: Ending::Failed, .. } => "run_failed",
+            What::RunEnded { ending: Ending::Canceled, .. } => "run_canceled",
+            What::Started { .. } => "attempt_started",
+            What::Requeued { .. } => "attempt_requeued",
+            What::Preempted { .. } => "attempt_preempted",
+            What::Node { change: NodeChange::Requested, .. } => "node_requested",
+            What::Node { change: NodeChange::Failed { .. }, .. } => "node_failed",
+            What::Node { change: NodeChange::Lost, .. } => "node_lost",
+            _ => return,
+        };
+        if let Some(kind) = COUNTED.iter().position(|counted| *counted == name) {
             self.0[kind].fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -54,11 +54,15 @@ async fn lead(controller: Controller) -> Option<()> {
                 let is_wanted = |message: &WebhookMessage| {
                     definition.as_ref().map_or(true, |definition| definition.wants(&message.event.kind))
                 };
-                let unwanted =
-                    queue.messages().filter(|(_, it)| !is_wanted(it)).map(|(number, _)| number).collect();
-                let due = queue.messages().filter(|(_, it)| queue.retry_at <= now && is_wanted(it));
+                let unwanted = queue
+                    .messages()
+                    .filter(|(_, message)| !is_wanted(message))
+                    .map(|(number, _)| number)
+                    .collect();
+                let due = queue.messages().filter(|(_, message)| queue.retry_at <= now && is_wanted(message));
                 let due = due.map(|(number, message)| (number, message.clone())).collect();
-                let (controller, webhook) = (controller.clone(), key.clone());
+                let controller = controller.clone();
+                let webhook = key.clone();
                 let task =
                     async move { drop(deliver(&controller, webhook, definition, due, unwanted).await) };
                 tasks.insert(key.clone(), actix_rt::spawn(task));
@@ -76,7 +80,7 @@ fn definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, Delive
         .map_err(DeliveryError::Definition)
 }
 
-/// What is not reported is found, or sent, again.
+/// Stores a result in the state. If that fails, the next round repeats the delivery or the check.
 async fn report(controller: &Controller, command: WebhookCommand) {
     let command = ClientCommand::Webhook(Box::new(command));
     let is_leading = controller.leadership().borrow().leading;
@@ -119,7 +123,8 @@ async fn deliver(
 }
 
 fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Option<(u64, DeliveryError)>) {
-    let (began, mut sent) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut sent = Vec::new();
     for (number, message) in due {
         // With the time, because a cluster that is restored from a backup uses numbers again.
         match target.post(&format!("msg_{}_{number}", message.happened.0), message) {
@@ -145,7 +150,7 @@ async fn target(
         None => None,
     };
     let hosts = &controller.0.handles.settings.file.webhook_hosts;
-    WebhookTarget::new(hosts, workspace, (url.trim(), key.as_deref()), format)
+    WebhookTarget::new(hosts, workspace, url.trim(), key.as_deref(), format)
 }
 
 /// A text with the values of the workspace's secrets.
@@ -176,8 +181,8 @@ impl Controller {
         let state = self.read(|core| core.state().fork()).await?;
         state.assets().find(&webhook).ok_or_else(|| Refusal::unknown_asset(&webhook, None))?;
         let event = Arc::new(WebhookEvent::new("webhook.test", &[("webhook", &webhook.name)]));
-        let (definition, due) =
-            (definition(&state, &webhook), vec![(0, WebhookMessage { happened: crate::wall(), event })]);
+        let definition = definition(&state, &webhook);
+        let due = vec![(0, WebhookMessage { happened: crate::wall(), event })];
         Ok(deliver(self, webhook, definition, due, Vec::new()).await)
     }
 }

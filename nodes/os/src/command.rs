@@ -55,7 +55,9 @@ pub fn exchange(command: &mut Command, input: Vec<u8>, limit: Duration) -> io::R
     let deadline = Instant::now() + limit;
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.process_group(0).spawn()?;
-    let (stdin, stdout, stderr) = (child.stdin.take(), read(child.stdout.take()), read(child.stderr.take()));
+    let stdin = child.stdin.take();
+    let stdout = read(child.stdout.take());
+    let stderr = read(child.stderr.take());
     // A command need not read its input.
     thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
     let status = wait_or_kill(child, deadline, limit)?;

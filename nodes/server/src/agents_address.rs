@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tidegate_worker::own_address;
 
-/// An address for documentation, to which nothing is sent. The way there tells the address of this machine that others use.
+/// A reserved address (RFC 5737), to which nothing is sent. Its route reveals this machine's outward address.
 const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
 
 /// The UDP address for agents. Machines elsewhere can join a server that has its clients elsewhere too; the port is then the one

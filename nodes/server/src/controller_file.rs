@@ -34,16 +34,16 @@ pub struct ControllerFile {
     /// The URL that `tidegate controller list` shows. Default: from `http`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_url: Option<String>,
-    /// As `http.names` of a server.
+    /// More host names under which clients reach this controller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub http_names: Vec<String>,
-    /// As `http.tls` of a server.
+    /// Whether loopback uses HTTPS too.
     #[serde(default, skip_serializing_if = "is_false")]
     pub http_tls: bool,
-    /// As `http.certificate` of a server.
+    /// A PEM file with a certificate and its chain, for clients that do not know the cluster's CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_certificate: Option<PathBuf>,
-    /// As `http.key` of a server.
+    /// A PEM file with the key of `http_certificate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     http_key: Option<PathBuf>,
     /// The file with the clients' token, which is the same for all controllers. Default: `token` in `data`.
@@ -137,10 +137,13 @@ impl ControllerFile {
         let mut config = file.server();
         config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
         config.resolve(&folder);
-        (file.environments, file.workers) = (config.environments, config.workers);
-        (file.mirrors, file.preparation, file.providers) =
-            (config.mirrors, config.preparation, config.providers);
-        (file.http_certificate, file.http_key) = (config.http.certificate, config.http.key);
+        file.environments = config.environments;
+        file.workers = config.workers;
+        file.mirrors = config.mirrors;
+        file.preparation = config.preparation;
+        file.providers = config.providers;
+        file.http_certificate = config.http.certificate;
+        file.http_key = config.http.key;
         Ok(file)
     }
 

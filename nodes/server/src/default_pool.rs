@@ -52,7 +52,9 @@ pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> 
             Err(refusal) => return Err(ServerError::DefaultPool(Box::new(refusal))),
         }
     }
-    ensure_this_machine(controller, is_new).await?.into_iter().for_each(notify);
+    if let Some(notice) = ensure_this_machine(controller, is_new).await? {
+        notify(notice);
+    }
     describe(controller).await
 }
 

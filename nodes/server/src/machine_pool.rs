@@ -90,8 +90,7 @@ fn next_step(
     }
 }
 
-/// Ended runs of a replaced pool cannot be retried, so a small difference in memory, as after an update of the kernel,
-/// does not count.
+/// Ignores small changes in memory, as after a kernel update: replacing the pool would prevent retries of its runs.
 fn differs(offered: &Resources, pool: &Resources) -> bool {
     (offered.vcpu, offered.gpu_milli) != (pool.vcpu, pool.gpu_milli)
         || offered.memory_mib.abs_diff(pool.memory_mib) > pool.memory_mib / 16

@@ -47,7 +47,9 @@ impl MachinePreparation {
     pub fn apply_to(self, settings: &mut PreparationSettings) {
         let MachinePreparation { conda, containers, limit_mib, shared_folder, outside, mirrors } = self;
         settings.shared_folder = shared_folder;
-        (settings.conda, settings.containers, settings.limit_mib) = (conda, containers, limit_mib);
+        settings.conda = conda;
+        settings.containers = containers;
+        settings.limit_mib = limit_mib;
         settings.outside = OutsideAccess { allowed: outside.unwrap_or(true), mirrors };
     }
 }

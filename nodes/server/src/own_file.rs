@@ -45,10 +45,16 @@ impl ServerConfig {
             ("workers.lost_after", json!(self.workers.lost_after)),
             ("workers.usage_notes_after", json!(self.workers.usage_notes_after)),
         ]);
-        shared.extend(self.environments.iter().map(|(name, it)| (format!("environments.{name}"), json!(it))));
+        shared.extend(
+            self.environments
+                .iter()
+                .map(|(name, environment)| (format!("environments.{name}"), json!(environment))),
+        );
         for size in self.sizes.iter().filter(|size| !size.name.eq_ignore_ascii_case(THIS_MACHINE)) {
             let mut value = json!(size);
-            value.as_object_mut().into_iter().for_each(|keys| keys.retain(|key, _| key != "name"));
+            if let Some(keys) = value.as_object_mut() {
+                keys.retain(|key, _| key != "name");
+            }
             shared.insert(format!("sizes.{}", size.name), value);
         }
         let compared = given([

@@ -122,7 +122,8 @@ impl RunningServer {
         options: &MemberOptions,
         notify: impl Fn(String),
     ) -> Result<(RunningServer, Membership), ServerError> {
-        let (file, config) = (&options.file, options.file.server());
+        let file = &options.file;
+        let config = options.file.server();
         let program = find_program(&options.program)?;
         // Bind the port first, so that a port in use stops the start before anything is changed.
         let socket = GatewaySocket::bind(file.http)?;
@@ -130,7 +131,9 @@ impl RunningServer {
         let mut socket = socket.with_https(config.http.https(&file.data)?);
         let token = clients_token(&file.data, file.token.as_deref())?;
         // Controllers on one machine share this folder; the first one creates it.
-        file.nodes.as_deref().map(create_private_folder).transpose()?;
+        if let Some(nodes) = &file.nodes {
+            create_private_folder(nodes)?;
+        }
         let known = file.advertise.unwrap_or(file.listen).ip();
         let url = file.http_url.clone().unwrap_or_else(|| socket.url_for_others(Some(known)));
         let controller = ControllerConfig {

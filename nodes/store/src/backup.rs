@@ -136,7 +136,8 @@ impl StoredBackup {
     /// # Errors
     /// When it is missing, damaged, or of a later release.
     pub fn open(folder: &Path) -> Result<StoredBackup, BackupError> {
-        let (path, mut bytes) = (folder.join(MANIFEST), Vec::new());
+        let path = folder.join(MANIFEST);
+        let mut bytes = Vec::new();
         match File::open(&path).and_then(|file| file.take(MANIFEST_MAX_BYTES).read_to_end(&mut bytes)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && folder.is_dir() => {
                 Err(BackupError::NoManifest(folder.to_owned()))
@@ -164,7 +165,8 @@ impl StoredBackup {
         if fingerprints.iter().any(|wanted| subject.authorities.contains(wanted)) {
             return Ok(());
         }
-        let (folder, wanted) = (self.folder.clone(), fingerprints.first().cloned().unwrap_or_default());
+        let folder = self.folder.clone();
+        let wanted = fingerprints.first().cloned().unwrap_or_default();
         Err(BackupError::OtherCluster { folder, found: subject.to_string(), wanted })
     }
 
@@ -234,7 +236,8 @@ fn unreadable(path: &Path, error: io::Error) -> BackupError {
 
 /// Returns the digest of the copied bytes.
 fn copy_hashed(mut from: impl Read, to: &mut impl Write) -> io::Result<Digest> {
-    let (mut digest, mut buffer) = (DigestWriter::new(), vec![0; 64 << 10]);
+    let mut digest = DigestWriter::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let count = match from.read(&mut buffer) {
             Ok(0) => return Ok(digest.finish()),

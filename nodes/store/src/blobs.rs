@@ -104,7 +104,7 @@ impl BlobStore {
         let thread = thread::Builder::new()
             .name("blob-writer".into())
             .spawn(move || writer.run(work))
-            .map_err(|e| StoreError::io("start the writer of", &folder, e))?;
+            .map_err(|error| StoreError::io("start the writer of", &folder, error))?;
         let inner = SharedStore {
             small: SmallBlobs::new(path),
             folder,
@@ -204,7 +204,7 @@ impl BlobStore {
             return Ok(None);
         };
         let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
-        file.read_to_end(&mut bytes).map_err(|e| StoreError::io("read", &place, e))?;
+        file.read_to_end(&mut bytes).map_err(|error| StoreError::io("read", &place, error))?;
         if Digest::of(&bytes) != *digest {
             return Err(StoreError::Damaged { digest: *digest, place });
         }
@@ -351,9 +351,9 @@ impl Drop for SharedStore {
 }
 
 fn make_private(folder: &Path) -> Result<(), StoreError> {
-    fs::create_dir_all(folder).map_err(|e| StoreError::io("create", folder, e))?;
+    fs::create_dir_all(folder).map_err(|error| StoreError::io("create", folder, error))?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
-        .map_err(|e| StoreError::io("set the permissions of", folder, e))
+        .map_err(|error| StoreError::io("set the permissions of", folder, error))
 }
 
 fn open_database(path: &Path, durable: bool) -> Result<rusqlite::Connection, StoreError> {
@@ -380,8 +380,8 @@ fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> Result<usize, StoreError> 
         match reader.read(&mut buffer[filled..]) {
             Ok(0) => break,
             Ok(count) => filled += count,
-            Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) => return Err(StoreError::Source(Arc::new(e))),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(StoreError::Source(Arc::new(error))),
         }
     }
     Ok(filled)

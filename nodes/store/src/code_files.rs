@@ -53,8 +53,9 @@ pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<Tre
             && fs::symlink_metadata(work.join(&entry.path))
                 .is_ok_and(|found| code.has_unchanged(&entry.path, &found))
     };
-    let (mut code_only, mut with_results, mut unchanged) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut code_only = BTreeSet::new();
+    let mut with_results = BTreeSet::new();
+    let mut unchanged = BTreeSet::new();
     for entry in entries.iter().filter(|entry| entry.kind != TreeKind::Dir) {
         let folders = if is_unchanged(entry) {
             unchanged.insert(entry.path.clone());

@@ -64,8 +64,8 @@ impl<'a> MissingEntries<'a> {
     /// When content is missing or damaged, or cannot be written.
     pub fn write(&self, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
         let dest = &self.dest;
-        fs::create_dir_all(dest).map_err(|e| StoreError::io("create the directory", dest, e))?;
-        let root = open_root(dest).map_err(|e| StoreError::io("open the directory", dest, e))?;
+        fs::create_dir_all(dest).map_err(|error| StoreError::io("create the directory", dest, error))?;
+        let root = open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))?;
         self.entries
             .iter()
             .try_for_each(|entry| EntryTarget::of(dest, &root, &entry.path)?.write(&entry.kind, source))
@@ -75,14 +75,14 @@ impl<'a> MissingEntries<'a> {
 /// Whether an entry exists as the tree describes it.
 fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
     let path = dest.join(&entry.path);
-    let io = |e| StoreError::io("look at", &path, e);
+    let io = |error| StoreError::io("look at", &path, error);
     let found = match fs::symlink_metadata(&path) {
         Ok(found) => found,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(e) if e.kind() == io::ErrorKind::NotADirectory => {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             return Err(MaterializeError::Exists(dest.to_owned()));
         }
-        Err(e) => return Err(io(e).into()),
+        Err(error) => return Err(io(error).into()),
     };
     let same = match &entry.kind {
         TreeKind::Dir => found.is_dir(),
@@ -120,18 +120,17 @@ impl<'a> EntryTarget<'a> {
     fn of(dest: &Path, root: &OwnedFd, entry: &'a str) -> Result<EntryTarget<'a>, MaterializeError> {
         let (parent, name) = split(entry);
         let path = dest.join(entry);
-        let folder =
-            open_folder_at(root, parent).map_err(|e| StoreError::io("open the directory of", &path, e))?;
+        let folder = open_folder_at(root, parent)
+            .map_err(|error| StoreError::io("open the directory of", &path, error))?;
         Ok(EntryTarget { path, folder, name })
     }
 
     fn write(&self, kind: &TreeKind, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
         match kind {
-            TreeKind::Dir => {
-                mkdirat(&self.folder, self.name, Mode::from_raw_mode(0o777)).map_err(|e| self.create_error(e))
-            }
+            TreeKind::Dir => mkdirat(&self.folder, self.name, Mode::from_raw_mode(0o777))
+                .map_err(|error| self.create_error(error)),
             TreeKind::Symlink { target } => {
-                symlinkat(target, &self.folder, self.name).map_err(|e| self.create_error(e))
+                symlinkat(target, &self.folder, self.name).map_err(|error| self.create_error(error))
             }
             TreeKind::File { digest, size, executable } => {
                 self.file(&TreeFile { digest, size: *size, executable: *executable }, source)
@@ -146,15 +145,16 @@ impl<'a> EntryTarget<'a> {
         let part = format!(".{}{end}.part", content.digest);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let opened = openat(&self.folder, part.as_str(), flags, Mode::from_raw_mode(mode));
-        let mut to = File::from(opened.map_err(|e| self.create_error(e))?);
+        let mut to = File::from(opened.map_err(|error| self.create_error(error))?);
         let mut complete = self.fetch_rest(content, &to, source)?;
         if !complete {
             // The part from an earlier call may be damaged. Start again from the first byte.
-            to.set_len(0).and_then(|()| to.rewind()).map_err(|e| self.io("empty", e))?;
+            to.set_len(0).and_then(|()| to.rewind()).map_err(|error| self.io("empty", error))?;
             complete = self.fetch_rest(content, &to, source)?;
         }
         if !complete {
-            unlinkat(&self.folder, part.as_str(), AtFlags::empty()).map_err(|e| self.create_error(e))?;
+            unlinkat(&self.folder, part.as_str(), AtFlags::empty())
+                .map_err(|error| self.create_error(error))?;
             return Err(MaterializeError::Damaged { path: self.path.clone(), digest: *content.digest });
         }
         self.rename(&part)
@@ -169,14 +169,15 @@ impl<'a> EntryTarget<'a> {
     ) -> Result<bool, MaterializeError> {
         let mut digest = DigestWriter::new();
         let mut reader = to;
-        let mut length = io::copy(&mut reader, &mut digest).map_err(|e| self.io("read", e))?;
+        let mut length = io::copy(&mut reader, &mut digest).map_err(|error| self.io("read", error))?;
         if length < content.size {
             let Some(from) = source.read_from(content.digest, length)? else {
                 return Err(MaterializeError::Missing { path: self.path.clone(), digest: *content.digest });
             };
             // Read at most the announced size, so that a faulty source cannot fill the disk.
             let mut from = from.take(content.size - length);
-            length += io::copy(&mut from, &mut Tee(&mut digest, to)).map_err(|e| self.io("fetch", e))?;
+            length +=
+                io::copy(&mut from, &mut Tee(&mut digest, to)).map_err(|error| self.io("fetch", error))?;
         }
         Ok(length == content.size && digest.finish() == *content.digest)
     }
@@ -187,7 +188,7 @@ impl<'a> EntryTarget<'a> {
             Err(Errno::INVAL | Errno::NOSYS) => renameat(&self.folder, part, &self.folder, self.name),
             renamed => renamed,
         }
-        .map_err(|e| self.create_error(e))
+        .map_err(|error| self.create_error(error))
     }
 
     fn create_error(&self, error: Errno) -> MaterializeError {

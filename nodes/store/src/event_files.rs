@@ -162,11 +162,17 @@ pub fn record(content: &[u8]) -> Vec<u8> {
 /// CRC-32C, rotated and shifted as TensorFlow does it.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     static TABLE: [u32; 256] = {
-        let (mut table, mut at) = ([0; 256], 0);
-        while at < 256 * 8 {
-            let sum = if at % 8 == 0 { at as u32 / 8 } else { table[at / 8] };
-            table[at / 8] = (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78);
-            at += 1;
+        let mut table = [0; 256];
+        let mut byte = 0;
+        while byte < 256 {
+            let mut sum = byte as u32;
+            let mut bit = 0;
+            while bit < 8 {
+                sum = if sum & 1 == 1 { (sum >> 1) ^ 0x82f6_3b78 } else { sum >> 1 };
+                bit += 1;
+            }
+            table[byte] = sum;
+            byte += 1;
         }
         table
     };

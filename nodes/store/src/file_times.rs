@@ -59,7 +59,8 @@ impl FileTimes {
     /// Sets the times in a folder to which the tree was written. Times from a clock that is ahead are moved to the present in
     /// their order: otherwise they would be newer than what is written next.
     pub fn apply(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
-        let (root, now) = (beneath::open_root(folder)?, now());
+        let root = beneath::open_root(folder)?;
+        let now = now();
         let mut ahead: Vec<i64> = self.0.iter().copied().filter(|time| *time > now).collect();
         ahead.sort_unstable();
         ahead.dedup();

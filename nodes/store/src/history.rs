@@ -5,7 +5,7 @@
 //! store. Commits are not synced, because the log has the events too: call [`RunHistory::flush`] before truncating the log.
 //!
 //! A controller that received a snapshot of the state never gets the events before it. History records this
-//! [gap](History::set_gap) and fills it with a [copy](History::export) from another controller.
+//! [gap](RunHistory::set_gap) and fills it with a [copy](RunHistory::export) from another controller.
 
 mod checkpoints;
 mod copy;
@@ -139,7 +139,7 @@ impl RunHistory {
         if let Some(folder) = path.parent() {
             crate::blobs::sync_folder(folder)?;
         }
-        let progress = HistoryProgress::read(&db).map_err(|e| StoreError::database(path, e))?;
+        let progress = HistoryProgress::read(&db).map_err(|error| StoreError::database(path, error))?;
         let HistoryProgress { applied, needs, copy, floor: _ } = progress;
         let writer = HistoryWriter { db, applied, given: LogPosition::default(), needs, copy };
         let behind = AtomicBool::new(writer.is_behind());
@@ -167,7 +167,8 @@ impl RunHistory {
         let mut writer = self.writer();
         writer.check_gap()?;
         let HistoryWriter { db, applied, given, .. } = &mut *writer;
-        let (mut at, mut new) = (*given, Vec::new());
+        let mut at = *given;
+        let mut new = Vec::new();
         for event in events.iter().map(Borrow::borrow) {
             at = at.next(event.index);
             if at > *applied {
@@ -176,8 +177,8 @@ impl RunHistory {
         }
         if let Some((reached, _)) = new.last() {
             self.store_bodies(&new)?;
-            let judged =
-                write(db, &new, *reached).map_err(|e| StoreError::database(self.inner.readers.path(), e))?;
+            let judged = write(db, &new, *reached)
+                .map_err(|error| StoreError::database(self.inner.readers.path(), error))?;
             self.deliver_verdicts(judged);
             *applied = *reached;
         }
@@ -191,12 +192,16 @@ impl RunHistory {
             What::Submitted { submit, .. } => Some(submit),
             _ => None,
         });
-        let (mut bodies, mut expected) = (Vec::new(), Vec::new());
+        let mut bodies = Vec::new();
+        let mut expected = Vec::new();
         // The runs of a batch often have the same specification.
         let mut previous = None;
-        for submit in submits.filter(|submit| {
-            previous.replace((submit.digest, &submit.body)) != Some((submit.digest, &submit.body))
-        }) {
+        for submit in submits {
+            let current = Some((submit.digest, &submit.body));
+            if current == previous {
+                continue;
+            }
+            previous = current;
             bodies.push(submit.body.clone());
             expected.push((&submit.name, submit.digest));
         }
@@ -225,7 +230,7 @@ impl RunHistory {
         let writer = self.writer();
         removed::prune(&writer.db, removed::MAX_RECORDS)
             .and_then(|()| sqlite::sync(&writer.db, &schema::FORMAT))
-            .map_err(|e| StoreError::database(self.inner.readers.path(), e))?;
+            .map_err(|error| StoreError::database(self.inner.readers.path(), error))?;
         Ok(())
     }
 }

@@ -98,7 +98,8 @@ impl LogCopies {
     /// A read error, or as [`BlobStore::put_stream`].
     pub fn store(&self, fence: Fence, stream: LogStream) -> Result<Option<StoredLog>, StoreError> {
         let mut all: Box<dyn Read + Send> = Box::new(io::empty());
-        let (mut kept, mut written) = (0, 0);
+        let mut kept = 0;
+        let mut written = 0;
         for segment in self.segments(fence, name(stream))? {
             let path = self.folder_of(fence).join(format!("{}.{}", name(stream), segment.offset));
             let file = File::open(&path).map_err(|error| StoreError::io("read", &path, error))?;

@@ -83,7 +83,7 @@ pub fn materialize(
     source: &dyn BlobSource,
     mode: FileMode,
 ) -> Result<(), MaterializeError> {
-    let root = open_root(dest).map_err(|e| StoreError::io("open the directory", dest, e))?;
+    let root = open_root(dest).map_err(|error| StoreError::io("open the directory", dest, error))?;
     let mut writer = TreeWriter { dest, root, source, mode, open: None };
     for entry in tree.entries() {
         writer.write(&entry.path, &entry.kind)?;
@@ -104,16 +104,15 @@ impl TreeWriter<'_> {
     fn write(&mut self, path: &str, kind: &TreeKind) -> Result<(), MaterializeError> {
         let (parent, name) = split(path);
         if self.open.as_ref().is_none_or(|(open, _)| open != parent) {
-            let folder =
-                open_folder_at(&self.root, parent).map_err(|e| self.io("open the directory of", path, e))?;
+            let folder = open_folder_at(&self.root, parent)
+                .map_err(|error| self.io("open the directory of", path, error))?;
             self.open = Some((parent.to_owned(), folder));
         }
         let (_, folder) = self.open.take().expect("opened above");
         let written = match kind {
             TreeKind::Dir => self.folder(&folder, path, name),
-            TreeKind::Symlink { target } => {
-                symlinkat(target, &folder, name).map_err(|e| self.create_failed("create the link", path, e))
-            }
+            TreeKind::Symlink { target } => symlinkat(target, &folder, name)
+                .map_err(|error| self.create_failed("create the link", path, error)),
             TreeKind::File { digest, size, executable } => {
                 let file = FileEntry { path, digest, size: *size, executable: *executable };
                 self.file(&folder, name, &file)
@@ -128,7 +127,7 @@ impl TreeWriter<'_> {
             Ok(()) => Ok(()),
             // An existing folder is reused, but not a link to a folder.
             Err(Errno::EXIST) if open_folder(parent, name).is_ok() => Ok(()),
-            Err(e) => Err(self.create_failed("create the directory", path, e)),
+            Err(error) => Err(self.create_failed("create the directory", path, error)),
         }
     }
 
@@ -145,7 +144,7 @@ impl TreeWriter<'_> {
         };
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let created = openat(folder, name, flags, Mode::from_raw_mode(mode))
-            .map_err(|e| self.create_failed("create", file.path, e))?;
+            .map_err(|error| self.create_failed("create", file.path, error))?;
         self.copy(file, File::from(created))
     }
 
@@ -181,14 +180,14 @@ impl TreeWriter<'_> {
             let count = match content.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => count,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(damaged()),
-                Err(e) => return Err(self.io("read the content of", file.path, e)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged()),
+                Err(error) => return Err(self.io("read the content of", file.path, error)),
             };
             // Stop at the announced size, so that a faulty source cannot fill the disk.
             left = left.checked_sub(count as u64).ok_or_else(damaged)?;
             digest.update(&buffer[..count]);
-            to.write_all(&buffer[..count]).map_err(|e| self.io("write", file.path, e))?;
+            to.write_all(&buffer[..count]).map_err(|error| self.io("write", file.path, error))?;
         }
         if left > 0 || digest.finish() != *file.digest {
             return Err(damaged());

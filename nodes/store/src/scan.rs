@@ -123,7 +123,8 @@ pub fn scan_folder_by(
     if options.ignore != IgnoreRules::Nothing {
         refuse_home(folder)?;
     }
-    let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the directory", folder, "", e))?;
+    let root =
+        beneath::open_root(folder).map_err(|error| ScanError::io("open the directory", folder, "", error))?;
     let ignored = match options.ignore {
         IgnoreRules::Code => IgnoreFile::read(folder, code)?,
         IgnoreRules::Credentials | IgnoreRules::Nothing => IgnoreFile::nothing(),
@@ -202,7 +203,7 @@ impl ScannedFolder {
         } else {
             beneath::open_file_at(&self.root, path)
         };
-        opened.map_err(|e| ScanError::io("open", &self.folder, path, e))
+        opened.map_err(|error| ScanError::io("open", &self.folder, path, error))
     }
 
     /// Stores the tree and all files that `store` does not have yet. Returns the tree's digest.

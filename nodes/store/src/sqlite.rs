@@ -31,7 +31,7 @@ pub(crate) struct DatabaseFormat {
 /// Opens the writing connection and creates the database if necessary.
 pub(crate) fn open_writer(path: &Path, format: &DatabaseFormat) -> Result<Connection, StoreError> {
     make_private(path)?;
-    let wrap = |e| StoreError::database(path, e);
+    let wrap = |error| StoreError::database(path, error);
     let db = try_open_writer(path, format).map_err(wrap)?;
     let found: i64 = db.query_row("PRAGMA user_version", [], |row| row.get(0)).map_err(wrap)?;
     if found != format.version {
@@ -44,7 +44,9 @@ pub(crate) fn open_writer(path: &Path, format: &DatabaseFormat) -> Result<Connec
 /// be opened here, because closing it would release all locks that SQLite holds on it in this process.
 fn make_private(path: &Path) -> Result<(), StoreError> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(StoreError::io("create", path, e)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(StoreError::io("create", path, error))
+        }
         _ => Ok(()),
     }
 }
@@ -108,8 +110,8 @@ pub(crate) fn delete(path: &Path) -> Result<(), StoreError> {
     for suffix in ["", "-wal", "-shm"] {
         let file = side_file(path, suffix);
         match std::fs::remove_file(&file) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(StoreError::io("remove", &file, e));
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(StoreError::io("remove", &file, error));
             }
             _ => {}
         }
@@ -153,7 +155,7 @@ impl ReaderPool {
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        let wrap = |e| StoreError::database(&self.path, e);
+        let wrap = |error| StoreError::database(&self.path, error);
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let db = match idle {
             Some(db) => db,

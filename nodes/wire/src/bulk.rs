@@ -228,7 +228,8 @@ impl BulkRequest {
     pub fn put_small(blobs: Vec<Vec<u8>>) -> (Vec<Self>, Vec<Vec<u8>>) {
         let (small, large): (Vec<_>, Vec<_>) = blobs.into_iter().partition(|blob| blob.len() <= MAX_DATA);
         let mut requests = Vec::new();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for blob in small {
             if batch.len() == MAX_DIGESTS || bytes + blob.len() > MAX_DATA {
                 requests.push(Self::PutSmall { blobs: std::mem::take(&mut batch) });

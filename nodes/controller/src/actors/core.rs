@@ -37,16 +37,16 @@ pub(crate) struct CoreActor {
 impl CoreActor {
     pub(crate) fn new(core: Core, clock: Clock, effects: Effects, recorder: Option<Recorder>) -> CoreActor {
         let _guard = PanicGuard(effects.handles().fatal.clone(), "the core");
-        let (timer, drains, longest_step) = (None, Vec::new(), Duration::ZERO);
+
         CoreActor {
             core,
             clock,
             effects,
-            timer,
-            drains,
+            timer: None,
+            drains: Vec::new(),
             held: BTreeMap::new(),
             recorder,
-            longest_step,
+            longest_step: Duration::ZERO,
             _guard,
         }
     }
@@ -100,7 +100,8 @@ impl CoreActor {
             before != *known
         });
         if handles.settings.follow(self.core.state()) && self.core.is_leading() {
-            let (state, links) = (self.core.state(), &handles.node_links);
+            let state = self.core.state();
+            let links = &handles.node_links;
             links.nodes().into_iter().for_each(|node| handles.settings.tell_node(node, state, links));
         }
         handles.users.send_if_modified(|known| {
@@ -135,7 +136,8 @@ impl CoreActor {
     fn input(&mut self, input: Input, ctx: &mut Context<CoreActor>) {
         let mut certified = None;
         if let Input::Worker { node, message: FromWorker::Attach { .. } } = &input {
-            let (state, handles) = (self.core.state(), self.effects.handles());
+            let state = self.core.state();
+            let handles = self.effects.handles();
             crate::trust::joining::tell_node(*node, state, &handles.node_links);
             if self.core.is_leading() {
                 handles.settings.tell_node(*node, state, &handles.node_links);
@@ -159,7 +161,8 @@ impl CoreActor {
         ctx: &mut Context<CoreActor>,
     ) {
         if self.core.state().is_standby() {
-            return drop(self.held.insert(node, (link, admit)));
+            self.held.insert(node, (link, admit));
+            return;
         }
         let handles = self.effects.handles();
         let removed = refuse_removed(self.core.state(), node, link.machine.as_ref());
@@ -208,7 +211,8 @@ impl Actor for CoreActor {
 
     fn started(&mut self, ctx: &mut Context<CoreActor>) {
         // The first step tells the core this controller's address, and carries out the effects of the core's creation.
-        let (peer, card) = (self.core.id(), self.effects.handles().peers.member_info());
+        let peer = self.core.id();
+        let card = self.effects.handles().peers.member_info();
         self.step(Input::PeerSaid { peer, card }, ctx);
     }
 }

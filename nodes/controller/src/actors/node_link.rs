@@ -56,7 +56,9 @@ impl Actor for NodeLinkActor {
 
     fn started(&mut self, ctx: &mut Context<NodeLinkActor>) {
         ctx.set_mailbox_capacity(usize::MAX >> 3);
-        let (node, link, handles) = (self.node, self.link.clone(), self.handles.clone());
+        let node = self.node;
+        let link = self.link.clone();
+        let handles = self.handles.clone();
         let admitted = self.admitted.take();
         let served = async move {
             let Some(admitted) = admitted else { return };
@@ -114,7 +116,7 @@ impl Handler<SendToNode> for NodeLinkActor {
             && self.link.protocol() < CHECKPOINTS_PROTOCOL
         {
             if !assignment.resume.from.is_latest() {
-                return self.end_for_age(assignment.fence, "the choice of a checkpoint");
+                return self.fail_for_old_agent(assignment.fence, "the choice of a checkpoint");
             }
             assignment.resume = ResumeOrder::default();
         }
@@ -123,7 +125,7 @@ impl Handler<SendToNode> for NodeLinkActor {
         {
             let spec = assignment.body;
             match self.handles.job_specs.get(&spec) {
-                Some(bytes) if self.is_too_old(&message, &bytes) => return,
+                Some(bytes) if self.fail_if_unsupported(&message, &bytes) => return,
                 Some(bytes) => self.send_spec(spec, &bytes, ctx),
                 None => return self.fetch_spec(spec, message, ctx),
             }
@@ -134,7 +136,7 @@ impl Handler<SendToNode> for NodeLinkActor {
 
 impl NodeLinkActor {
     /// Ends an attempt whose datastores the agent does not know. It would call the job invalid, and no other node would get it.
-    fn is_too_old(&self, message: &ToWorker, spec: &[u8]) -> bool {
+    fn fail_if_unsupported(&self, message: &ToWorker, spec: &[u8]) -> bool {
         let ToWorker::Start(assignment) = message else { return false };
         if self.link.protocol() >= CHECKPOINTS_PROTOCOL {
             return false;
@@ -144,11 +146,11 @@ impl NodeLinkActor {
             Some(data) if data.checkpoints.is_some() => "checkpoints in a datastore",
             _ => return false,
         };
-        self.end_for_age(assignment.fence, unknown);
+        self.fail_for_old_agent(assignment.fence, unknown);
         true
     }
 
-    fn end_for_age(&self, fence: Fence, unknown: &str) {
+    fn fail_for_old_agent(&self, fence: Fence, unknown: &str) {
         let reason = format!("the agent of {} is too old for {unknown}; upgrade its machine", self.node);
         let report = Report {
             fence,
@@ -186,7 +188,7 @@ impl NodeLinkActor {
             }
         };
         ctx.wait(fetch.into_actor(self).map(move |found, actor, ctx| match found {
-            Ok(bytes) if actor.is_too_old(&message, &bytes) => {}
+            Ok(bytes) if actor.fail_if_unsupported(&message, &bytes) => {}
             Ok(bytes) => {
                 actor.send_spec(id, &bytes, ctx);
                 actor.send(&ToNode::Say(message), ctx);
@@ -202,7 +204,8 @@ impl NodeLinkActor {
         match self.link.try_send(MessageClass::Control, message) {
             Ok(()) => {}
             Err(LinkSendError::Full) => {
-                let (link, message) = (self.link.clone(), message.clone());
+                let link = self.link.clone();
+                let message = message.clone();
                 let send = async move { link.send(MessageClass::Control, &message).await };
                 ctx.wait(send.into_actor(self).map(|result, _, _| log_unsent(result)));
             }

@@ -79,7 +79,8 @@ impl Handler<DetachProvider> for PoolActor {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        (self.wanted, self.released) = (Vec::new(), Vec::new());
+        self.wanted = Vec::new();
+        self.released = Vec::new();
         // Otherwise a timer would keep this actor alive, and it would drive nodes that belong to the next leader.
         ctx.stop();
         self.provider.shutdown(true)
@@ -131,7 +132,7 @@ impl Pools {
         if !self.leads || state.is_standby() {
             return self.changed.clear();
         }
-        // Rented VMs have a loop for each account. Above all `report_failed` must not say that they are gone.
+        // Skip rented pools, which `rentals` drives. Here `report_failed` would declare their VMs gone.
         for id in
             std::mem::take(&mut self.changed).into_iter().filter(|id| state.rentals().pool(*id).is_none())
         {

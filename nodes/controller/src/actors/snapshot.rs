@@ -17,7 +17,8 @@ pub(crate) fn save(point: SnapshotPoint, state: State, handles: &Arc<Handles>) {
         let flushed = handles.history_writer.send(FlushHistory(Some(index))).await;
         let saved = match flushed.unwrap_or_else(|_| Err(Stopping.into())) {
             Ok(()) => {
-                let (store, point) = (handles.snapshots.clone(), point.clone());
+                let store = handles.snapshots.clone();
+                let point = point.clone();
                 blocking(move || store.save(&point, state.encode().as_slice())).await
             }
             Err(error) => Err(error),

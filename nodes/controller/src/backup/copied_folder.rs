@@ -22,7 +22,7 @@ use tidegate_store::RunHistory;
 
 const STAMP: &str = "started";
 const STAMP_TIME: &str = "started.time";
-/// In place of the time while the stamp is replaced.
+/// Stored instead of the time during an update, so that a crash there is not mistaken for a copy.
 const PENDING: &str = "pending";
 
 /// Skips the numbers that the original may have used, if this is a copy of the folder of the only controller. One of several
@@ -34,7 +34,8 @@ pub(crate) fn go_on_if_copied(
     history: &RunHistory,
 ) -> Result<(), StartError> {
     if is_copy(folder) && !history.is_behind() {
-        let (mut state, id) = (durable.state.fork(), ControllerId(member.id));
+        let mut state = durable.state.fork();
+        let id = ControllerId(member.id);
         let events = replay(&mut state, &durable.restored.entries)?;
         if state.controllers().map(|(id, _)| id).eq([id]) {
             history.apply(&events)?;

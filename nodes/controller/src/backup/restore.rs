@@ -53,7 +53,7 @@ pub struct RestorableCluster {
     pub subject: BackupSubject,
     /// The clients' token, if a backup has it.
     pub token: Option<String>,
-    /// With their sizes.
+    /// The digest and size of each blob to copy.
     pub blobs: Vec<(Digest, u64)>,
     ca: ClusterCa,
     state: State,
@@ -76,7 +76,8 @@ enum RestoreOrigin {
 impl RestorableCluster {
     /// Reads the state and the keys of a backup.
     pub fn of_backup(backup: StoredBackup) -> Result<RestorableCluster, RestoreError> {
-        let (mut keys, mut image) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut image = Vec::new();
         backup.read(&backup.manifest.keys, &mut keys)?;
         backup.read(&backup.manifest.state, &mut image)?;
         let ClusterKeys { ca, ca_key, token } = rmp_serde::from_slice(&keys)?;
@@ -84,9 +85,11 @@ impl RestorableCluster {
         let mut state = State::decode(&image).map_err(failed)?;
         // This refuses the state of a later release.
         replay(&mut state, &[]).map_err(failed)?;
-        let (listed, mut blobs) = (backup.blobs()?, backup.files()?);
+        let listed = backup.blobs()?;
+        let mut blobs = backup.files()?;
         blobs.retain(|(digest, _)| listed.binary_search(digest).is_ok());
-        let (subject, origin) = (backup.manifest.subject.clone(), RestoreOrigin::Backup(Box::new(backup)));
+        let subject = backup.manifest.subject.clone();
+        let origin = RestoreOrigin::Backup(Box::new(backup));
         Ok(RestorableCluster { subject, token: Some(token), blobs, ca, state, term: 0, origin })
     }
 
@@ -99,14 +102,16 @@ impl RestorableCluster {
         let folder = DataFolder::open(path).map_err(failed)?;
         let durable = durable_state::load(&folder, &LogOptions::default(), &member).map_err(failed)?;
         durable.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
-        let (mut state, restored) = (durable.state, durable.restored);
+        let mut state = durable.state;
+        let restored = durable.restored;
         let store = open_store(&folder)?;
         let history =
             durable_state::open_history(&folder, &store, restored.point.index, true).map_err(failed)?;
         let events = replay(&mut state, &restored.entries).map_err(failed)?;
         let mut blobs = Vec::new();
         store.for_each(|blob| blobs.push((blob.digest, blob.size))).map_err(failed)?;
-        let (subject, term) = (subject(&state, &ca), restored.hard_state.term);
+        let subject = subject(&state, &ca);
+        let term = restored.hard_state.term;
         let origin = RestoreOrigin::Survivor { _folder: folder, store, history, events };
         Ok(RestorableCluster { subject, token: None, blobs, ca, state, term, origin })
     }
@@ -186,7 +191,7 @@ impl RestorableCluster {
             for (digest, size) in batch {
                 match self.copy_blob(digest, *size, to) {
                     Ok(bytes) => small.extend(bytes),
-                    // The last folder of a cluster is worth more than one of its files.
+                    // One damaged blob must not prevent a restore from the last surviving directory.
                     Err(error) if is_damaged_blob(&error) => {
                         tracing::warn!(%digest, %error, "a file is left out")
                     }

@@ -148,7 +148,8 @@ fn adds_to(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryErro
 /// Stores the copy on this controller, and makes a report that has only its logs and its start time.
 fn report_of(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, HistoryError> {
     let Some(started) = copies.started(fence)? else { return Ok(None) };
-    let (stdout, stderr) = (copies.store(fence, LogStream::Stdout)?, copies.store(fence, LogStream::Stderr)?);
+    let stdout = copies.store(fence, LogStream::Stdout)?;
+    let stderr = copies.store(fence, LogStream::Stderr)?;
     Ok(Some(Report {
         fence,
         end: End::System { reason: "its node was lost".to_owned() },

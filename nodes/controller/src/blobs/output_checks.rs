@@ -45,7 +45,7 @@ impl Controller {
     }
 }
 
-/// The report for the core. `None` if that cannot be told now.
+/// Returns the report, marked as failed if an output cannot be published. `None` if the check itself fails.
 pub(super) async fn checked(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
     let Artifacts { named, stderr, .. } = Artifacts::decode(&report.artifacts).ok()?;
     // An output in a datastore is not stored, but has a line in the standard error. So most short runs cost the core nothing here.

@@ -26,7 +26,8 @@ pub(crate) fn expire_outputs(history: &RunHistory, core: &CoreHandle, settings: 
 }
 
 fn select_expired(core: &Core, runs: &[RunId], retention: Millis) -> HashSet<RunId> {
-    let (state, now) = (core.state(), core.cluster_now());
+    let state = core.state();
+    let now = core.cluster_now();
     let is_expired = |run: &RunId| {
         // Later steps read the outputs of earlier ones, so they expire with their tree.
         let root = state.trees().ancestors(*run).last().unwrap_or(*run);

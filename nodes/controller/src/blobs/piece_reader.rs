@@ -21,7 +21,10 @@ impl Read for PieceReader {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         while self.position == self.piece.len() {
             match self.pieces.blocking_recv() {
-                Some(piece) => (self.piece, self.position) = (piece, 0),
+                Some(piece) => {
+                    self.piece = piece;
+                    self.position = 0;
+                }
                 None => return Ok(0),
             }
         }

@@ -71,7 +71,8 @@ impl Controller {
         uploaders: &[Uploader],
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, BlobError> {
-        let (peers, mut failure) = (self.blobs().peers(), None);
+        let peers = self.blobs().peers();
+        let mut failure = None;
         for link in peers.ids().into_iter().filter_map(|peer| peers.link(peer)) {
             let asked = async {
                 for uploader in uploaders {
@@ -95,8 +96,9 @@ impl Controller {
             };
             failure = asked.await.err().or(failure);
         }
-        failure
-            .filter(|_| !wanted.is_empty())
-            .map_or(Ok(wanted), |why| Err(BlobError::NotCopied(Box::new(why))))
+        match failure {
+            Some(why) if !wanted.is_empty() => Err(BlobError::NotCopied(Box::new(why))),
+            _ => Ok(wanted),
+        }
     }
 }

@@ -32,7 +32,7 @@ pub(super) const SINGLE: [&str; 9] = [
     USAGE_NOTES,
 ];
 
-/// A lower value holds only when the longer leases have ended, so a slip of some digits would hold for years.
+/// Lowering the value takes effect only after the old leases expire, so a huge typo could not be undone for years.
 const LOST_AFTER_MAX: u64 = 86_400;
 const NUMBER_MAX: u64 = 1 << 40;
 

@@ -39,8 +39,8 @@ impl OwnFile {
 
 /// Returns once the cluster knows the file, or the controller stops.
 pub(crate) async fn adopt(controller: &Controller) -> Option<()> {
-    let (own, file) =
-        (ControllerId(controller.membership().id), controller.0.handles.settings.file.reported());
+    let own = ControllerId(controller.membership().id);
+    let file = controller.0.handles.settings.file.reported();
     let state = |core: &Core| (core.state().fork(), core.is_leading());
     let before = loop {
         controller.readable().await.ok()?;
@@ -86,7 +86,7 @@ fn log(own: ControllerId, before: &State, after: &State) {
             );
         }
     }
-    for difference in view::differences(after).iter().filter(|it| it.controllers.contains(&own.0)) {
+    for difference in view::differences(after).iter().filter(|found| found.controllers.contains(&own.0)) {
         tracing::warn!("{}; {}", difference.text, difference.remedy);
     }
 }

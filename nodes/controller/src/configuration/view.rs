@@ -29,7 +29,8 @@ pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
             changed_at: known.and_then(|known| Timestamp::of(known.changed)),
         }
     };
-    let (longest, lost_after) = (shared.longest_lease(), shared.limits(&Limits::default()).lost_after);
+    let longest = shared.longest_lease();
+    let lost_after = shared.limits(&Limits::default()).lost_after;
     ConfigView {
         items: all.into_iter().map(item).collect(),
         differences: differences(state).into_iter().chain(remaining_local_pools(settings, state)).collect(),

@@ -134,7 +134,9 @@ async fn bind(
     thread: &Arbiter,
 ) -> Result<Endpoint, NetworkError> {
     let (done, bound) = oneshot::channel();
-    let (identity, ca, trusted) = (identity.clone(), ca.cert().clone(), ca.trusted());
+    let identity = identity.clone();
+    let trusted = ca.trusted();
+    let ca = ca.cert().clone();
     thread.spawn(async move {
         let accept = vec![PeerRole::Worker, PeerRole::Controller];
         // Each forwarded request holds a stream until its response ends, and clients that follow logs hold theirs for long.

@@ -13,34 +13,36 @@ use tidegate_wire::usage::NodeSample;
 
 /// The link of each connected node. Clones share the table.
 #[derive(Clone, Default)]
-pub(crate) struct NodeLinks(Arc<DashMap<NodeId, NodeLink>>, RevokedBoots);
-
-/// The boot with which each node of a revoked machine was connected, while the node has runs.
-type RevokedBoots = Arc<DashMap<NodeId, String>>;
+pub(crate) struct NodeLinks {
+    connected: Arc<DashMap<NodeId, NodeLink>>,
+    /// The boot with which each node of a revoked machine was connected, while the node has runs.
+    revoked_boots: Arc<DashMap<NodeId, String>>,
+}
 
 impl NodeLinks {
     /// Adds a node's link. An earlier link of the same node is closed. A copy of a connected machine is refused.
     pub(crate) fn put(&self, node: NodeId, link: NodeLink) -> Result<(), LinkRefusal> {
-        let earlier = self.0.get(&node).map(|earlier| earlier.clone());
+        let earlier = self.connected.get(&node).map(|earlier| earlier.clone());
         if let Some(earlier) = earlier {
             refuse_copy(node, &earlier, &link)?;
             earlier.link.close(CloseCode::Replaced, "the same node has connected anew");
         }
-        self.0.insert(node, link);
+        self.connected.insert(node, link);
         Ok(())
     }
 
     /// Closes the links of those of these nodes that were removed from the cluster.
     pub(crate) fn close_removed(&self, state: &State, nodes: impl IntoIterator<Item = NodeId>) {
-        self.1.retain(|node, _| state.node(*node).is_some());
+        self.revoked_boots.retain(|node, _| state.node(*node).is_some());
         for node in nodes {
-            let Some(NodeLink { link, machine, .. }) = self.0.get(&node).map(|link| link.clone()) else {
+            let Some(NodeLink { link, machine, .. }) = self.connected.get(&node).map(|link| link.clone())
+            else {
                 continue;
             };
             match refuse_removed(state, node, machine.as_ref()) {
                 Err(LinkRefusal { code, reason }) => {
                     if let Some(hello) = machine {
-                        self.1.insert(node, hello.boot);
+                        self.revoked_boots.insert(node, hello.boot);
                     }
                     link.close(code, &reason);
                 }
@@ -52,34 +54,34 @@ impl NodeLinks {
 
     /// Whether a node was connected with this boot when it was revoked. A copy of its machine has another one.
     pub(crate) fn was_revoked_in(&self, node: NodeId, boot: &str) -> bool {
-        self.1.get(&node).is_some_and(|known| *known == boot)
+        self.revoked_boots.get(&node).is_some_and(|known| *known == boot)
     }
 
     /// The nodes that are connected.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        self.0.iter().map(|link| *link.key()).collect()
+        self.connected.iter().map(|link| *link.key()).collect()
     }
 
     /// Removes a link. Returns `false` if a later link has replaced it.
     pub(crate) fn remove(&self, node: NodeId, number: u64) -> bool {
-        self.0.remove_if(&node, |_, link| link.number == number).is_some()
+        self.connected.remove_if(&node, |_, link| link.number == number).is_some()
     }
 
     pub(crate) fn set_sample(&self, node: NodeId, sample: NodeSample) {
-        if let Some(mut link) = self.0.get_mut(&node) {
+        if let Some(mut link) = self.connected.get_mut(&node) {
             link.sample = Some(Arc::new(sample));
         }
     }
 
     pub(crate) fn get(&self, node: NodeId) -> Option<NodeLink> {
-        self.0.get(&node).map(|link| link.clone())
+        self.connected.get(&node).map(|link| link.clone())
     }
 
     pub(crate) fn actor(&self, node: NodeId) -> Option<Recipient<SendToNode>> {
-        self.0.get(&node).map(|link| link.actor.clone())
+        self.connected.get(&node).map(|link| link.actor.clone())
     }
 
     pub(crate) fn link(&self, node: NodeId) -> Option<Link> {
-        self.0.get(&node).map(|link| link.link.clone())
+        self.connected.get(&node).map(|link| link.link.clone())
     }
 }

@@ -69,8 +69,11 @@ impl Peers {
         endpoint: Endpoint,
         arbiter: ArbiterHandle,
     ) -> Peers {
-        let (peers, incoming, refusals) = (DashMap::new(), DashMap::new(), RefusalLog::default());
-        let (member_info, events) = (watch::Sender::new(member_info), Mutex::new(None));
+        let peers = DashMap::new();
+        let incoming = DashMap::new();
+        let refusals = RefusalLog::default();
+        let member_info = watch::Sender::new(member_info);
+        let events = Mutex::new(None);
         Peers(Arc::new(PeerTable { own, member_info, endpoint, arbiter, peers, incoming, refusals, events }))
     }
 
@@ -152,7 +155,8 @@ impl Peers {
         let link = watch::Sender::new(None);
         let events = self.0.events.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(events) = events else { return };
-        let (member_info, refusals) = (self.0.member_info.subscribe(), self.0.refusals.clone());
+        let member_info = self.0.member_info.subscribe();
+        let refusals = self.0.refusals.clone();
         let dialer = PeerDialer { id, member_info, link: link.clone(), refusals, events };
         let endpoint = self.0.endpoint.clone();
         let (dialing, abort) = abortable(dialer.run(endpoint, addresses, self.0.own));

@@ -23,7 +23,8 @@ struct LoggedRefusal {
 impl RefusalLog {
     /// Logs that a peer cannot join, unless the same was logged within the last minute.
     pub(crate) fn report(&self, peer: impl Display, reason: impl Display) {
-        let (peer, reason) = (peer.to_string(), reason.to_string());
+        let peer = peer.to_string();
+        let reason = reason.to_string();
         match self.count(&peer, &reason, Instant::now()) {
             Some(0) => tracing::warn!(%peer, %reason, "a node or controller cannot join"),
             Some(times) => tracing::warn!(%peer, %reason, times, "a node or controller still cannot join"),

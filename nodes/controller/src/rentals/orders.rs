@@ -26,8 +26,8 @@ pub(super) async fn order(
         let state = core.state();
         Some((state.pool(state.node(node)?.pool)?.settings.clone(), state.rentals().vm(node)?.image.clone()))
     };
-    let (found, secret) =
-        (controller.read(read).await.map_err(refused)?, controller.vm_secret(node).await.map_err(refused)?);
+    let found = controller.read(read).await.map_err(refused)?;
+    let secret = controller.vm_secret(node).await.map_err(refused)?;
     let ((pool, image), secret) = found.zip(secret).ok_or_else(|| refused("the node is gone"))?;
     let settings = RentedSettings::parse(&pool.provider).map_err(refused)?;
     let servers = account.servers(controller.urls().await.map_err(refused)?)?;

@@ -18,7 +18,8 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
         let Ok(state) = controller.read(|core| core.is_leading().then(|| core.state().fork())).await else {
             return;
         };
-        let (of, named) = (account.clone(), name.clone());
+        let of = account.clone();
+        let named = name.clone();
         let catalogue = controller.catalogue();
         let changes = on_thread(move || {
             let prices = if round % PRICE_ROUNDS == 0 { of.refresh_offers(&catalogue) } else { Ok(()) };
@@ -53,8 +54,8 @@ fn price_changes(
         .pools()
         .filter(|(id, pool)| pool.settings.region == name && state.rentals().pool(*id).is_some());
     let changes = pools.filter_map(|(id, pool)| {
-        let (settings, extras) =
-            (&pool.settings, account.extras(&RentedSettings::parse(&pool.settings.provider).ok()?));
+        let settings = &pool.settings;
+        let extras = account.extras(&RentedSettings::parse(&pool.settings.provider).ok()?);
         let offer = offers.iter().find(|offer| offer.size.name == settings.size.name)?;
         let price = offer.priced(settings.tier, extras).hourly_price_micros;
         (price != 0 && price != settings.size.hourly_price_micros)

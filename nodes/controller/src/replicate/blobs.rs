@@ -48,8 +48,9 @@ impl ReplicatedBlobs {
         peers: Peers,
         roster: watch::Receiver<Roster>,
     ) -> ReplicatedBlobs {
-        let (majorities, results, uploads) =
-            (MajorityCache::default(), Shortage::default(), Shortage::default());
+        let majorities = MajorityCache::default();
+        let results = Shortage::default();
+        let uploads = Shortage::default();
         ReplicatedBlobs {
             local,
             own,
@@ -159,7 +160,8 @@ impl ReplicatedBlobs {
 
     /// Protects blobs from removal, and fetches missing ones. Returns those that no controller has.
     pub async fn hold(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, BlobError> {
-        let (local, asked) = (self.local.clone(), digests.clone());
+        let local = self.local.clone();
+        let asked = digests.clone();
         let missing = blocking(move || local.hold(&asked)).await?;
         let mut nowhere = Vec::new();
         for digest in missing {
@@ -186,7 +188,9 @@ impl ReplicatedBlobs {
         let mut pushes = JoinSet::new();
         let progress = Arc::new(AtomicU64::new(0));
         for voter in voters.iter().copied().filter(|voter| *voter != self.own) {
-            let (store, link, digests) = (self.local.clone(), self.peers.link(voter), digests.clone());
+            let store = self.local.clone();
+            let link = self.peers.link(voter);
+            let digests = digests.clone();
             let progress = progress.clone();
             pushes.spawn(async move {
                 let link = link.ok_or(TransferError::NotConnected);
@@ -267,7 +271,8 @@ impl ReplicatedBlobs {
         // A leader without space for the blob gives leadership away.
         self.check_room_for(len)?;
         let (pieces, arriving) = mpsc::channel::<Vec<u8>>(4);
-        let (reader, local) = (PieceReader::new(arriving), self.local.clone());
+        let reader = PieceReader::new(arriving);
+        let local = self.local.clone();
         let storing =
             actix_rt::task::spawn_blocking(move || local.put_stream(reader, Some(digest), MAX_BLOB_BYTES));
         let mut left = len;
@@ -321,7 +326,8 @@ pub(super) async fn push(
 
 /// Takes the blobs from the front of the list that fit into one message, and reads them. None if the first one is too large.
 fn take_small(store: &BlobStore, digests: &mut VecDeque<Digest>) -> Result<Vec<BlobData>, StoreError> {
-    let (mut small, mut left) = (Vec::new(), MAX_DATA as u64);
+    let mut small = Vec::new();
+    let mut left = MAX_DATA as u64;
     while let Some(digest) = digests.front() {
         // `push_one` reports a blob that is no longer here.
         let Some(rest) = store.len(digest)?.and_then(|length| left.checked_sub(length)) else { break };

@@ -18,8 +18,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// controller was down.
 pub(crate) async fn fetch_missing(history: RunHistory, blobs: ReplicatedBlobs) {
     loop {
-        let of = history.clone();
-        let missing = match blocking(move || of.missing_blobs()).await {
+        let reader = history.clone();
+        let missing = match blocking(move || reader.missing_blobs()).await {
             Ok(missing) => missing,
             Err(reason) => return tracing::warn!(%reason, "cannot find out which blobs are missing"),
         };
@@ -90,7 +90,8 @@ pub(super) async fn send(
     stream: &mut BulkStream,
 ) -> Result<(), TransferError> {
     loop {
-        let (from, at) = (history.clone(), cursor);
+        let from = history.clone();
+        let at = cursor;
         let piece = match blocking(move || from.export(&at, complete)).await {
             Err(TransferError::History(HistoryError::Behind { .. })) => {
                 return Ok(stream.send.message(&PeerReply::Behind).await?);

@@ -48,7 +48,8 @@ impl Controller {
     pub(crate) async fn wait_for_newest_version(&self) -> bool {
         let decided = |core: &Core| {
             let mut others = core.state().controllers().filter(|(id, _)| *id != core.id());
-            let is_mixed = others.any(|(_, it)| !it.card.address.is_empty() && it.card.supports < NEWEST);
+            let is_mixed =
+                others.any(|(_, other)| !other.card.address.is_empty() && other.card.supports < NEWEST);
             let is_newest = core.state().version() >= NEWEST;
             (is_newest || is_mixed).then_some(is_newest)
         };

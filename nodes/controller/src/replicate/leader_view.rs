@@ -124,7 +124,8 @@ impl Controller {
                 return Ok(Answered::Lagging);
             }
         };
-        let (now_known, has_more) = ((view.status.term, view.changes.last), view.changes.has_more);
+        let now_known = (view.status.term, view.changes.last);
+        let has_more = view.changes.has_more;
         let has_phases = !view.changes.attempts.is_empty();
         let view = Box::new(view);
         let caught_up = self.0.handles.core.request(|readable| CoreMessage::LeaderSaid { view, readable });

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn entries_hold_for_the_same_voters_and_a_limited_time() {
-        let (cache, now) = (MajorityCache::default(), Instant::now());
+        let cache = MajorityCache::default();
+        let now = Instant::now();
         let [a, b] = [b"a", b"b"].map(|bytes| Digest::of(bytes));
         cache.add(vec![1, 2, 3], &[a], now);
         assert_eq!(cache.unknown(&[1, 2, 3], &[a, b], now), [b]);

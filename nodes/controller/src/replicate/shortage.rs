@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_lasting_shortage_is_reported_with_its_first_reason() {
-        let (shortage, begun) = (Shortage::default(), Instant::now());
+        let shortage = Shortage::default();
+        let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         assert_eq!(shortage.reason(begun), None);
         shortage.add("9 bytes are free", 100, begun);
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_leader_without_space_offers_leadership_for_a_limited_time() {
-        let (shortage, begun) = (Shortage::default(), Instant::now());
+        let shortage = Shortage::default();
+        let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         shortage.add("the disks of others are full", 0, begun);
         assert_eq!(shortage.needed_elsewhere(true, begun), None);

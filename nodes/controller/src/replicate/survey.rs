@@ -26,7 +26,8 @@ const CALM_AFTER: Duration = Duration::from_secs(10);
 /// The pause after a survey that left nothing to copy.
 const REPEAT_AFTER: Duration = Duration::from_secs(3600);
 /// The first and the longest pause after a survey that left something. It doubles each time.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_RETRY: Duration = Duration::from_secs(15);
 /// Blobs that are copied between two reports.
 const BATCH: usize = 256;
 
@@ -65,9 +66,10 @@ async fn repeat(handles: &Handles, roster: &Roster, is_changing: &mut bool) {
     if !*is_changing {
         sleep(CALM_AFTER).await;
     }
-    let mut pause = RETRY_AFTER.0;
+    let mut pause = FIRST_RETRY;
     loop {
-        let (surveyor, began) = (Surveyor::new(handles, roster), Instant::now());
+        let surveyor = Surveyor::new(handles, roster);
+        let began = Instant::now();
         match surveyor.survey(*is_changing).await {
             Ok(true) => {
                 *is_changing = !roster.is_settled;
@@ -77,8 +79,8 @@ async fn repeat(handles: &Handles, roster: &Roster, is_changing: &mut bool) {
             Ok(false) => {}
             Err(reason) => surveyor.fail(handles.peers.own().0, reason),
         }
-        sleep(pause.max(began.elapsed().min(RETRY_AFTER.1))).await;
-        pause = (pause * 2).min(RETRY_AFTER.1);
+        sleep(pause.max(began.elapsed().min(LONGEST_RETRY))).await;
+        pause = (pause * 2).min(LONGEST_RETRY);
     }
 }
 
@@ -114,11 +116,13 @@ impl<'a> Surveyor<'a> {
     /// A change of members concerns `all` blobs, because no run names an upload or a result that is under way. At other times
     /// only those count that are referred to: controllers would otherwise give each other back what they have removed.
     async fn survey(&self, all: bool) -> Result<bool, TransferError> {
-        let (own, history) = (self.handles.peers.own().0, &self.handles.history);
+        let own = self.handles.peers.own().0;
+        let history = &self.handles.history;
         let lacks_history = history.is_behind();
         let cursor = history.copy_cursor();
-        let (of, local) = (history.clone(), self.handles.blobs.local().clone());
-        let mut wanted = blocking(move || of.referenced()).await?;
+        let reader = history.clone();
+        let local = self.handles.blobs.local().clone();
+        let mut wanted = blocking(move || reader.referenced()).await?;
         let mut here = HashSet::new();
         let listing = move || local.for_each(|blob| here.extend([blob.digest])).map(|()| here);
         let here = blocking(listing).await?;
@@ -129,7 +133,8 @@ impl<'a> Surveyor<'a> {
             };
             (id, found.await, link)
         });
-        let (mut others, mut are_all_listed) = (Vec::new(), true);
+        let mut others = Vec::new();
+        let mut are_all_listed = true;
         for (id, found, link) in join_all(asked).await {
             match found {
                 Ok((blobs, has_history)) => others.push((id, link, blobs, has_history)),
@@ -167,7 +172,8 @@ impl<'a> Surveyor<'a> {
     async fn fetch(&self, digests: &[Digest]) {
         let own = self.handles.peers.own().0;
         for batch in digests.chunks(BATCH) {
-            let (mut fetched, mut failure) = (0, None);
+            let mut fetched = 0;
+            let mut failure = None;
             for digest in batch {
                 match self.handles.blobs.fetch(*digest).await {
                     Ok(found) => fetched += u64::from(found),
@@ -175,7 +181,9 @@ impl<'a> Surveyor<'a> {
                 }
             }
             self.update(own, |missing| missing.files -= fetched);
-            failure.into_iter().for_each(|reason| self.fail(own, reason));
+            if let Some(reason) = failure {
+                self.fail(own, reason);
+            }
         }
     }
 
@@ -191,7 +199,8 @@ impl<'a> Surveyor<'a> {
 
 /// All blobs of another controller.
 async fn list(link: &Link) -> Result<HashSet<Digest>, TransferError> {
-    let (mut all, mut after) = (HashSet::new(), None);
+    let mut all = HashSet::new();
+    let mut after = None;
     loop {
         let request = PeerRequest::ListBlobs { after, limit: MAX_LISTED };
         let mut stream = link.open_bulk(&request).await?;

@@ -61,7 +61,8 @@ pub(crate) fn load(
         None => Default::default(),
     };
     let state = if point.index == 0 { State::founded(&member.founders) } else { state };
-    let (first, snapshot) = (recovered.first_index, point.index);
+    let first = recovered.first_index;
+    let snapshot = point.index;
     let restored = log.resume(point)?.ok_or(StartError::Gap { first, snapshot })?;
     if log.first_index() != first {
         notices.push(format!("the log was restarted after the snapshot at entry {snapshot}"));
@@ -77,7 +78,8 @@ pub(crate) fn open_history(
     snapshot: u64,
     is_alone: bool,
 ) -> Result<RunHistory, StartError> {
-    let (path, consent) = (folder.store().join("history.db"), folder.store().join("accept-history-loss"));
+    let path = folder.store().join("history.db");
+    let consent = folder.store().join("accept-history-loss");
     let history = RunHistory::open(&path, blobs.clone())?;
     // No blob is removed while history has a gap.
     let is_behind = history.set_gap(snapshot)?;
@@ -87,7 +89,7 @@ pub(crate) fn open_history(
             history.accept_loss(snapshot)?;
             history.flush()?;
         }
-        // It must not hold for a later loss.
+        // The consent is used once, so that it does not cover a later loss.
         std::fs::remove_file(&consent).map_err(|source| StartError::Consent { path: consent, source })?;
     } else if is_behind && is_alone {
         return Err(StartError::HistoryLost { path, consent });

@@ -128,7 +128,8 @@ impl CertificateKeeper {
         // First on disk: from here on nobody has to keep the former key for this controller.
         next.save(&self.folder)?;
         self.certificate.renew(&next, &self.endpoint)?;
-        let (id, is_renewing) = (id_of(&next), next.former().is_some());
+        let id = id_of(&next);
+        let is_renewing = next.former().is_some();
         self.handles.authority.set(next);
         if is_renewing {
             tracing::info!(authority = %id, "the cluster has a new authority; the former one is trusted until all have new certificates");

@@ -144,8 +144,8 @@ impl Controller {
         boot: Option<&str>,
         drains: bool,
     ) -> Result<(), MachineError> {
-        let of = machine_key(request)?;
-        let nodes = self.read(move |core| core.state().machines().nodes_with_key(of)).await?;
+        let leaving_key = machine_key(request)?;
+        let nodes = self.read(move |core| core.state().machines().nodes_with_key(leaving_key)).await?;
         let node = *nodes.first().ok_or(MachineError::Unknown)?;
         let links = &self.0.handles.node_links;
         if let Some(place) = nodes.iter().find_map(|node| other_boot(&links.get(*node)?, boot?)) {
@@ -165,7 +165,7 @@ impl Controller {
         if !can_drain || found().all(|(_, node)| node.attempts.is_empty()) {
             return Ok(());
         }
-        for (node, _) in found().filter(|(_, it)| it.drain_deadline.is_none_or(|at| at > state.wall())) {
+        for (node, _) in found().filter(|(_, node)| node.drain_deadline.is_none_or(|at| at > state.wall())) {
             let reason = "the machine leaves the cluster".to_owned();
             self.ask_leader(None, ClientCommand::DrainNodeWithin { node, reason, time: Millis(0) }).await?;
         }

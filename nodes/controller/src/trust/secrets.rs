@@ -78,7 +78,9 @@ impl Controller {
     pub async fn secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
-        let (id, of, named) = (id_of(&ca), workspace.to_owned(), name.to_owned());
+        let id = id_of(&ca);
+        let of = workspace.to_owned();
+        let named = name.to_owned();
         let stored = self.read(move |core| {
             let state = core.state();
             Some((state.secrets().get(&of, &named)?.value.clone(), state.secrets_key(id)?.to_vec()))
@@ -115,7 +117,7 @@ pub(crate) async fn answer(
     // Read before the state, which then has the key for this CA.
     let authority = handles.authority.now();
     let id = id_of(&authority);
-    let found = handles.core.read(move |core| sealed(core, (node, fence), &wanted, id)).await;
+    let found = handles.core.read(move |core| sealed(core, node, fence, &wanted, id)).await;
     let Sealed { workspace, key, values, gang } = match found {
         Ok(Some(sealed)) => sealed,
         Ok(None) => return refused(format!("attempt {fence} is not on this node")),
@@ -147,12 +149,7 @@ struct Sealed {
 }
 
 /// Reads what an attempt may see: the secrets of its run's workspace, and only for the node that executes it.
-fn sealed(
-    core: &Core,
-    (node, fence): (NodeId, Fence),
-    names: &[String],
-    authority: ContentId,
-) -> Option<Sealed> {
+fn sealed(core: &Core, node: NodeId, fence: Fence, names: &[String], authority: ContentId) -> Option<Sealed> {
     let state = core.state();
     let attempt = state.attempt(fence).filter(|attempt| attempt.node == node);
     let run = attempt.and_then(|attempt| state.run(attempt.slot.run))?;

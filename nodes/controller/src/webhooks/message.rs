@@ -12,7 +12,8 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
     match format {
         WebhookFormat::Json => {
             let mut data = json!(message.event.data);
-            (data["workspace"], data["text"]) = (workspace.into(), text.into());
+            data["workspace"] = workspace.into();
+            data["text"] = text.into();
             json!({"type": message.event.kind, "timestamp": format_wall(message.happened), "data": data})
         }
         WebhookFormat::Slack => {

@@ -52,7 +52,8 @@ impl WebhookTarget {
     pub(super) fn new(
         hosts: &HostList,
         workspace: &str,
-        (url, key): (&str, Option<&str>),
+        url: &str,
+        key: Option<&str>,
         format: WebhookFormat,
     ) -> Result<WebhookTarget, DeliveryError> {
         // The client itself would follow a redirect without the message.
@@ -73,7 +74,8 @@ impl WebhookTarget {
     /// Blocks until the receiver has answered.
     pub(super) fn post(&self, id: &str, message: &WebhookMessage) -> Result<(), DeliveryError> {
         let body = message::body(self.format, &self.workspace, message).to_string();
-        let (seconds, mut url) = (crate::wall().0 / 1_000_000, self.url.clone());
+        let seconds = crate::wall().0 / 1_000_000;
+        let mut url = self.url.clone();
         for redirects in 0..=REDIRECTS {
             let request = self.agent.post(&url).content_type("application/json");
             let mut request =
@@ -94,7 +96,8 @@ impl WebhookTarget {
 }
 
 fn redirected(from: &Uri, to: &str) -> Option<Uri> {
-    let (scheme, is_path) = (from.scheme_str()?, to.starts_with('/') && !to.starts_with("//"));
+    let scheme = from.scheme_str()?;
+    let is_path = to.starts_with('/') && !to.starts_with("//");
     let to = if is_path { web_url(&format!("{scheme}://{}{to}", from.authority()?)) } else { web_url(to) };
     to.filter(|to| scheme == "http" || to.scheme_str() == Some("https"))
 }

@@ -24,7 +24,8 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
             running.push(install_and_start(&data(bundle.id), bundle, *listen, Limits::default()).await);
         }
         let at = wait_for_leader(&running).await;
-        let (leader, follower) = (running[at].controller.clone(), running[(at + 1) % 3].controller.clone());
+        let leader = running[at].controller.clone();
+        let follower = running[(at + 1) % 3].controller.clone();
         join(&leader).await;
         let machine = machine(&data(1), "a", "gpu1");
         let link = attach(&machine, address(&running[at]).await).await.unwrap();

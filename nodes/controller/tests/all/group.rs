@@ -141,7 +141,8 @@ fn a_joining_controller_is_not_taken_for_a_removed_one() {
         let bundle = &found("test", &[addresses[0].to_string()]).unwrap()[0];
         let first = install_and_start(&temp.path().join("c1"), bundle, addresses[0], Limits::default()).await;
         let invite = first.controller.invite(None, None, false, None).await.unwrap();
-        let (inviting, stop) = (first.controller.clone(), std::rc::Rc::new(std::cell::Cell::new(false)));
+        let inviting = first.controller.clone();
+        let stop = std::rc::Rc::new(std::cell::Cell::new(false));
         let stopped = stop.clone();
         let invitations = actix_rt::spawn(async move {
             while !stopped.get() {
@@ -234,7 +235,8 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
 #[test]
 fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
     let temp = tempfile::tempdir().unwrap();
-    let (addresses, data) = (free_addresses(3), |id: usize| temp.path().join(format!("c{id}")));
+    let addresses = free_addresses(3);
+    let data = |id: usize| temp.path().join(format!("c{id}"));
     let limits = || Limits { entries_per_snapshot: 5, ..Limits::default() };
     actix::System::new().block_on(async {
         let bundle = &found("test", &[addresses[0].to_string()]).unwrap()[0];

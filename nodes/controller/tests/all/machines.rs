@@ -124,7 +124,8 @@ fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
         let running = start(config(folder.path(), Limits::default())).await.unwrap();
         join(&running.controller).await;
         let address = address(&running).await;
-        let (first, copy) = (machine(folder.path(), "a", "gpu1"), machine(folder.path(), "b", "gpu2"));
+        let first = machine(folder.path(), "a", "gpu1");
+        let copy = machine(folder.path(), "b", "gpu2");
         let link = attach(&first, address).await.unwrap();
         let (code, reason) = refusal(attach(&copy, address).await.unwrap_err());
         assert_eq!(code, CloseCode::Copy);

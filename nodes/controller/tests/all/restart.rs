@@ -65,8 +65,8 @@ fn a_controller_without_its_log_does_not_start() {
 fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up() {
     let folder = tempfile::tempdir().unwrap();
     let begin = || start(config(folder.path(), Limits { entries_per_snapshot: 5, ..Limits::default() }));
-    let (file, consent) =
-        (folder.path().join("store/history.db"), folder.path().join("store/accept-history-loss"));
+    let file = folder.path().join("store/history.db");
+    let consent = folder.path().join("store/accept-history-loss");
     actix::System::new().block_on(async {
         let running = begin().await.unwrap();
         submit_until_snapshot(&running, folder.path()).await;

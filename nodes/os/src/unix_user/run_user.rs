@@ -22,7 +22,8 @@ impl RunUser {
     /// The user of a running process, with the limits of that process.
     pub fn of_process(process: i32) -> io::Result<Self> {
         let read = |file: &str| fs::read_to_string(format!("/proc/{process}/{file}"));
-        let (status, limits) = (read("status")?, read("limits")?);
+        let status = read("status")?;
+        let limits = read("limits")?;
         let numbers = |key: &str| -> Vec<u32> {
             let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
             line.split_ascii_whitespace().filter_map(|number| number.parse().ok()).collect()

@@ -60,7 +60,8 @@ fn add(
     store: &mut dyn ArchiveStore,
 ) -> Result<(), ArchiveError> {
     let name = entry.path_bytes().into_owned();
-    let (size, kind) = (entry.size(), entry.header().entry_type());
+    let size = entry.size();
+    let kind = entry.header().entry_type();
     let refuse = |reason| Err(ArchiveError::entry(&name, reason));
     match kind {
         // The `tar` crate would take the map of such a file for its content.

@@ -147,7 +147,8 @@ fn other_and_incomplete_files_are_refused() {
 
 #[test]
 fn a_tar_file_that_is_cut_never_gives_another_folder() {
-    let (tar, whole) = (sample(), read(&sample()).unwrap());
+    let tar = sample();
+    let whole = read(&sample()).unwrap();
     for at in 0..tar.len() {
         assert!(read(&tar[..at]).ok().is_none_or(|tree| tree == whole), "cut at {at}");
     }
@@ -155,7 +156,8 @@ fn a_tar_file_that_is_cut_never_gives_another_folder() {
 
 #[test]
 fn a_damaged_tar_gz_file_never_gives_another_folder() {
-    let (tar, whole) = (sample(), read(&sample()).unwrap());
+    let tar = sample();
+    let whole = read(&sample()).unwrap();
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
     gz.write_all(&tar).unwrap();
     let gz = gz.finish().unwrap();

@@ -54,7 +54,8 @@ pub(super) fn read(
     }
     for index in 0..archive.len() {
         let file = archive.by_index(index).map_err(error)?;
-        let (name, size) = (file.name_raw().to_vec(), file.size());
+        let name = file.name_raw().to_vec();
+        let size = file.size();
         if file.is_dir() {
             entries.add_folder(&name)?;
         } else if ![CompressionMethod::STORE, CompressionMethod::DEFLATE].contains(&file.compression()) {

@@ -54,7 +54,8 @@ impl BackupReceiver {
         }
         let _lock = FolderLock::take(folder)?;
         create_folder(&folder.join(CONTENT))?;
-        let (present, unsynced) = (BTreeSet::new(), Vec::new());
+        let present = BTreeSet::new();
+        let unsynced = Vec::new();
         let mut receiver = BackupReceiver { folder: folder.to_owned(), earlier, present, unsynced, _lock };
         receiver.find_present()?;
         Ok(receiver)
@@ -105,7 +106,8 @@ impl BackupReceiver {
         let count = begun(u64::from_le_bytes(field(&mut stream)?));
         let mut copied = 0;
         loop {
-            let ([kind], digest) = (field(&mut stream)?, Digest::from_bytes(field(&mut stream)?));
+            let [kind] = field(&mut stream)?;
+            let digest = Digest::from_bytes(field(&mut stream)?);
             let length = u64::from_le_bytes(field(&mut stream)?);
             match kind {
                 CONTENT_RECORD => self.store(digest, stream.by_ref().take(length), &count)?,
@@ -132,8 +134,11 @@ impl BackupReceiver {
         count: &dyn Fn(u64),
     ) -> Result<(), BackupError> {
         let path = place(&self.folder, &digest);
-        path.parent().map(create_folder).transpose()?;
-        let (mut record, mut is_damaged) = (StreamRecord { bytes, count, failed: false }, false);
+        if let Some(parent) = path.parent() {
+            create_folder(parent)?;
+        }
+        let mut record = StreamRecord { bytes, count, failed: false };
+        let mut is_damaged = false;
         let written = atomic_file::write_with(&path, PRIVATE, Durability::Unsynced, |file| {
             is_damaged = copy_hashed(&mut record, file)? != digest;
             if is_damaged { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }

@@ -54,7 +54,8 @@ impl BackupSource {
         let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).chain(self.lost).collect();
         all.sort_unstable();
         all.dedup();
-        let (mut list, mut lost) = (Vec::new(), 0);
+        let mut list = Vec::new();
+        let mut lost = 0;
         for digest in all {
             if stream.has(&digest) || stream.blob(&self.store, digest)? {
                 list.extend(digest.as_bytes());
@@ -125,7 +126,8 @@ fn cut(
     mut part: impl Read,
     mut take: impl FnMut(Digest, &[u8]) -> io::Result<()>,
 ) -> io::Result<Vec<Digest>> {
-    let (mut digests, mut piece) = (Vec::new(), Vec::new());
+    let mut digests = Vec::new();
+    let mut piece = Vec::new();
     while part.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
         let digest = Digest::of(&piece);
         take(digest, &piece)?;

@@ -61,7 +61,8 @@ impl BlobFiles {
         make_folder(&files.folder)?;
         make_folder(&files.incoming)?;
         for entry in read_folder(&files.incoming)? {
-            fs::remove_file(&entry).map_err(|e| StoreError::io("remove the unfinished", &entry, e))?;
+            fs::remove_file(&entry)
+                .map_err(|error| StoreError::io("remove the unfinished", &entry, error))?;
         }
         for folder in read_folder(&files.folder)? {
             // A process may have been killed after renaming a file and before syncing the folder.
@@ -89,11 +90,11 @@ impl BlobFiles {
     /// Opens a blob: its file, size and path.
     pub(super) fn open_blob(&self, digest: &Digest) -> Result<Option<(File, u64, PathBuf)>, StoreError> {
         let place = self.place(digest);
-        let wrap = |e| StoreError::io("open", &place, e);
+        let wrap = |error| StoreError::io("open", &place, error);
         let file = match File::open(&place) {
             Ok(file) => file,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(wrap(e)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(wrap(error)),
         };
         let length = file.metadata().map_err(wrap)?.len();
         Ok(Some((file, length, place)))
@@ -108,7 +109,7 @@ impl BlobFiles {
             .create_new(true)
             .mode(0o444) // blobs never change, and hard links share this mode
             .open(&path)
-            .map_err(|e| StoreError::io("create", &path, e))?;
+            .map_err(|error| StoreError::io("create", &path, error))?;
         Ok(IncomingBlob { files: self, file, path, digest: DigestWriter::new(), length: 0, unchecked: 0 })
     }
 
@@ -116,8 +117,8 @@ impl BlobFiles {
     pub(super) fn keep_temporarily(&self, mut from: impl Read) -> Result<File, StoreError> {
         let path = self.incoming.join(self.next_name.fetch_add(1, Relaxed).to_string());
         let options = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
-        let mut file = options.map_err(|e| StoreError::io("create", &path, e))?;
-        fs::remove_file(&path).map_err(|e| StoreError::io("remove", &path, e))?;
+        let mut file = options.map_err(|error| StoreError::io("create", &path, error))?;
+        fs::remove_file(&path).map_err(|error| StoreError::io("remove", &path, error))?;
         let mut buffer = vec![0; CHUNK];
         let mut unchecked = CHECK_ROOM_EVERY;
         loop {
@@ -127,10 +128,10 @@ impl BlobFiles {
             }
             let count = from.read(&mut buffer).map_err(|error| StoreError::Source(error.into()))?;
             if count == 0 {
-                file.rewind().map_err(|e| StoreError::io("read", &path, e))?;
+                file.rewind().map_err(|error| StoreError::io("read", &path, error))?;
                 return Ok(file);
             }
-            file.write_all(&buffer[..count]).map_err(|e| StoreError::io("write", &path, e))?;
+            file.write_all(&buffer[..count]).map_err(|error| StoreError::io("write", &path, error))?;
             unchecked += count as u64;
         }
     }
@@ -145,9 +146,9 @@ impl BlobFiles {
         }
         self.note_wanted(*digest);
         if age(&metadata) > TOUCH_AFTER {
-            let file = File::open(&place).map_err(|e| StoreError::io("open", &place, e))?;
+            let file = File::open(&place).map_err(|error| StoreError::io("open", &place, error))?;
             file.set_times(fs::FileTimes::new().set_modified(SystemTime::now()))
-                .map_err(|e| StoreError::io("renew the time of", &place, e))?;
+                .map_err(|error| StoreError::io("renew the time of", &place, error))?;
         }
         Ok(true)
     }
@@ -189,7 +190,7 @@ impl BlobFiles {
         if age(&metadata) < untouched_for {
             return Ok(None);
         }
-        fs::remove_file(&place).map_err(|e| StoreError::io("remove", &place, e))?;
+        fs::remove_file(&place).map_err(|error| StoreError::io("remove", &place, error))?;
         self.blobs.fetch_sub(1, Relaxed);
         self.bytes.fetch_sub(metadata.len(), Relaxed);
         Ok(Some(metadata.len()))
@@ -258,8 +259,8 @@ impl BlobFiles {
     fn metadata(&self, path: &Path) -> Result<Option<fs::Metadata>, StoreError> {
         match fs::symlink_metadata(path) {
             Ok(metadata) => Ok(Some(metadata)),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(StoreError::io("look at", path, e)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StoreError::io("look at", path, error)),
         }
     }
 
@@ -308,7 +309,7 @@ impl IncomingBlob<'_> {
         }
         self.digest.update(bytes);
         self.length += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(|e| StoreError::io("write", &self.path, e))
+        self.file.write_all(bytes).map_err(|error| StoreError::io("write", &self.path, error))
     }
 
     /// Checks the digest, syncs the file and moves it to its final name.
@@ -324,14 +325,14 @@ impl IncomingBlob<'_> {
             return Ok((actual, self.length));
         }
         if files.durable {
-            self.file.sync_all().map_err(|e| StoreError::io("sync", &self.path, e))?;
+            self.file.sync_all().map_err(|error| StoreError::io("sync", &self.path, error))?;
         }
         let subfolder = files.make_subfolder(&actual)?;
         let _claim = files.claim(actual);
         let place = files.place(&actual);
         // Another thread may have stored the same blob during the sync. The rename replaces any file, even a damaged one.
         let before = files.metadata(&place)?.map(|metadata| metadata.len());
-        fs::rename(&self.path, &place).map_err(|e| StoreError::io("rename to", &place, e))?;
+        fs::rename(&self.path, &place).map_err(|error| StoreError::io("rename to", &place, error))?;
         files.sync_folder(&subfolder)?;
         if before.is_none() {
             files.blobs.fetch_add(1, Relaxed);
@@ -355,12 +356,15 @@ impl Drop for IncomingBlob<'_> {
 
 /// Syncs a folder, which makes its file names durable.
 pub(crate) fn sync_folder(folder: &Path) -> Result<(), StoreError> {
-    tidegate_os::atomic_file::sync_folder(folder).map_err(|e| StoreError::io("sync the directory", folder, e))
+    tidegate_os::atomic_file::sync_folder(folder)
+        .map_err(|error| StoreError::io("sync the directory", folder, error))
 }
 
 fn make_folder(folder: &Path) -> Result<(), StoreError> {
     match fs::create_dir(folder) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(StoreError::io("create", folder, e)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(StoreError::io("create", folder, error))
+        }
         _ => Ok(()),
     }
 }
@@ -368,7 +372,7 @@ fn make_folder(folder: &Path) -> Result<(), StoreError> {
 fn read_folder(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     fs::read_dir(folder)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
-        .map_err(|e| StoreError::io("list", folder, e))
+        .map_err(|error| StoreError::io("list", folder, error))
 }
 
 fn digest_of(folder: &Path, path: &Path) -> Option<Digest> {

@@ -28,11 +28,11 @@ impl FolderLock {
             .truncate(false)
             .mode(0o600)
             .open(&path)
-            .map_err(|e| StoreError::io("open the lock", &path, e))?;
+            .map_err(|error| StoreError::io("open the lock", &path, error))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
             Err(Errno::WOULDBLOCK) => Err(StoreError::InUse { folder: folder.to_owned() }),
-            Err(e) => Err(StoreError::io("lock", &path, e)),
+            Err(error) => Err(StoreError::io("lock", &path, error)),
         }
     }
 }

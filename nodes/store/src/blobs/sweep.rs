@@ -51,14 +51,15 @@ impl BlobStore {
     /// # Errors
     /// When the free space of the file system cannot be read.
     pub fn usage(&self) -> Result<BlobUsage, StoreError> {
-        let (counters, files) = (&self.inner.counters, &self.inner.files);
+        let counters = &self.inner.counters;
+        let files = &self.inner.files;
         Ok(BlobUsage {
             small_blobs: counters.blobs.load(Relaxed),
             small_bytes: counters.bytes.load(Relaxed),
             file_blobs: files.blobs.load(Relaxed),
             file_bytes: files.bytes.load(Relaxed),
             free_bytes: free_bytes(self.folder())
-                .map_err(|e| StoreError::io("ask for the free space of", self.folder(), e))?,
+                .map_err(|error| StoreError::io("ask for the free space of", self.folder(), error))?,
             puts: counters.puts.load(Relaxed),
             commits: counters.commits.load(Relaxed),
         })
@@ -92,7 +93,8 @@ impl BlobStore {
     /// When the database or a file cannot be read or written.
     pub fn hold(&self, digests: &[Digest]) -> Result<Vec<Digest>, StoreError> {
         let young = unix_seconds().saturating_sub(TOUCH_AFTER.as_secs());
-        let (mut missing, mut old) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut old = Vec::new();
         for digest in digests {
             match self.inner.small.touched(digest)? {
                 Some(touched) if touched >= young => {}

@@ -59,8 +59,10 @@ fn blobs_of_every_size_are_read_back_also_after_reopening() {
 fn missing_blobs_are_reported() {
     let folder = TempDir::new().unwrap();
     let store = open(&folder);
-    let (small, large) = (store.put(b"here".to_vec()).unwrap(), store.put(bytes(1, LARGE)).unwrap());
-    let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
+    let small = store.put(b"here".to_vec()).unwrap();
+    let large = store.put(bytes(1, LARGE)).unwrap();
+    let a = Digest::of(b"a");
+    let b = Digest::of(b"b");
     assert_eq!(store.missing(&[b, small, a, large]).unwrap(), [b, a]);
     assert_eq!(store.get(&a).unwrap(), None);
     assert_eq!(store.len(&a).unwrap(), None);
@@ -251,7 +253,8 @@ fn digests_after_lists_every_blob_once_in_order() {
     all.sort_unstable_by_key(|blob| blob.digest);
     assert_eq!(all.len(), 340);
     for limit in [1, 7, 339, 340, 4096] {
-        let (mut listed, mut after) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut after = None;
         loop {
             let page = store.digests_after(after, limit).unwrap();
             assert!(page.len() <= limit as usize);

@@ -94,7 +94,7 @@ impl BlobWriter {
     ) -> Result<Self, StoreError> {
         let (blobs, bytes) = db
             .query_row("SELECT blobs, bytes FROM totals", [], |row| Ok((row.get(0)?, row.get(1)?)))
-            .map_err(|e| StoreError::database(&path, e))?;
+            .map_err(|error| StoreError::database(&path, error))?;
         let counters =
             Counters { blobs: AtomicU64::new(blobs), bytes: AtomicU64::new(bytes), ..Counters::default() };
         let counters = Arc::new(counters);

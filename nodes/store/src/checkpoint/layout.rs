@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{OTHER_RUN, SavedEntry};
 use crate::TreeKind;
+use crate::beneath::split;
 
 /// In a save, the directory of the named outputs. A program's own top-level names with a dot are never stored.
 pub const OUTPUTS: &str = ".outputs";
@@ -40,11 +41,6 @@ impl SavedRole {
             _ => SavedRole::State,
         }
     }
-}
-
-/// The directory and the name.
-fn split(path: &str) -> (&str, &str) {
-    path.rsplit_once('/').unwrap_or(("", path))
 }
 
 /// A name such as `checkpoint-20` without the numbers of its step, and those numbers.

@@ -122,7 +122,7 @@ fn tree_of(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes),
             .iter()
             .map(|(path, (kind, _))| TreeEntry { path: (*path).to_owned(), kind: kind.clone() })
             .collect();
-        // Nodes name such links when they store a save.
+        // Links that leave the directory are dropped. The node warned of them when it stored the save.
         let leaving: BTreeSet<&str> = tree::leaving(&entries).into_iter().map(|(path, _)| path).collect();
         if leaving.is_empty() {
             return Ok((FolderTree::new(entries)?, FileTimes(all.values().map(|(_, time)| *time).collect())));

@@ -66,7 +66,8 @@ pub(super) fn read_event(bytes: &[u8]) -> Option<(Vec<EventScalar>, bool)> {
     let event = ProtoFields::read(bytes)?;
     let time_ms = (event.bytes(1).and_then(double).unwrap_or(0.0) * 1000.0).round() as i64;
     let step = event.integer(2).cast_signed();
-    let (mut scalars, mut has_other) = (Vec::new(), event.bytes(4).or(event.bytes(9)).is_some());
+    let mut scalars = Vec::new();
+    let mut has_other = event.bytes(4).or(event.bytes(9)).is_some();
     for value in event.message(5)?.all(1) {
         let fields = ProtoFields::read(value)?;
         let tag = String::from_utf8_lossy(fields.bytes(1).unwrap_or_default()).into_owned();
@@ -83,7 +84,8 @@ fn number(value: &ProtoFields<'_>) -> Option<f64> {
     if let Some(simple) = value.bytes(2) {
         return float(simple);
     }
-    let (tensor, plugin) = (value.message(8)?, value.message(9)?.message(1)?.bytes(1));
+    let tensor = value.message(8)?;
+    let plugin = value.message(9)?.message(1)?.bytes(1);
     if plugin.is_some_and(|name| name != b"scalars") || tensor.bytes(2).is_some_and(|shape| !shape.is_empty())
     {
         return None;
@@ -110,7 +112,8 @@ pub(super) fn version_event() -> Vec<u8> {
 
 pub(super) fn scalar_event(EventScalar { tag, step, time_ms, value }: &EventScalar) -> Vec<u8> {
     let value = [&nested(1, tag.as_bytes())[..], &[(2 << 3) | 5], &(*value as f32).to_le_bytes()].concat();
-    let (time, step) = ((*time_ms as f64 / 1000.0).to_le_bytes(), to_varint(step.cast_unsigned()));
+    let time = (*time_ms as f64 / 1000.0).to_le_bytes();
+    let step = to_varint(step.cast_unsigned());
     [&[(1 << 3) | 1][..], &time, &[2 << 3], &step, &nested(5, &nested(1, &value))].concat()
 }
 

@@ -80,7 +80,7 @@ impl RunHistory {
         let applied = piece.reached.unwrap_or(writer.applied);
         let path = self.inner.readers.path();
         let packed = copy.as_ref().map(rmp_serde::to_vec).transpose();
-        let packed = packed.map_err(|e| CopyError::Unreadable(e.to_string()))?;
+        let packed = packed.map_err(|error| CopyError::Unreadable(error.to_string()))?;
         let write = || -> rusqlite::Result<()> {
             let transaction = writer.db.transaction_with_behavior(TransactionBehavior::Immediate)?;
             if piece.anew {
@@ -92,8 +92,10 @@ impl RunHistory {
             transaction.execute("UPDATE applied SET needs = ?1, copy = ?2", (needs, packed))?;
             transaction.commit()
         };
-        write().map_err(|e| StoreError::database(path, e))?;
-        (writer.applied, writer.needs, writer.copy) = (applied, needs, copy);
+        write().map_err(|error| StoreError::database(path, error))?;
+        writer.applied = applied;
+        writer.needs = needs;
+        writer.copy = copy;
         self.publish_behind(&writer);
         Ok(())
     }

@@ -57,7 +57,7 @@ impl RunHistory {
                 .prepare_cached(&query)?
                 .query_map(values, rows::element)?
                 .collect::<Result<_, _>>()?;
-            if let (true, Ok(from)) = (together, u32::try_from(from)) {
+            if together && let Ok(from) = u32::try_from(from) {
                 items.extend(canceled_together(&transaction, run, from, limit as usize + 1)?);
                 items.sort_unstable_by_key(|row| row.element);
                 items.truncate(limit as usize + 1);
@@ -83,8 +83,10 @@ fn canceled_together(
     let mut found = Vec::new();
     let mut ranges = ranges.query((run.0, from))?;
     while let Some(range) = ranges.next()? {
-        let (first, past): (u32, u32) = (range.get(0)?, range.get(1)?);
-        let (index, ended) = (range.get(2)?, WallMicros(range.get(3)?));
+        let first: u32 = range.get(0)?;
+        let past: u32 = range.get(1)?;
+        let index = range.get(2)?;
+        let ended = WallMicros(range.get(3)?);
         let mut first = first.max(from);
         while first < past && found.len() < most {
             let window = past.min(first.saturating_add(PAGE));

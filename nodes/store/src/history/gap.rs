@@ -64,7 +64,8 @@ impl RunHistory {
             db.execute("UPDATE applied SET needs = NULL, copy = NULL", [])?;
             Ok(())
         })?;
-        (writer.needs, writer.copy) = (None, None);
+        writer.needs = None;
+        writer.copy = None;
         self.publish_behind(&writer);
         self.reach(&mut writer, LogPosition::whole(index))
     }
@@ -91,7 +92,7 @@ impl RunHistory {
         writer: &HistoryWriter,
         change: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        change(&writer.db).map_err(|e| StoreError::database(self.inner.readers.path(), e))
+        change(&writer.db).map_err(|error| StoreError::database(self.inner.readers.path(), error))
     }
 }
 
@@ -135,5 +136,5 @@ impl HistoryProgress {
 }
 
 fn read_cursor(column: &[u8]) -> FromSqlResult<CopyCursor> {
-    rmp_serde::from_slice(column).map_err(|e| FromSqlError::Other(Box::new(e)))
+    rmp_serde::from_slice(column).map_err(|error| FromSqlError::Other(Box::new(error)))
 }

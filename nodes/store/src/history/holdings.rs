@@ -61,7 +61,7 @@ impl WorkspaceContent {
                 content;
             let found = match (blobs.get(&digest), content) {
                 (Ok(Some(job)), HeldContent::Job(_)) => of_job(&job),
-                // What is no tree has no files.
+                // A blob that is not a tree names no files.
                 (Ok(Some(tree)), _) => FolderTree::decode(&tree)
                     .map(|tree| tree.contents().into_iter().map(HeldContent::File).collect())
                     .unwrap_or_default(),
@@ -123,7 +123,8 @@ impl RunHistory {
     }
 
     fn read_changes(&self, holdings: &mut Holdings) -> Result<(), HistoryError> {
-        let (since, readers) = (holdings.read_to, &self.inner.readers);
+        let since = holdings.read_to;
+        let readers = &self.inner.readers;
         let applied =
             readers.read(|db| db.query_row("SELECT log_index FROM applied", [], |row| row.get(0)))?;
         let mut add = |workspace: &str, content| {

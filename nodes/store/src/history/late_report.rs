@@ -20,15 +20,17 @@ pub(super) fn merge(attempt: &AttemptRow, late: &Report) -> Option<Report> {
         notes: Vec::new(),
     };
     let mut report = attempt.report.clone().unwrap_or(lost);
-    let (mut kept, new) =
-        (Artifacts::decode(&report.artifacts).ok()?, Artifacts::decode(&late.artifacts).ok()?);
+    let mut kept = Artifacts::decode(&report.artifacts).ok()?;
+    let new = Artifacts::decode(&late.artifacts).ok()?;
     let written = |log: &Option<StoredLog>| log.as_ref().map_or(0, |log| log.written);
     // A machine that has lost its power can return with less than it had sent.
-    let (mut is_longer, mut is_shorter) = (attempt.report.is_none(), false);
+    let mut is_longer = attempt.report.is_none();
+    let mut is_shorter = false;
     for (kept, new) in [(&mut kept.stdout, new.stdout), (&mut kept.stderr, new.stderr)] {
         is_shorter |= written(&new) < written(kept);
         if written(&new) > written(kept) {
-            (*kept, is_longer) = (new, true);
+            *kept = new;
+            is_longer = true;
         }
     }
     if is_longer {

@@ -117,8 +117,10 @@ impl EventWriter<'_> {
             body: Vec::new(),
             ..*submit
         };
-        let (name, workspace, experiment, bare) =
-            (&submit.name, &submit.workspace, &submit.experiment, pack(&bare)?);
+        let name = &submit.name;
+        let workspace = &submit.workspace;
+        let experiment = &submit.experiment;
+        let bare = pack(&bare)?;
         put_row!(
             self.db,
             "INTO runs (run, log_index, workspace, name, experiment, pool, display_name, elements, submit, submitted, changed)
@@ -270,19 +272,13 @@ impl EventWriter<'_> {
             .collect::<Result<_, _>>()?;
         let mut first = from;
         for (known, past) in before.into_iter().chain([(to, to)]) {
-            self.write_canceled_range(run, (first, known), self.index, self.wall)?;
+            self.write_canceled_range(run, first, known, self.index, self.wall)?;
             first = past;
         }
         self.recount(run)
     }
 
-    fn write_canceled_range(
-        &self,
-        run: RunId,
-        (first, past): (u32, u32),
-        index: u64,
-        ended: u64,
-    ) -> SqlResult {
+    fn write_canceled_range(&self, run: RunId, first: u32, past: u32, index: u64, ended: u64) -> SqlResult {
         if first < past {
             self.db
                 .prepare_cached(
@@ -357,8 +353,8 @@ impl EventWriter<'_> {
             .query_row((run.0, element), |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)))
             .optional()?;
         let Some((first, past, index, ended)) = range else { return Ok(()) };
-        self.write_canceled_range(run, (first, element), index, ended)?;
-        self.write_canceled_range(run, (element + 1, past), index, ended)
+        self.write_canceled_range(run, first, element, index, ended)?;
+        self.write_canceled_range(run, element + 1, past, index, ended)
     }
 
     /// Recounts a run's ended elements from their rows.

@@ -234,7 +234,8 @@ impl RunHistory {
             EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
         }
         if let Some(HistoryCursor(index, position)) = cursor {
-            let (index, position) = (conditions.value(integer(index)), conditions.value(integer(position)));
+            let index = conditions.value(integer(index));
+            let position = conditions.value(integer(position));
             conditions.add(&format!("(log_index, position) < ({index}, {position})"));
         }
         let limit = limit.clamp(1, PAGE);

@@ -252,7 +252,8 @@ impl ReferencedBlobs<'_> {
         let history = self.history;
         for (source, read) in history.inner.roots.read().unwrap_or_else(PoisonError::into_inner).iter() {
             let Some(roots) = read() else {
-                let (what, reason) = ((*source).to_owned(), "the server is stopping".to_owned());
+                let what = (*source).to_owned();
+                let reason = "the server is stopping".to_owned();
                 self.unreadable.get_or_insert(HistoryError::Unreadable { what, reason });
                 continue;
             };

@@ -171,7 +171,7 @@ fn ending(name: &str, column: usize) -> rusqlite::Result<Ending> {
 
 /// Encodes one of the scheduler's types for a column. Field names are included, so that later releases can add fields.
 pub(super) fn pack<T: Serialize>(value: &T) -> rusqlite::Result<impl ToSql + use<T>> {
-    rmp_serde::to_vec_named(value).map_err(|e| rusqlite::Error::ToSqlConversionFailure(Box::new(e)))
+    rmp_serde::to_vec_named(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }
 
 pub(super) fn unpack<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> rusqlite::Result<T> {
@@ -184,5 +184,5 @@ fn unpack_maybe<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> rusqlite::
 
 fn read_packed<T: DeserializeOwned>(bytes: &[u8], column: usize) -> rusqlite::Result<T> {
     stored::read_named(bytes)
-        .map_err(|e| rusqlite::Error::FromSqlConversionFailure(column, Type::Blob, Box::new(e)))
+        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(column, Type::Blob, Box::new(error)))
 }

@@ -30,10 +30,12 @@ impl RunHistory {
             EventFilter::Node(node) => conditions.compare("node =", integer(node.0)),
         }
         if let Some(HistoryCursor(index, position)) = cursor {
-            let (index, position) = (conditions.value(integer(index)), conditions.value(integer(position)));
+            let index = conditions.value(integer(index));
+            let position = conditions.value(integer(position));
             conditions.add(&format!("(log_index, position) < ({index}, {position})"));
         }
-        let (columns, text) = (rows::EVENT_COLUMNS, &conditions.text);
+        let columns = rows::EVENT_COLUMNS;
+        let text = &conditions.text;
         let query = format!("SELECT {columns} FROM events {text} ORDER BY log_index DESC, position DESC");
         Ok(self.inner.readers.read(|db| {
             let mut query = db.prepare_cached(&query)?;

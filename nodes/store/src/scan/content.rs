@@ -27,7 +27,8 @@ pub(super) fn read(
 ) -> Result<Vec<(Digest, u64)>, ScanError> {
     let bytes: u64 = files.iter().map(|file| file.size).sum();
     let digest = |file: &FoundFile| {
-        digest(root, folder, file, max_bytes).map_err(|e| ScanError::io("read", folder, &file.path, e))
+        digest(root, folder, file, max_bytes)
+            .map_err(|error| ScanError::io("read", folder, &file.path, error))
     };
     let threads = thread::available_parallelism().map_or(1, |threads| threads.get().min(MAX_THREADS));
     if threads < 2 || bytes < PARALLEL_FROM_BYTES {
@@ -36,9 +37,9 @@ pub(super) fn read(
     let next = AtomicUsize::new(0);
     let done = Mutex::new(vec![None; files.len()]);
     let work = || {
-        while let Some((at, file)) =
-            Some(next.fetch_add(1, Relaxed)).and_then(|at| Some((at, files.get(at)?)))
-        {
+        loop {
+            let at = next.fetch_add(1, Relaxed);
+            let Some(file) = files.get(at) else { break };
             let read = digest(file)?;
             done.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[at] = Some(read);
         }

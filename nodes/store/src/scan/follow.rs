@@ -30,14 +30,14 @@ struct LinkedFolder<'a> {
 
 /// Lists everything in `folder`. Links that leave it are replaced with their targets.
 pub(super) fn gather(folder: &Path, ignored: &IgnoreFile) -> Result<FolderContents, ScanError> {
-    let real = folder.canonicalize().map_err(|e| ScanError::io("resolve", folder, "", e))?;
+    let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     LinkedFolder { folder, at: "", around: vec![real], ignored, verdict: IgnoreVerdict::default() }.gather()
 }
 
 impl LinkedFolder<'_> {
     fn gather(&self) -> Result<FolderContents, ScanError> {
-        let root =
-            open_root(self.folder).map_err(|e| ScanError::io("open the directory", self.folder, "", e))?;
+        let root = open_root(self.folder)
+            .map_err(|error| ScanError::io("open the directory", self.folder, "", error))?;
         let mut found =
             walk(&root, self.folder, self.at, self.ignored, self.verdict, UnsupportedFiles::Refuse)?;
         let leaving: BTreeSet<String> =
@@ -61,15 +61,16 @@ impl LinkedFolder<'_> {
             |reason| Err(ScanError::Odd { path: path.clone(), reason, ignore_file: self.ignored.file() });
         let target = match path.canonicalize() {
             Ok(target) => target,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return unsupported("the symbolic link leads to nothing");
             }
-            Err(e) if e.raw_os_error() == Some(Errno::LOOP.raw_os_error()) => {
+            Err(error) if error.raw_os_error() == Some(Errno::LOOP.raw_os_error()) => {
                 return unsupported("the symbolic link leads back to itself");
             }
-            Err(e) => return Err(ScanError::io("follow the link", self.folder, &link, e)),
+            Err(error) => return Err(ScanError::io("follow the link", self.folder, &link, error)),
         };
-        let metadata = fs::metadata(&target).map_err(|e| ScanError::io("look at", self.folder, &link, e))?;
+        let metadata =
+            fs::metadata(&target).map_err(|error| ScanError::io("look at", self.folder, &link, error))?;
         if metadata.is_file() {
             let executable = metadata.permissions().mode() & 0o100 != 0;
             found.files.push(FoundFile { path: link, size: metadata.len(), executable, followed: true });
@@ -107,8 +108,9 @@ impl FolderContents {
     fn add(&mut self, folder: &str, inner: FolderContents) {
         let within = |path: String| format!("{folder}/{path}");
         self.others.push(TreeEntry { path: folder.to_owned(), kind: TreeKind::Dir });
-        self.others
-            .extend(inner.others.into_iter().map(|e| TreeEntry { path: within(e.path), kind: e.kind }));
+        self.others.extend(
+            inner.others.into_iter().map(|entry| TreeEntry { path: within(entry.path), kind: entry.kind }),
+        );
         let files = inner.files.into_iter();
         self.files.extend(files.map(|file| FoundFile { path: within(file.path), followed: true, ..file }));
         // These paths are relative to the scanned folder already.

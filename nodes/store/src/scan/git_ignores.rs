@@ -38,7 +38,8 @@ impl GitIgnores {
         let mut known = self.known.borrow_mut();
         // Git does not follow links, so it knows nothing of what lies behind one.
         let mut is_followed = is_folder && path.is_symlink();
-        let (mut inside, mut anywhere) = (None, None);
+        let mut inside = None;
+        let mut anywhere = None;
         for folder in path.ancestors().skip(1) {
             let rules = known.entry(folder.to_owned()).or_insert_with(|| self.read(folder));
             is_followed |= rules.is_link;

@@ -75,8 +75,10 @@ impl IgnoreFile {
                 code.command.split(|letter: char| letter.is_whitespace() || "'\"=,;<>|&()".contains(letter));
             rules.named = words.map(|word| word.trim_start_matches("./").into()).collect();
             if code.as_git && !folder.join(AZURE).is_file() {
-                let real = folder.canonicalize().map_err(|e| ScanError::io("resolve", folder, "", e))?;
-                (rules.file, rules.git) = (FILES[1], Some(GitIgnores::new(real)));
+                let real =
+                    folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
+                rules.file = FILES[1];
+                rules.git = Some(GitIgnores::new(real));
             }
         }
         Ok(read)
@@ -100,11 +102,12 @@ impl IgnoreFile {
             match fs::metadata(folder.join(file)) {
                 Ok(found) if found.is_file() => return Self::parse(folder, file, found.len()),
                 Ok(_) => {}
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                Err(e) => return Err(ScanError::io("look at", folder, file, e)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(ScanError::io("look at", folder, file, error)),
             }
         }
-        let (patterns, lines) = (Gitignore::empty(), HashMap::new());
+        let patterns = Gitignore::empty();
+        let lines = HashMap::new();
         Ok(Self(Some(Rules {
             patterns,
             file: AZURE,
@@ -123,19 +126,19 @@ impl IgnoreFile {
                 format!("the file has {length} bytes, more than the limit of {MAX_FILE_BYTES}"),
             ));
         }
-        let text = fs::read(folder.join(file)).map_err(|e| ScanError::io("read", folder, file, e))?;
+        let text = fs::read(folder.join(file)).map_err(|error| ScanError::io("read", folder, file, error))?;
         // Some editors write a byte order mark.
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
         // Paths are relative to the folder already, so the patterns need no root.
         let mut patterns = GitignoreBuilder::new("");
         let mut lines = HashMap::new();
         for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
-            let line = std::str::from_utf8(line).map_err(|e| pattern(number + 1, e.to_string()))?;
+            let line = std::str::from_utf8(line).map_err(|error| pattern(number + 1, error.to_string()))?;
             let line = line.trim_end_matches('\r');
-            patterns.add_line(None, line).map_err(|e| pattern(number + 1, e.to_string()))?;
+            patterns.add_line(None, line).map_err(|error| pattern(number + 1, error.to_string()))?;
             lines.insert(line.trim_end().to_owned(), number + 1);
         }
-        let patterns = patterns.build().map_err(|e| pattern(1, e.to_string()))?;
+        let patterns = patterns.build().map_err(|error| pattern(1, error.to_string()))?;
         let looks_inside = file == AZURE && patterns.num_whitelists() > 0;
         Ok(Self(Some(Rules { patterns, file, lines, looks_inside, git: None, named: Vec::new() })))
     }

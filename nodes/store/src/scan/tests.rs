@@ -62,7 +62,8 @@ fn the_digest_depends_on_content_alone() {
         folder
     };
     // 10 MB, so several threads read it.
-    let (one, two) = (make(), make());
+    let one = make();
+    let two = make();
     let digest = code(&one).unwrap().tree.digest();
     assert_eq!(code(&two).unwrap().tree.digest(), digest);
     write(&two, "3/3", vec![0; 200_000]);
@@ -152,8 +153,9 @@ fn links_that_leave_an_output_folder_are_left_out() {
 
 #[test]
 fn links_that_leave_a_submitted_folder_are_replaced_with_their_targets() {
-    let (folder, elsewhere, store) =
-        (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
+    let store = TempDir::new().unwrap();
     write(&folder, "train.py", "x");
     write(&elsewhere, "blobs/1", "weights");
     write(&elsewhere, "big/part", "data");
@@ -178,7 +180,8 @@ fn links_that_leave_a_submitted_folder_are_replaced_with_their_targets() {
 
 #[test]
 fn broken_and_circular_links_are_refused() {
-    let (outer, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let outer = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let code = outer.path().join("code");
     fs::create_dir(&code).unwrap();
     symlink(&code, elsewhere.path().join("back")).unwrap();
@@ -306,7 +309,8 @@ fn the_error_for_a_missing_folder_has_its_path() {
 
 #[test]
 fn storing_a_folder_again_stores_nothing_new() {
-    let (folder, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let place = TempDir::new().unwrap();
     write(&folder, "one", "same");
     write(&folder, "two", "same");
     write(&folder, "large", vec![7; 100_000]);
@@ -321,7 +325,8 @@ fn storing_a_folder_again_stores_nothing_new() {
 
 #[test]
 fn a_file_that_changes_after_the_scan_is_an_error() {
-    let (folder, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let place = TempDir::new().unwrap();
     let store = BlobStore::open(place.path(), StoreOptions::default()).unwrap();
     for content in ["other", "longer than before"] {
         write(&folder, "file", "first");

@@ -55,7 +55,7 @@ pub(super) fn walk(
     verdict: IgnoreVerdict,
     unsupported: UnsupportedFiles,
 ) -> Result<FolderContents, ScanError> {
-    let real = folder.canonicalize().map_err(|e| ScanError::io("resolve", folder, "", e))?;
+    let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     let mut walk = Walk { folder, real, at, ignored, unsupported, found: FolderContents::default() };
     walk.folder(root, "", verdict)?;
     Ok(walk.found)
@@ -63,7 +63,7 @@ pub(super) fn walk(
 
 impl Walk<'_> {
     fn folder(&mut self, folder: &OwnedFd, prefix: &str, above: IgnoreVerdict) -> Result<(), ScanError> {
-        let io = |e| ScanError::io("list", self.folder, prefix, e);
+        let io = |error| ScanError::io("list", self.folder, prefix, error);
         let entries = Dir::read_from(folder).map_err(io)?;
         let entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(io)?;
         for entry in entries {
@@ -85,7 +85,7 @@ impl Walk<'_> {
         let name = String::from_utf8_lossy(bytes);
         let path = if prefix.is_empty() { name.clone().into_owned() } else { format!("{prefix}/{name}") };
         let stat = statat(folder, OsStr::from_bytes(bytes), AtFlags::SYMLINK_NOFOLLOW)
-            .map_err(|e| ScanError::io("look at", self.folder, &path, e))?;
+            .map_err(|error| ScanError::io("look at", self.folder, &path, error))?;
         let kind = FileType::from_raw_mode(stat.st_mode);
         let verdict = self.judge(folder, &name, &path, kind == FileType::Directory, above);
         if verdict.left_out && (verdict.wholly || kind != FileType::Directory) {
@@ -98,8 +98,8 @@ impl Walk<'_> {
         match kind {
             FileType::Directory => self.inner(folder, name, path, verdict),
             FileType::RegularFile => {
-                let (size, executable) =
-                    (u64::try_from(stat.st_size).unwrap_or(0), stat.st_mode & 0o100 != 0);
+                let size = u64::try_from(stat.st_size).unwrap_or(0);
+                let executable = stat.st_mode & 0o100 != 0;
                 self.found.files.push(FoundFile { path, size, executable, followed: false });
                 Ok(())
             }
@@ -145,9 +145,11 @@ impl Walk<'_> {
         if verdict.left_out && opened.is_err() {
             return Ok(());
         }
-        let opened = opened.map_err(|e| ScanError::io("open the directory", self.folder, &path, e))?;
+        let opened =
+            opened.map_err(|error| ScanError::io("open the directory", self.folder, &path, error))?;
         let count = |found: &FolderContents| found.files.len() + found.others.len();
-        let (before, ignored) = (count(&self.found), self.found.ignored.len());
+        let before = count(&self.found);
+        let ignored = self.found.ignored.len();
         self.folder(&opened, &path, verdict)?;
         if verdict.left_out {
             if count(&self.found) == before {
@@ -173,7 +175,7 @@ impl Walk<'_> {
 
     fn link(&mut self, folder: &OwnedFd, name: &str, path: String) -> Result<(), ScanError> {
         let target = readlinkat(folder.as_fd(), name, Vec::new())
-            .map_err(|e| ScanError::io("read the link", self.folder, &path, e))?;
+            .map_err(|error| ScanError::io("read the link", self.folder, &path, error))?;
         let Ok(target) = target.into_string() else {
             return self.unsupported(path, "the symbolic link's target is not UTF-8");
         };

@@ -75,7 +75,7 @@ fn stays_inside(link: &str, target: &str, links: &HashMap<&str, &str>, bytes_lef
     true
 }
 
-/// Whether a link's text can be one at all.
+/// Whether the target is a relative path that the kernel accepts.
 fn target_is_plain(target: &str) -> bool {
     !target.is_empty() && target.len() < MAX_PATH && !target.starts_with('/') && !target.contains('\0')
 }

@@ -87,6 +87,6 @@ impl CopyPiece {
         if format != ROW_FORMAT {
             return Err(CopyError::Format { found: format });
         }
-        rmp_serde::from_slice(body).map_err(|e| CopyError::Unreadable(e.to_string()))
+        rmp_serde::from_slice(body).map_err(|error| CopyError::Unreadable(error.to_string()))
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn decode_changes(bytes: &[u8]) -> Result<Vec<RowChange>, CopyError> 
     let mut left = bytes;
     while !left.is_empty() {
         let change: RowChange =
-            rmp_serde::from_read(&mut left).map_err(|e| CopyError::Unreadable(e.to_string()))?;
+            rmp_serde::from_read(&mut left).map_err(|error| CopyError::Unreadable(error.to_string()))?;
         check(&change).map_err(|error| CopyError::Unreadable(error.to_string()))?;
         changes.push(change);
     }

@@ -61,7 +61,8 @@ fn copies_from_every_position_while_the_sender_adds_events() {
     for step in [0, 1] {
         // While the sender grows, test only every third position to save time.
         for behind in (0..=events.len()).step_by(1 + 2 * step) {
-            let (sender, receiver) = (HistoryReplica::with(blobs), HistoryReplica::with(blobs));
+            let sender = HistoryReplica::with(blobs);
+            let receiver = HistoryReplica::with(blobs);
             receiver.history().apply(&events[..behind]).unwrap();
             let mut given = if step == 0 { events.len() } else { behind };
             sender.history().apply(&events[..given]).unwrap();

@@ -72,7 +72,9 @@ fn filters_narrow_and_combine() {
 fn runs_can_be_excluded_or_selected_by_their_numbers() {
     let fixture = fixture_with_tagged_runs();
     let number = |name| fixture.state.find_run("default", name).unwrap().0;
-    let (alpha, gamma, delta) = (number("alpha"), number("gamma"), number("Delta"));
+    let alpha = number("alpha");
+    let gamma = number("gamma");
+    let delta = number("Delta");
     let history = fixture.history();
     let names = |page: crate::HistoryPage<crate::RunRow>| -> Vec<String> {
         page.items.into_iter().map(|row| row.submit.name).collect()

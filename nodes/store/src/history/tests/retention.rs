@@ -116,8 +116,9 @@ fn blobs_of_every_source_of_roots_are_kept() {
         let tree = FolderTree::new(vec![TreeEntry { path: "file".into(), kind }]).unwrap();
         [blobs.put(tree.encode()).unwrap(), file]
     };
-    let (build, model, table) =
-        (folder("FROM python"), folder("weights"), blobs.put(b"1,2".to_vec()).unwrap());
+    let build = folder("FROM python");
+    let model = folder("weights");
+    let table = blobs.put(b"1,2".to_vec()).unwrap();
     let definition = BlobRoot::Text(format!(r#"{{"build": {{"path": "tree:{}"}}}}"#, build[0]).into_bytes());
     fixture.history().add_blob_roots("the first", Box::new(move || Some(vec![definition.clone()])));
     let is_stopping = Arc::new(AtomicBool::new(false));

@@ -98,7 +98,8 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
 #[test]
 fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
     let mut fixture = HistoryFixture::new();
-    let ((_, attempt, id), (_, other, _)) = (fixture.running("train"), fixture.running("other"));
+    let (_, attempt, id) = fixture.running("train");
+    let (_, other, _) = fixture.running("other");
     fixture.track(Some(attempt), ItemKind::Run, "nested", create("nested")).unwrap();
     let finished = TrackingChange::Update { name: None, status: Some("FINISHED".into()), ended: Some(1) };
     fixture.track(Some(attempt), ItemKind::Run, &id, finished).unwrap();

@@ -9,7 +9,8 @@ use crate::history::rows::pack;
 /// Notes a change of `item` that the batch in `event` has made. `position` must be unique in its log entry.
 pub(super) fn note(
     db: &Connection,
-    (event, position): (&Event, u64),
+    event: &Event,
+    position: u64,
     request: &TrackingRequest,
     item: &TrackedItem,
 ) -> rusqlite::Result<()> {

@@ -95,14 +95,26 @@ enum Clause {
 enum ValueTest {
     /// Whether the value must be absent.
     IsNull(bool),
-    /// Whether a value may be less than the number, equal to it, and greater.
-    Number([bool; 3], f64),
+    Number(FilterComparator, f64),
     /// Whether the value must be among the texts, or must not.
     Among(bool, Vec<String>),
     /// Whether the value must be among the numbers, or must not.
     AmongNumbers(bool, Vec<f64>),
     /// A pattern of `LIKE`; in lower case if case does not matter.
-    Like { pattern: Vec<char>, ignores_case: bool },
+    Like {
+        pattern: Vec<char>,
+        ignores_case: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum FilterComparator {
+    Less,
+    AtMost,
+    Equal,
+    NotEqual,
+    AtLeast,
+    Greater,
 }
 
 impl SearchFilter {
@@ -122,7 +134,8 @@ impl SearchFilter {
 
     /// The keys that it compares, each once.
     pub fn keys(&self) -> Vec<&SearchKey> {
-        let (mut keys, mut open) = (Vec::new(), vec![&self.0]);
+        let mut keys = Vec::new();
+        let mut open = vec![&self.0];
         while let Some(clause) = open.pop() {
             match clause {
                 Clause::All(parts) | Clause::Any(parts) => open.extend(parts),
@@ -153,11 +166,17 @@ impl Clause {
 
 impl ValueTest {
     fn holds_for_number(&self, value: f64) -> bool {
-        let ValueTest::Number(allowed, number) = self else { return self.holds_for_text(&value.to_string()) };
-        match value.partial_cmp(number) {
-            Some(order) => allowed[(order as i8 + 1) as usize],
-            // NaN differs from every number, and is neither less nor greater.
-            None => *allowed == [true, false, true],
+        let ValueTest::Number(comparator, number) = *self else {
+            return self.holds_for_text(&value.to_string());
+        };
+        // NaN differs from every number, and is neither less nor greater.
+        match comparator {
+            FilterComparator::Less => value < number,
+            FilterComparator::AtMost => value <= number,
+            FilterComparator::Equal => value == number,
+            FilterComparator::NotEqual => value != number,
+            FilterComparator::AtLeast => value >= number,
+            FilterComparator::Greater => value > number,
         }
     }
 
@@ -178,13 +197,24 @@ impl ValueTest {
 /// `%` stands for any text, and `_` for one character. Only the last `%` is tried again, so no pattern takes exponential time.
 fn is_like(text: &str, pattern: &[char]) -> bool {
     let text: Vec<char> = text.chars().collect();
-    let (mut at, mut next, mut last_wildcard) = (0, 0, None);
+    let mut at: usize = 0;
+    let mut next: usize = 0;
+    let mut last_wildcard = None;
     while at < text.len() {
         match (pattern.get(next), last_wildcard) {
-            (Some('%'), _) => (next, last_wildcard) = (next + 1, Some((at, next + 1))),
-            (Some(&wanted), _) if wanted == '_' || wanted == text[at] => (at, next) = (at + 1, next + 1),
+            (Some('%'), _) => {
+                next += 1;
+                last_wildcard = Some((at, next));
+            }
+            (Some(&wanted), _) if wanted == '_' || wanted == text[at] => {
+                at += 1;
+                next += 1;
+            }
             (_, Some((from, after))) if !is_cancelled() => {
-                (at, next, last_wildcard) = (from + 1, after, Some((from + 1, after)))
+                // The last `%` takes one more character.
+                at = from + 1;
+                next = after;
+                last_wildcard = Some((at, after));
             }
             _ => return false,
         }

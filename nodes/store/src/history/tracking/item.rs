@@ -23,7 +23,8 @@ pub fn job_run_id(run: RunId, element: u32) -> String {
 /// The job and element whose own run has this id.
 pub fn job_of_run_id(id: &str) -> Option<(RunId, u32)> {
     let (run, element) = id.strip_prefix(JOB_PREFIX)?.split_at_checked(16)?;
-    let (run, element) = (RunId(u64::from_str_radix(run, 16).ok()?), u32::from_str_radix(element, 16).ok()?);
+    let run = RunId(u64::from_str_radix(run, 16).ok()?);
+    let element = u32::from_str_radix(element, 16).ok()?;
     (job_run_id(run, element) == id).then_some((run, element))
 }
 
@@ -116,8 +117,9 @@ pub(super) const JOBS: &str = "SELECT r.name, r.submitted, r.started, r.ended, r
 
 /// Reads an item as the clients left it.
 fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
-    let (name, element, fence) =
-        (row.get::<_, Option<String>>(0)?, row.get(18)?, row.get::<_, Option<u64>>(19)?);
+    let name: Option<String> = row.get(0)?;
+    let element = row.get(18)?;
+    let fence: Option<u64> = row.get(19)?;
     let job = row.get::<_, Option<u64>>(17)?.map(RunId).zip(name);
     Ok(TrackedItem {
         id: row.get(5)?,
@@ -141,7 +143,7 @@ fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
 pub(super) fn stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
     let mut item = as_logged(kind, row)?;
     match item.job.as_ref().filter(|_| kind == ItemKind::Run).map(|job| (job.run, job.element, job.fence)) {
-        Some((run, element, None)) => follow_job(db, row, (run, element), &mut item)?,
+        Some((run, element, None)) => follow_job(db, row, run, element, &mut item)?,
         Some((_, _, Some(fence))) => end_with_attempt(db, fence, &mut item)?,
         None => {}
     }
@@ -154,7 +156,8 @@ pub(super) fn unopened(
     row: &Row<'_>,
     element: Option<u32>,
 ) -> rusqlite::Result<TrackedItem> {
-    let (job, run): (String, _) = (row.get(0)?, RunId(row.get(5)?));
+    let job: String = row.get(0)?;
+    let run = RunId(row.get(5)?);
     let key = job_run_id(run, element.unwrap_or(0));
     let name = row.get::<_, Option<String>>(7)?.unwrap_or_else(|| job.clone());
     let mut item = TrackedItem {
@@ -166,7 +169,7 @@ pub(super) fn unopened(
         job: Some(TrackedJob { run, name: job, element, fence: None }),
         ..TrackedItem::default()
     };
-    follow_job(db, row, (run, element), &mut item)?;
+    follow_job(db, row, run, element, &mut item)?;
     Ok(item)
 }
 
@@ -182,10 +185,12 @@ fn status_of(ending: Option<&str>) -> &'static str {
 fn follow_job(
     db: &Connection,
     job: &Row<'_>,
-    (run, element): (RunId, Option<u32>),
+    run: RunId,
+    element: Option<u32>,
     item: &mut TrackedItem,
 ) -> rusqlite::Result<()> {
-    let (submitted, mut started): (i64, Option<i64>) = (job.get(1)?, job.get(2)?);
+    let submitted: i64 = job.get(1)?;
+    let mut started: Option<i64> = job.get(2)?;
     let mut end: Option<(i64, String)> = job.get::<_, Option<i64>>(3)?.zip(job.get(4)?);
     let mut is_placed = false;
     if end.is_none() || element.is_some() {
@@ -195,7 +200,8 @@ fn follow_job(
                 "SELECT min(placed), count(*) - count(ended) FROM attempts WHERE run = ?1 AND element = ?2",
             )?
             .query_row(slot, |row| row.try_into())?;
-        (started, is_placed) = (started.filter(|_| element.is_none()).or(placed), open > 0);
+        started = started.filter(|_| element.is_none()).or(placed);
+        is_placed = open > 0;
         if element.is_some() {
             let mut own =
                 db.prepare_cached("SELECT ended, ending FROM elements WHERE run = ?1 AND element = ?2")?;
@@ -206,7 +212,8 @@ fn follow_job(
     }
     let open = if is_placed { "RUNNING" } else { "SCHEDULED" };
     item.status = end.as_ref().map_or(open, |(_, ending)| status_of(Some(ending))).to_owned();
-    (item.started, item.ended) = (started.unwrap_or(submitted) / 1000, end.map(|(ended, _)| ended / 1000));
+    item.started = started.unwrap_or(submitted) / 1000;
+    item.ended = end.map(|(ended, _)| ended / 1000);
     Ok(())
 }
 
@@ -223,7 +230,8 @@ fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> ru
     let end: Option<(i64, Option<String>)> =
         query.query_row([integer(fence.0)], |row| row.try_into()).optional()?;
     if let Some((ended, ending)) = end {
-        (item.status, item.ended) = (status_of(ending.as_deref()).to_owned(), Some(ended / 1000));
+        item.status = status_of(ending.as_deref()).to_owned();
+        item.ended = Some(ended / 1000);
     }
     Ok(())
 }

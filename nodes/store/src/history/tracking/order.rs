@@ -60,7 +60,8 @@ impl SearchOrder {
     /// NaN, then items without the value.
     pub(super) fn compare(&self, a: &[Option<SearchValue>], b: &[Option<SearchValue>]) -> Ordering {
         let mut orders = self.0.iter().zip(a.iter().zip(b)).map(|((key, is_descending), (a, b))| {
-            let (a, b) = (rank(key, a.as_ref()), rank(key, b.as_ref()));
+            let a = rank(key, a.as_ref());
+            let b = rank(key, b.as_ref());
             let within = a.1.total_cmp(&b.1).then_with(|| a.2.cmp(b.2));
             a.0.cmp(&b.0).then(if *is_descending { within.reverse() } else { within })
         });

@@ -7,6 +7,7 @@ use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::stored;
 
+use super::values::ValueStamp;
 use super::{ValueKind, values};
 use crate::history::rows::unpack;
 
@@ -81,10 +82,23 @@ impl PointSummary {
 }
 
 /// The first and last step and time of some points.
-fn bounds(points: impl Iterator<Item = LoggedPoint>) -> (i64, i64, i64, i64) {
-    points.fold((i64::MAX, i64::MIN, i64::MAX, i64::MIN), |(a, b, c, d), LoggedPoint { step, time, .. }| {
-        (a.min(step), b.max(step), c.min(time), d.max(time))
-    })
+struct PointBounds {
+    first_step: i64,
+    last_step: i64,
+    first_time: i64,
+    last_time: i64,
+}
+
+fn bounds(points: impl Iterator<Item = LoggedPoint>) -> PointBounds {
+    let mut bounds =
+        PointBounds { first_step: i64::MAX, last_step: i64::MIN, first_time: i64::MAX, last_time: i64::MIN };
+    for point in points {
+        bounds.first_step = bounds.first_step.min(point.step);
+        bounds.last_step = bounds.last_step.max(point.step);
+        bounds.first_time = bounds.first_time.min(point.time);
+        bounds.last_time = bounds.last_time.max(point.time);
+    }
+    bounds
 }
 
 /// The points of a metric that count, each with its attempt, in no order. A later attempt replaces earlier ones from its
@@ -102,7 +116,8 @@ pub(super) fn counting(
     while let Some(row) = rows.next()? {
         attempts.entry(row.get(0)?).or_default().extend(unpacked(row.get_ref(1)?.as_blob()?));
     }
-    let (mut all, mut replaced_from) = (Vec::new(), None::<i64>);
+    let mut all = Vec::new();
+    let mut replaced_from = None::<i64>;
     for (attempt, points) in attempts.into_iter().rev() {
         let counts = |point: &&LoggedPoint| {
             with_replaced || attempt == 0 || replaced_from.is_none_or(|from| point.step < from)
@@ -116,15 +131,16 @@ pub(super) fn counting(
 /// Adds points of an attempt in the log entry `index`. With `adds_stepless`, they replace none while the metric has no steps.
 pub(super) fn add(
     db: &Connection,
-    (item, key): (i64, &str),
-    (index, attempt): (u64, u32),
+    item: i64,
+    key: &str,
+    ValueStamp { index, attempt }: ValueStamp,
     points: &[LoggedPoint],
     adds_stepless: bool,
 ) -> rusqlite::Result<()> {
     let place = (item, ValueKind::Metric, key);
     let known = values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))?;
     let mut seen = match known {
-        Some((metric, _)) => stored_near(db, (item, metric, attempt), points)?,
+        Some((metric, _)) => stored_near(db, item, metric, attempt, points)?,
         None => HashSet::new(),
     };
     let new: Vec<LoggedPoint> = points.iter().copied().filter(|point| seen.insert(point.words())).collect();
@@ -132,12 +148,12 @@ pub(super) fn add(
     let metric = match known {
         Some((metric, _)) => metric,
         None => {
-            values::put(db, place, (index, 0), Some(&[]))?;
+            values::put(db, place, ValueStamp { index, attempt: 0 }, Some(&[]))?;
             // A metric that was withdrawn has a row already.
             values::get(db, place, |row| row.get(2))?.ok_or(rusqlite::Error::QueryReturnedNoRows)?
         }
     };
-    append(db, (item, metric, attempt), index, &new)?;
+    append(db, item, metric, attempt, index, &new)?;
 
     let before = known.map(|(_, summary)| summary);
     let (latest, from) = before.map_or((0, i64::MIN), |summary| summary.newest);
@@ -165,7 +181,7 @@ pub(super) fn add(
             .fold(None, PointSummary::with)
     };
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
-    values::put(db, place, (index, 0), packed.as_deref())
+    values::put(db, place, ValueStamp { index, attempt: 0 }, packed.as_deref())
 }
 
 fn has_steps(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<bool> {
@@ -178,8 +194,9 @@ fn has_steps(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<bool> 
 /// Removes the points of an attempt. Those that they had replaced count again, and those of users stay.
 pub(super) fn withdraw(
     db: &Connection,
-    (item, key): (i64, &str),
-    (index, attempt): (u64, u32),
+    item: i64,
+    key: &str,
+    ValueStamp { index, attempt }: ValueStamp,
 ) -> rusqlite::Result<()> {
     let place = (item, ValueKind::Metric, key);
     let Some(metric) = values::get(db, place, |row| row.get::<_, i64>(2))? else { return Ok(()) };
@@ -194,16 +211,18 @@ pub(super) fn withdraw(
     let newest = (latest, steps.min().unwrap_or(i64::MIN));
     let summary = rest.into_iter().map(|(point, _)| point).fold(None, PointSummary::with);
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
-    values::put(db, place, (index, 0), packed.as_deref())
+    values::put(db, place, ValueStamp { index, attempt: 0 }, packed.as_deref())
 }
 
 /// The stored points that could equal one of `points`. Only rows whose steps and times overlap theirs are read.
 fn stored_near(
     db: &Connection,
-    (item, metric, attempt): (i64, i64, u32),
+    item: i64,
+    metric: i64,
+    attempt: u32,
     points: &[LoggedPoint],
 ) -> rusqlite::Result<HashSet<[[u8; 8]; 3]>> {
-    let (first_step, last_step, first_time, last_time) = bounds(points.iter().copied());
+    let PointBounds { first_step, last_step, first_time, last_time } = bounds(points.iter().copied());
     let mut query = db.prepare_cached(
         "SELECT data FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3
          AND last_time >= ?4 AND first_time <= ?5 AND last_step >= ?6 AND first_step <= ?7",
@@ -218,7 +237,9 @@ fn stored_near(
 
 fn append(
     db: &Connection,
-    (item, metric, attempt): (i64, i64, u32),
+    item: i64,
+    metric: i64,
+    attempt: u32,
     index: u64,
     points: &[LoggedPoint],
 ) -> rusqlite::Result<()> {
@@ -232,7 +253,7 @@ fn append(
     let (id, data) = newest.filter(|(_, data)| data.len() < FULL_ROW).unzip();
     let mut data = data.unwrap_or_default();
     points.iter().for_each(|point| data.extend_from_slice(point.words().as_flattened()));
-    let (first_step, last_step, first_time, last_time) = bounds(unpacked(&data));
+    let PointBounds { first_step, last_step, first_time, last_time } = bounds(unpacked(&data));
     db.prepare_cached(
         "INSERT OR REPLACE INTO tracked_points
             (id, item, metric, attempt, first_step, last_step, first_time, last_time, changed, data)

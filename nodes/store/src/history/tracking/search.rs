@@ -85,7 +85,9 @@ struct SearchedRun {
 
 impl SearchedRun {
     fn whole(item: TrackedItem, values: Vec<Option<SearchValue>>) -> SearchedRun {
-        let (row, started, key) = (item.id, item.started, item.key.clone());
+        let row = item.id;
+        let started = item.started;
+        let key = item.key.clone();
         SearchedRun { row, started, key, item: Some(Box::new(item)), values }
     }
 }
@@ -103,7 +105,8 @@ impl RunHistory {
         order: &SearchOrder,
         (offset, size): (usize, usize),
     ) -> Result<(Vec<TrackedItem>, Option<usize>), HistoryError> {
-        let (mut keys, end) = (order.keys(), offset.saturating_add(size));
+        let mut keys = order.keys();
+        let end = offset.saturating_add(size);
         keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
         let compare = |a: &SearchedRun, b: &SearchedRun| {
             order
@@ -112,7 +115,8 @@ impl RunHistory {
                 .then_with(|| a.key.cmp(&b.key))
         };
         let sorted_by = order.keys().len();
-        let (mut found, mut count) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut count = 0;
         self.read_at_once(|db| {
             let mut visit = |mut run: SearchedRun| {
                 if filter.matches(&|key| run.values[keys.iter().position(|own| *own == key)?].clone()) {
@@ -182,7 +186,7 @@ fn visit_stored(
             // The start of a job's run is the job's.
             let item =
                 (needs_item || row.get::<_, bool>(3)?).then(|| item::run_in_row(db, id)).transpose()?;
-            let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, (row, at)));
+            let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, row, at));
             let values = values.collect::<Result<_, _>>()?;
             visit(match item {
                 Some(item) => SearchedRun::whole(item, values),
@@ -229,7 +233,8 @@ fn value(
     db: &Connection,
     run: Option<&TrackedItem>,
     key: &SearchKey,
-    (row, column): (&Row<'_>, usize),
+    row: &Row<'_>,
+    column: usize,
 ) -> rusqlite::Result<Option<SearchValue>> {
     let metric = || unpack::<PointSummary>(row, column);
     Ok(Some(match (key.kind, run) {

@@ -82,7 +82,8 @@ impl ItemValues {
         for (from, to) in [(0, file - 1), (file + 1, u8::MAX)] {
             let mut rows = query.query((item, from, to))?;
             while let Some(row) = rows.next()? {
-                let (kind, key): (u8, String) = (row.get(0)?, row.get(1)?);
+                let kind: u8 = row.get(0)?;
+                let key: String = row.get(1)?;
                 if kind == ValueKind::Metric as u8 {
                     values.metrics.push((key, unpack(row, 2)?));
                 } else {
@@ -111,11 +112,19 @@ pub(super) fn get<T>(
     .optional()
 }
 
+/// When and by whom a value is written.
+pub(super) struct ValueStamp {
+    /// The log entry.
+    pub(super) index: u64,
+    /// The number of the attempt; 0 for a user.
+    pub(super) attempt: u32,
+}
+
 /// Writes one value in the log entry `index`; `None` removes it.
 pub(super) fn put(
     db: &Connection,
     (item, kind, key): (i64, ValueKind, &str),
-    (index, attempt): (u64, u32),
+    ValueStamp { index, attempt }: ValueStamp,
     data: Option<&[u8]>,
 ) -> rusqlite::Result<()> {
     db.prepare_cached(

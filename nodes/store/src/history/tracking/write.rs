@@ -9,6 +9,7 @@ use tidegate_scheduler::stored;
 
 use super::item::{self, job_location};
 use super::retention::{KEPT, purge};
+use super::values::ValueStamp;
 use super::{
     DEFAULT_EXPERIMENT, ItemKind, JudgedBatch, NewItem, RUN_NAME_TAG, StoredFile, TextValue, TrackedItem,
     TrackedJob, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, audit,
@@ -49,7 +50,8 @@ pub(in crate::history) fn write_batch(
     event: &Event,
     batch: &[u8],
 ) -> rusqlite::Result<Option<JudgedBatch>> {
-    let (index, now) = (event.index, integer(event.wall.0 / 1000));
+    let index = event.index;
+    let now = integer(event.wall.0 / 1000);
     let Some((number, mut rest)) = batch.split_first_chunk() else { return Ok(None) };
     let mut verdicts = Vec::new();
     while !rest.is_empty() {
@@ -63,8 +65,8 @@ pub(in crate::history) fn write_batch(
         let attempt = attempt_of(db, &request)?;
         let writer = RequestWriter { db, index, now, request: &request, attempt };
         // Beyond the positions of the entry's own events.
-        let in_audit_log = ((position + 1) << 32) + verdicts.len() as u64;
-        verdicts.push(match writer.write((event, in_audit_log)) {
+        let audit_position = ((position + 1) << 32) + verdicts.len() as u64;
+        verdicts.push(match writer.write(event, audit_position) {
             Ok(key) => Ok(key),
             Err(NotWritten::Refused(refusal)) => Err(refusal),
             Err(NotWritten::Database(error)) => return Err(error),
@@ -87,9 +89,12 @@ pub(in crate::history) fn copy_job(
     let Some((from, workspace)) = found.optional()? else { return Ok(()) };
     let author =
         TrackingAuthor { user: owner.to_owned(), from: String::new(), is_operator: false, attempt: None };
-    let (kind, key, change) = (ItemKind::Run, job_run_id(job, 0), TrackingChange::Open);
+    let kind = ItemKind::Run;
+    let key = job_run_id(job, 0);
+    let change = TrackingChange::Open;
     let request = TrackingRequest { workspace, author, kind, key, job_owner: None, change, version: None };
-    let (index, now) = (event.index, integer(event.wall.0 / 1000));
+    let index = event.index;
+    let now = integer(event.wall.0 / 1000);
     let to =
         match (RequestWriter { db, index, now, request: &request, attempt: None }).open(kind, &request.key) {
             Ok(item) => item.id,
@@ -142,7 +147,7 @@ struct RequestWriter<'a> {
 }
 
 impl RequestWriter<'_> {
-    fn write(&self, in_audit_log: (&Event, u64)) -> Written<String> {
+    fn write(&self, event: &Event, audit_position: u64) -> Written<String> {
         let TrackingRequest { kind, key, change, author, .. } = self.request;
         if author.attempt.is_some() && self.attempt.is_none() {
             return Err(TrackingRefusal::NotYours(*kind, key.clone()).into());
@@ -162,7 +167,7 @@ impl RequestWriter<'_> {
                 self.put_texts(&item, texts)?;
                 let adds_stepless = self.request.has_lasting_results();
                 for (key, points) in metrics {
-                    points::add(self.db, (item.id, key), self.stamp(&item), points, adds_stepless)?;
+                    points::add(self.db, item.id, key, self.stamp(&item), points, adds_stepless)?;
                 }
             }
             TrackingChange::Update { name, status, ended } => self.update(&item, name, status, *ended)?,
@@ -183,16 +188,17 @@ impl RequestWriter<'_> {
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
             TrackingChange::Keep => self.put(&item, ValueKind::Attribute, KEPT, Some(b"true"))?,
             TrackingChange::Purge => self.purge_run(&item)?,
-            TrackingChange::Withdraw(key) => points::withdraw(self.db, (item.id, key), self.stamp(&item))?,
+            TrackingChange::Withdraw(key) => points::withdraw(self.db, item.id, key, self.stamp(&item))?,
         }
-        audit::note(self.db, in_audit_log, self.request, &item)?;
+        audit::note(self.db, event, audit_position, self.request, &item)?;
         Ok(item.key)
     }
 
     /// Refuses a change of a deleted item, or of one that is not the author's.
     fn check(&self, item: &TrackedItem) -> Written {
         use TrackingChange::{DeleteFiles, DeleteTag, Keep, Log, Open, Purge, PutFile, SetDeleted};
-        let (author, change) = (&self.request.author, &self.request.change);
+        let author = &self.request.author;
+        let change = &self.request.change;
         let is_shared = match (item.kind, change) {
             (_, Open | Keep)
             | (ItemKind::Experiment, Log { .. } | DeleteTag(_) | PutFile(_) | DeleteFiles(_)) => true,
@@ -236,9 +242,8 @@ impl RequestWriter<'_> {
         ((own.run, own.element) == (job.run, job.element)).then_some(*number)
     }
 
-    /// The log entry and the attempt that a value carries; 0 for a user.
-    fn stamp(&self, item: &TrackedItem) -> (u64, u32) {
-        (self.index, self.own_attempt(item).unwrap_or(0))
+    fn stamp(&self, item: &TrackedItem) -> ValueStamp {
+        ValueStamp { index: self.index, attempt: self.own_attempt(item).unwrap_or(0) }
     }
 
     /// Finds an item, and gives it a row if it has none yet.
@@ -276,8 +281,10 @@ impl RequestWriter<'_> {
         } = &item;
         let (run, element, fence) = job
             .as_ref()
-            .map_or((None, None, None), |job| (Some(job.run.0), job.element, job.fence.map(|f| f.0)));
-        let (workspace, kind, index) = (&self.request.workspace, *kind as u8, self.index);
+            .map_or((None, None, None), |job| (Some(job.run.0), job.element, job.fence.map(|fence| fence.0)));
+        let workspace = &self.request.workspace;
+        let kind = *kind as u8;
+        let index = self.index;
         self.db
             .prepare_cached(
                 "INSERT OR FAIL INTO tracked (workspace, kind, key, experiment, name, user, owner, status, started, ended,
@@ -490,14 +497,17 @@ impl RequestWriter<'_> {
 
     /// A parameter keeps its value within an attempt. A later attempt may change it, and an earlier one changes nothing.
     fn put_texts(&self, item: &TrackedItem, texts: &[TextValue]) -> Written {
-        let (attempt, mut new) = (self.stamp(item).1, Vec::new());
+        let attempt = self.stamp(item).attempt;
+        let mut new = Vec::new();
         for text @ (kind, key, value) in texts {
             match self.text(item, *kind, key)? {
                 Some((_, later)) if attempt != 0 && later > attempt => {}
                 Some(_) if *kind == ValueKind::Dataset => {}
                 Some((old, by)) if *kind == ValueKind::Param && attempt <= by => {
                     if old != *value {
-                        let (key, new, run) = (key.clone(), value.clone(), item.key.clone());
+                        let key = key.clone();
+                        let new = value.clone();
+                        let run = item.key.clone();
                         return Err(TrackingRefusal::ParamChanged { key, old, new, run }.into());
                     }
                 }

@@ -1,6 +1,6 @@
 //! Reads filters and the keys of orders.
 
-use super::{Clause, FilterError, KeyKind, SearchKey, SearchSchema, ValueTest};
+use super::{Clause, FilterComparator, FilterError, KeyKind, SearchKey, SearchSchema, ValueTest};
 use crate::tracking::RUN_STATES;
 
 /// The most comparisons in a filter. Each is made for every item.
@@ -21,16 +21,16 @@ const ENTITIES: [(KeyKind, &[&str]); 5] = [
     (KeyKind::Dataset, &["datasets", "dataset"]),
 ];
 
-/// Comparators, the longer ones first, with whether a value may be less, equal and greater.
-const COMPARATORS: [(&str, [bool; 3]); 8] = [
-    ("<=", [true, true, false]),
-    (">=", [false, true, true]),
-    ("!=", [true, false, true]),
-    ("<>", [true, false, true]),
-    ("==", [false, true, false]),
-    ("<", [true, false, false]),
-    (">", [false, false, true]),
-    ("=", [false, true, false]),
+/// The longer signs come first, so that `<=` is not read as `<`.
+const COMPARATORS: [(&str, FilterComparator); 8] = [
+    ("<=", FilterComparator::AtMost),
+    (">=", FilterComparator::AtLeast),
+    ("!=", FilterComparator::NotEqual),
+    ("<>", FilterComparator::NotEqual),
+    ("==", FilterComparator::Equal),
+    ("<", FilterComparator::Less),
+    (">", FilterComparator::Greater),
+    ("=", FilterComparator::Equal),
 ];
 
 type Parsed<T> = Result<T, FilterError>;
@@ -60,11 +60,14 @@ impl<'a> FilterParser<'a> {
         if depth > MAX_DEPTH {
             return Err(FilterError::TooLarge(MAX_DEPTH, "levels of parentheses"));
         }
-        let (mut any, mut all) = (Vec::new(), Vec::new());
+        let mut any = Vec::new();
+        let mut all = Vec::new();
         loop {
             if self.sign("(") {
                 all.push(self.alternatives(depth + 1)?);
-                self.sign(")").then_some(()).ok_or_else(|| self.expected("AND, OR or `)`"))?;
+                if !self.sign(")") {
+                    return Err(self.expected("AND, OR or `)`"));
+                }
             } else {
                 all.push(self.comparison()?);
             }
@@ -85,8 +88,9 @@ impl<'a> FilterParser<'a> {
         let key = self.key()?;
         let is_number = matches!(key.kind, KeyKind::Metric | KeyKind::MetricMin | KeyKind::MetricMax)
             || (key.kind == KeyKind::Attribute && self.schema.numbers.contains(&key.name.as_str()));
-        let mut test = if let Some(&(sign, allowed)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign)) {
-            self.compared_value(&key, is_number, sign, allowed)?
+        let mut test = if let Some(&(sign, comparator)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign))
+        {
+            self.compared_value(&key, is_number, sign, comparator)?
         } else if self.keyword("IS") {
             let is_null = !self.keyword("NOT");
             self.keyword("NULL").then_some(ValueTest::IsNull(is_null)).ok_or_else(|| self.expected("NULL"))?
@@ -98,7 +102,8 @@ impl<'a> FilterParser<'a> {
                     "a number takes =, !=, <, <=, > or >=",
                 ));
             }
-            let (pattern, ignores_case) = (self.text()?, word == "ILIKE");
+            let pattern = self.text()?;
+            let ignores_case = word == "ILIKE";
             if pattern.chars().count() > MAX_PATTERN {
                 return Err(FilterError::TooLarge(MAX_PATTERN, "characters in a pattern of LIKE or ILIKE"));
             }
@@ -127,7 +132,7 @@ impl<'a> FilterParser<'a> {
         key: &SearchKey,
         is_number: bool,
         sign: &str,
-        allowed: [bool; 3],
+        comparator: FilterComparator,
     ) -> Parsed<ValueTest> {
         let (value, is_quoted) = match self.quoted("'\"")? {
             Some(text) => (text, true),
@@ -139,7 +144,7 @@ impl<'a> FilterParser<'a> {
             is_number || matches!(key.kind, KeyKind::Param | KeyKind::Tag)
         };
         match value.parse() {
-            Ok(number) if may_be_number => Ok(ValueTest::Number(allowed, number)),
+            Ok(number) if may_be_number => Ok(ValueTest::Number(comparator, number)),
             _ if value.is_empty() && !is_quoted => Err(self.expected("a value")),
             _ if is_number => {
                 let what = match key.kind {
@@ -149,7 +154,8 @@ impl<'a> FilterParser<'a> {
                 Err(FilterError::NotANumber(what, if is_quoted { format!("'{value}'") } else { value }))
             }
             _ if !is_quoted => Err(FilterError::NotQuoted(value)),
-            _ if allowed[0] == allowed[2] => Ok(ValueTest::Among(allowed[1], vec![value])),
+            _ if comparator == FilterComparator::Equal => Ok(ValueTest::Among(true, vec![value])),
+            _ if comparator == FilterComparator::NotEqual => Ok(ValueTest::Among(false, vec![value])),
             _ => Err(FilterError::Comparator(
                 sign.to_owned(),
                 key.name.clone(),
@@ -160,13 +166,16 @@ impl<'a> FilterParser<'a> {
 
     /// Reads a list of texts, or one of numbers.
     fn list(&mut self, is_among: bool, may_be_numbers: bool) -> Parsed<ValueTest> {
-        self.sign("(").then_some(()).ok_or_else(|| self.expected("a list such as ('a', 'b')"))?;
+        if !self.sign("(") {
+            return Err(self.expected("a list such as ('a', 'b')"));
+        }
         if self.sign(")") {
             return Err(FilterError::List(
                 "a non-empty list of string values, but got empty list".to_owned(),
             ));
         }
-        let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut numbers = Vec::new();
         loop {
             let wrong = FilterError::List(format!(
                 "string value, punctuation, or whitespace, but got {}",
@@ -188,13 +197,15 @@ impl<'a> FilterParser<'a> {
                     ValueTest::Among(is_among, texts)
                 });
             }
-            has_comma.then_some(()).ok_or_else(|| self.expected("`,` or `)`"))?;
+            if !has_comma {
+                return Err(self.expected("`,` or `)`"));
+            }
         }
     }
 
     /// Reads a value without quotes.
     fn bare(&mut self) -> &'a str {
-        self.word(|c| c.is_alphanumeric() || "+-._".contains(c))
+        self.word(|letter| letter.is_alphanumeric() || "+-._".contains(letter))
     }
 
     fn text(&mut self) -> Parsed<String> {
@@ -252,7 +263,7 @@ impl<'a> FilterParser<'a> {
     fn name(&mut self, signs: &str) -> Parsed<String> {
         match self.quoted("`\"'")? {
             Some(name) => Ok(name),
-            None => match self.word(|c| c.is_alphanumeric() || signs.contains(c)) {
+            None => match self.word(|letter| letter.is_alphanumeric() || signs.contains(letter)) {
                 "" => Err(self.expected("a key such as metrics.loss")),
                 word => Ok(word.to_owned()),
             },
@@ -279,15 +290,16 @@ impl<'a> FilterParser<'a> {
 
     fn word(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest.trim_start();
-        let word;
-        (word, self.rest) = rest.split_at(rest.find(|c| !belongs(c)).unwrap_or(rest.len()));
+        let (word, after) = rest.split_at(rest.find(|letter| !belongs(letter)).unwrap_or(rest.len()));
+        self.rest = after;
         word
     }
 
     /// Reads this word if it comes next, in any case.
     pub(in crate::history::tracking) fn keyword(&mut self, wanted: &str) -> bool {
         let before = self.rest;
-        let is_next = self.word(|c| c.is_alphanumeric() || c == '_').eq_ignore_ascii_case(wanted);
+        let is_next =
+            self.word(|letter| letter.is_alphanumeric() || letter == '_').eq_ignore_ascii_case(wanted);
         if !is_next {
             self.rest = before;
         }
@@ -296,7 +308,9 @@ impl<'a> FilterParser<'a> {
 
     /// Reads this sign if it comes next.
     pub(in crate::history::tracking) fn sign(&mut self, wanted: &str) -> bool {
-        self.rest.trim_start().strip_prefix(wanted).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.trim_start().strip_prefix(wanted) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn found(&self) -> String {
