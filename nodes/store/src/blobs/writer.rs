@@ -67,6 +67,8 @@ pub(super) struct BlobWriter {
     counters: Arc<Counters>,
     /// The error after which no more writes are taken, because the state on disk is unknown.
     stopped: Option<String>,
+    /// A full disk was logged, and no blob has been stored since. Callers retry every few seconds.
+    has_logged_full_disk: bool,
     /// Bytes and commits since the last checkpoint.
     since_checkpoint: (u64, u64),
 }
@@ -98,7 +100,16 @@ impl BlobWriter {
         let counters =
             Counters { blobs: AtomicU64::new(blobs), bytes: AtomicU64::new(bytes), ..Counters::default() };
         let counters = Arc::new(counters);
-        Ok(Self { db, path, folder, keep_free, counters, stopped: None, since_checkpoint: (0, 0) })
+        Ok(Self {
+            db,
+            path,
+            folder,
+            keep_free,
+            counters,
+            stopped: None,
+            has_logged_full_disk: false,
+            since_checkpoint: (0, 0),
+        })
     }
 
     pub(super) fn counters(&self) -> Arc<Counters> {
@@ -162,6 +173,9 @@ impl BlobWriter {
         }
         match transact(&mut self.db, &mut batch) {
             Ok((outcomes, change)) => {
+                if change.blobs > 0 {
+                    self.has_logged_full_disk = false;
+                }
                 self.counters.commits.fetch_add(1, Relaxed);
                 add(&self.counters.blobs, change.blobs);
                 add(&self.counters.bytes, change.bytes);
@@ -197,8 +211,15 @@ impl BlobWriter {
         }
     }
 
+    fn is_worth_logging(&self, error: &StoreError) -> bool {
+        !(self.has_logged_full_disk && matches!(error, StoreError::DiskFull { .. }))
+    }
+
     fn note(&mut self, error: &StoreError) {
-        tracing::error!(%error, "writing small blobs failed");
+        if self.is_worth_logging(error) {
+            tracing::error!(%error, "writing small blobs failed");
+        }
+        self.has_logged_full_disk |= matches!(error, StoreError::DiskFull { .. });
         if !error.leaves_disk_known() {
             self.stopped = Some(error.to_string());
         }
@@ -367,4 +388,26 @@ fn add(counter: &AtomicU64, change: i64) {
 /// Seconds since 1970 by this machine's clock. Only the ages of blobs depend on it.
 pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_logged_once_until_a_blob_is_stored_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("small.db");
+        let db = crate::blobs::small::open_writer(&path, false).unwrap();
+        let full = StoreError::io("write", &path, std::io::ErrorKind::StorageFull);
+        let mut writer = BlobWriter::new(db, path, folder.path().to_owned(), 0).unwrap();
+        assert!(writer.is_worth_logging(&full));
+        writer.note(&full);
+        assert!(!writer.is_worth_logging(&full));
+
+        let blobs = vec![(Digest::of(b"a"), b"a".to_vec())];
+        let done: WriteCallback<()> = Box::new(|stored| stored.unwrap());
+        writer.commit(VecDeque::from([WriteRequest::Put { blobs, done }]));
+        assert!(writer.is_worth_logging(&full));
+    }
 }
