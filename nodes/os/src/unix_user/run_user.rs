@@ -21,7 +21,11 @@ pub struct RunUser {
 impl RunUser {
     /// The user of a running process, with the limits of that process.
     pub fn of_process(process: i32) -> io::Result<Self> {
-        let read = |file: &str| fs::read_to_string(format!("/proc/{process}/{file}"));
+        // The status includes the name of the process, which the kernel may have cut within a character.
+        let read = |file: &str| {
+            fs::read(format!("/proc/{process}/{file}"))
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        };
         let status = read("status")?;
         let limits = read("limits")?;
         let numbers = |key: &str| -> Vec<u32> {
@@ -96,5 +100,14 @@ mod tests {
         }
         assert_eq!(parse_limits(""), None);
         assert_eq!(parse_limits("Limit\nMax cpu time              many                 few"), None);
+    }
+
+    #[test]
+    fn the_user_of_a_process_is_found_although_its_name_is_not_utf8() {
+        let found = std::thread::spawn(|| {
+            fs::write("/proc/thread-self/comm", b"train\xc3").unwrap();
+            RunUser::of_process(rustix::thread::gettid().as_raw_nonzero().get())
+        });
+        assert_eq!(found.join().unwrap().unwrap().user, rustix::process::geteuid().as_raw());
     }
 }
