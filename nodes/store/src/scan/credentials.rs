@@ -121,7 +121,7 @@ fn has_credentials(path: &Path) -> bool {
     }
     let name = split(&text).1.to_ascii_lowercase();
     match name.rsplit_once('.') {
-        Some((".env", "example" | "sample" | "template")) => false,
+        Some((stem, "example" | "sample" | "template")) if stem.starts_with(".env") => false,
         Some((_, "env" | "envrc" | "npmrc") | (".env", _)) => beginning(path).lines().any(sets_secret),
         Some((_, "json")) => {
             let text = beginning(path);
@@ -129,7 +129,8 @@ fn has_credentials(path: &Path) -> bool {
         }
         Some((_, "pem")) => beginning(path).contains(PRIVATE_KEY),
         None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(beginning(path).trim()),
-        Some(_) => false,
+
+        Some(_) => name.starts_with(".env.") && beginning(path).lines().any(sets_secret),
     }
 }
 

@@ -342,3 +342,12 @@ fn a_file_that_changes_after_the_scan_is_an_error() {
     assert!(matches!(scanned.store_in(&store), Err(ScanError::Io { .. })));
     assert_eq!(store.usage().unwrap().small_blobs, 0);
 }
+
+#[test]
+fn a_dotenv_file_with_several_suffixes_is_checked_for_secrets() {
+    let folder = TempDir::new().unwrap();
+    write(&folder, ".env.production.local", "HF_TOKEN=abc");
+    write(&folder, ".env.production.example", "HF_TOKEN=yours");
+    write(&folder, ".env.test.local", "EPOCHS=3");
+    assert_eq!(files(&code(&folder).unwrap()), [".env.production.example", ".env.test.local"]);
+}
