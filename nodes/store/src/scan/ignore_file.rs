@@ -133,6 +133,10 @@ impl IgnoreFile {
         let mut patterns = GitignoreBuilder::new("");
         let mut lines = HashMap::new();
         for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
+            // A comment may be in any encoding.
+            if line.starts_with(b"#") {
+                continue;
+            }
             let line = std::str::from_utf8(line).map_err(|error| pattern(number + 1, error.to_string()))?;
             let line = line.trim_end_matches('\r');
             patterns.add_line(None, line).map_err(|error| pattern(number + 1, error.to_string()))?;

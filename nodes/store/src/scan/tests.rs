@@ -351,3 +351,11 @@ fn a_dotenv_file_with_several_suffixes_is_checked_for_secrets() {
     write(&folder, ".env.test.local", "EPOCHS=3");
     assert_eq!(files(&code(&folder).unwrap()), [".env.production.example", ".env.test.local"]);
 }
+
+#[test]
+fn a_comment_in_an_ignore_file_need_not_be_utf8() {
+    let folder = TempDir::new().unwrap();
+    write(&folder, ".gitignore", b"# donn\xe9es\n*.csv\n");
+    write(&folder, "rows.csv", "1");
+    assert_eq!(files(&code(&folder).unwrap()), [".gitignore"]);
+}
