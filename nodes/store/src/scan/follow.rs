@@ -81,7 +81,8 @@ impl LinkedFolder<'_> {
         }
         // The target is a folder, so the ignore rules for folders apply to it.
         let at = if self.at.is_empty() { link.clone() } else { format!("{}/{link}", self.at) };
-        let usual = default_ignore(root, &link, true).filter(|_| self.ignored.file().is_some());
+        let usual = default_ignore(root, &link, true)
+            .filter(|why| self.ignored.file().is_some() && !self.ignored.is_needed(&at, why));
         let verdict = self.ignored.judge(&at, true, usual.is_some(), self.verdict);
         let describe = || self.ignored.describe(format!("{at}/"), verdict, usual);
         if verdict.wholly {

@@ -359,3 +359,16 @@ fn a_comment_in_an_ignore_file_need_not_be_utf8() {
     write(&folder, "rows.csv", "1");
     assert_eq!(files(&code(&folder).unwrap()), [".gitignore"]);
 }
+
+#[test]
+fn a_linked_download_is_kept_if_the_command_names_it() {
+    let folder = TempDir::new().unwrap();
+    let download = TempDir::new().unwrap();
+    write(&download, "model.pt", "weights");
+    fs::create_dir(download.path().join(DOWNLOAD_MARK)).unwrap();
+    symlink(download.path(), folder.path().join("best")).unwrap();
+    assert!(files(&code(&folder).unwrap()).is_empty());
+    let rules = CodeRules { as_git: false, command: "python eval.py best/model.pt" };
+    let scanned = scan_folder_by(folder.path(), &ScanOptions::CODE, rules).unwrap();
+    assert_eq!(files(&scanned), ["best/model.pt"]);
+}
