@@ -218,7 +218,7 @@ impl EventWriter<'_> {
                     "UPDATE OR FAIL runs SET started = ?2, changed = ?3
                      WHERE run = ?1 AND (started IS NULL OR started > ?2)",
                 )?
-                .execute((slot.run.0, started, self.index))?;
+                .execute((slot.run.0, integer(started), self.index))?;
         }
         Ok(())
     }

@@ -184,3 +184,13 @@ fn a_flush_makes_what_was_written_durable() {
     fixture.reopen();
     fixture.history().flush().unwrap();
 }
+
+#[test]
+fn a_start_time_beyond_the_range_of_sqlite_does_not_stop_history() {
+    let mut fixture = HistoryFixture::new();
+    let run = fixture.submit(submission("first", 1, BODY));
+    let fence = fixture.start(run, 0);
+    let report = Box::new(Report { started: WallMicros(u64::MAX), ..report(fence, End::Succeeded) });
+    fixture.apply(vec![Command::Observed(Observation::Ended { node: NodeId(1), report })]);
+    assert_eq!(fixture.history().run(run).unwrap().unwrap().ending, Some(Ending::Completed));
+}
