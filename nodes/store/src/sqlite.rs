@@ -62,7 +62,8 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
     db.pragma_update(None, "wal_autocheckpoint", format.autocheckpoint)?;
     db.pragma_update(None, "cache_size", -8192)?;
     let transaction = db.transaction()?;
-    match transaction.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
+    let version: i64 = transaction.query_row("PRAGMA user_version", [], |row| row.get(0))?;
+    match version {
         0 => transaction.execute_batch(format.schema)?,
         found => {
             for (upgrade, from) in format.upgrades.iter().zip(1..).filter(|(_, from)| *from >= found) {
@@ -71,7 +72,10 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
             }
         }
     }
-    transaction.execute_batch(format.indexes)?;
+    // A newer format may lack the tables of these indexes. The caller refuses it.
+    if version <= format.version {
+        transaction.execute_batch(format.indexes)?;
+    }
     transaction.commit()?;
     // SQLite copies each page that a statement changes, to undo it. Once that has gone to a file, all of a transaction's do. Not
     // earlier: new indexes are sorted there too.
@@ -180,5 +184,26 @@ impl ReaderPool {
         db.busy_timeout(Duration::from_secs(10))?;
         db.set_prepared_statement_cache_capacity(64);
         Ok(db)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_format_is_refused_before_indexes_are_added() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("newer.db");
+        Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 2").unwrap();
+        let format = DatabaseFormat {
+            schema: "",
+            version: 1,
+            upgrades: &[],
+            indexes: "CREATE INDEX by_name ON runs (name)",
+            synchronous: "OFF",
+            autocheckpoint: 0,
+        };
+        assert!(matches!(open_writer(&path, &format), Err(StoreError::Format { found: 2, .. })));
     }
 }
