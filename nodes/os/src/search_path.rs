@@ -1,5 +1,6 @@
 //! Finds programs, such as `uv` and `podman`, in `PATH`.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
@@ -19,9 +20,12 @@ pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
 
 /// The first of these programs that is in the `PATH` of this process.
 pub fn find_program(names: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os(env_vars::PATH)?;
+    find_in(&std::env::var_os(env_vars::PATH)?, names)
+}
+
+fn find_in(path: &OsStr, names: &[&str]) -> Option<PathBuf> {
     names.iter().find_map(|name| {
-        std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
+        std::env::split_paths(path).map(|folder| folder.join(name)).find(|file| is_executable(file))
     })
 }
 
@@ -55,4 +59,17 @@ pub fn is_executable(file: &Path) -> bool {
 /// The shell of runs, and of people who enter them.
 pub fn shell_program() -> &'static str {
     if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_not_executable_does_not_hide_a_program() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("sh"), "").unwrap();
+        let path = std::env::join_paths([folder.path(), Path::new("/bin")]).unwrap();
+        assert_eq!(find_in(&path, &["sh"]), Some(PathBuf::from("/bin/sh")));
+    }
 }
