@@ -4,11 +4,11 @@
 //! replace one file at the same time.
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::{self, File, OpenOptions},
     hash::{BuildHasher, RandomState},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
+    os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -18,6 +18,8 @@ pub const PRIVATE: u32 = 0o600;
 pub const SHARED: u32 = 0o666;
 /// The ending of a draft's name. A draft stays behind only if its process dies.
 pub const DRAFT_SUFFIX: &str = ".new";
+/// How much of the target's name a draft repeats, so that its own name stays within 255 bytes.
+const MAX_KEPT_NAME: usize = 240;
 
 /// What a file survives once it is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +80,8 @@ impl<'a> DraftFile<'a> {
         // Not the process id: machines and containers may share a folder.
         let random = RandomState::new().hash_one(target) as u32;
         let mut name = OsString::from(".");
-        name.push(target.file_name().unwrap_or_default());
+        let of_target = target.file_name().unwrap_or_default().as_bytes();
+        name.push(OsStr::from_bytes(&of_target[..of_target.len().min(MAX_KEPT_NAME)]));
         name.push(format!(".{random:08x}{DRAFT_SUFFIX}"));
         Self { path: target.with_file_name(name), target, is_published: false }
     }
@@ -134,5 +137,13 @@ mod tests {
         assert_ne!(one.path(), other.path());
         assert_eq!(target_of_draft(one.path().file_name().unwrap().to_str().unwrap()), Some("peers.toml"));
         assert_eq!(target_of_draft("peers.toml"), None);
+    }
+
+    #[test]
+    fn a_file_with_the_longest_name_can_be_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("n".repeat(255));
+        write(&path, "whole", SHARED, Durability::Unsynced).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "whole");
     }
 }
