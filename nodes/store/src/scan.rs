@@ -181,7 +181,7 @@ fn leave_links_out(
         return;
     }
     loop {
-        let leaving: Vec<String> =
+        let leaving: BTreeSet<String> =
             tree::leaving(entries).into_iter().map(|(path, _)| path.to_owned()).collect();
         if leaving.is_empty() {
             return;

@@ -1,5 +1,6 @@
 //! Lists the stored blobs, and removes those that are no longer needed.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -93,24 +94,27 @@ impl BlobStore {
     /// When the database or a file cannot be read or written.
     pub fn hold(&self, digests: &[Digest]) -> Result<Vec<Digest>, StoreError> {
         let young = unix_seconds().saturating_sub(TOUCH_AFTER.as_secs());
-        let mut missing = Vec::new();
+        let mut missing: HashSet<Digest> = HashSet::new();
         let mut old = Vec::new();
         for digest in digests {
             match self.inner.small.touched(digest)? {
                 Some(touched) if touched >= young => {}
                 Some(_) => old.push(*digest),
                 None if self.inner.files.touch(digest, None)? => {}
-                None => missing.push(*digest),
+                None => {
+                    missing.insert(*digest);
+                }
             }
         }
         if !old.is_empty() {
-            let requested = old.clone();
-            let touched = self.wait_for(|done| WriteRequest::Touch { digests: requested, done })?;
-            // Blobs that were removed since the first look.
-            missing.extend(old.into_iter().filter(|digest| !touched.contains(digest)));
-            missing.sort_by_key(|digest| digests.iter().position(|wanted| wanted == digest));
+            // A sweep may have removed some since the first look, so only those count that the writer still finds.
+            missing.extend(old.iter().copied());
+            let touched: Vec<Digest> = self.wait_for(|done| WriteRequest::Touch { digests: old, done })?;
+            for digest in &touched {
+                missing.remove(digest);
+            }
         }
-        Ok(missing)
+        Ok(digests.iter().copied().filter(|digest| missing.contains(digest)).collect())
     }
 
     /// Removes the given blobs, except those that were stored again within `untouched_for`.
