@@ -13,6 +13,7 @@ use crate::trust::ca_renewal::ask_to_renew;
 use actix::Addr;
 use std::sync::Arc;
 use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::authority::Authority;
 use tidegate_scheduler::{Effect, State};
 
@@ -92,7 +93,8 @@ impl Effects {
                 if let What::Node { node, .. } = &event.what {
                     handles.node_links.close_removed(state, [*node]);
                 }
-                self.record(event);
+                if self.pools.leads() { log_decision(&event.what, state); }
+self.record(event);
             }
             Effect::Snapshot { point, state } => snapshot::save(point, *state, handles),
             Effect::Compact { index } => self.disk.do_send(CompactLog(index)),
@@ -129,5 +131,31 @@ impl Effects {
         self.handles.history_writer.do_send(RecordEvent(event.clone()));
         // Sending fails when nothing subscribes to events.
         drop(self.handles.events.send(event));
+    }
+}
+
+/// Lets an operator follow a run by its name. Specifications and reports are left out, since they may hold secrets.
+fn log_decision(what: &What, state: &State) {
+    let name = |id: RunId| state.run(id).map_or("", |run| &*run.name);
+    match what {
+        What::Submitted { run, pool, .. } | What::Moved { run, pool } => {
+            tracing::debug!(run = %name(*run), %pool, "a run is queued");
+        }
+        What::Started { slot, fence, node, .. } => {
+            tracing::debug!(run = %name(slot.run), %fence, %node, "an attempt is placed");
+        }
+        What::Preempted { slot, fence, by } => {
+            tracing::debug!(run = %name(slot.run), %fence, by = %name(*by), "an attempt is preempted");
+        }
+        What::Requeued { slot, fence, reason, .. } => {
+            tracing::debug!(run = %name(slot.run), %fence, %reason, "an element is queued again");
+        }
+        What::Abandoned { slot, reason } => {
+            tracing::debug!(run = %name(slot.run), %reason, "an element is given up");
+        }
+        What::RunEnded { run, ending } => {
+            tracing::debug!(run = %name(*run), ?ending, "a run has ended");
+        }
+        _ => {}
     }
 }

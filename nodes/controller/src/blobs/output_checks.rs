@@ -62,8 +62,14 @@ pub(super) async fn checked(mut report: Box<Report>, handles: &Handles) -> Optio
         Some(job) => job,
         None => {
             handles.history_writer.send(SettleHistory).await.ok()?;
-            // Without its job, a run has nothing to publish.
-            handles.blobs.get(Digest::from(digest)).await.ok()?.unwrap_or_default().into()
+            match handles.blobs.get(Digest::from(digest)).await {
+                // Without its job, a run has nothing to publish.
+                Ok(job) => job.unwrap_or_default().into(),
+                Err(error) => {
+                    tracing::warn!(%fence, %error, "outputs cannot be checked without the run's specification");
+                    return None;
+                }
+            }
         }
     };
     if !String::from_utf8_lossy(&job).contains(PUBLISHES_PROPERTY) {

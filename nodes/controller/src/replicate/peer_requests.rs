@@ -50,8 +50,8 @@ async fn answer(
             reply(&mut stream, list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED))).await
         }
         Ok(PeerRequest::History { cursor }) => match complete_up_to(&handles).await {
-            Some(complete) => history::send(cursor, complete, handles.history.clone(), &mut stream).await,
-            None => Err(Stopping.into()),
+            Ok(complete) => history::send(cursor, complete, handles.history.clone(), &mut stream).await,
+            Err(error) => Err(error),
         },
         Ok(PeerRequest::Snapshot { message, len, digest }) => {
             let taken = snapshots::receive(id.0, &message, len, digest, &mut stream, &handles).await;
@@ -92,11 +92,12 @@ async fn reply(
     }
 }
 
-/// The last log entry up to which history has all events. `None` if that cannot be known now.
-async fn complete_up_to(handles: &Handles) -> Option<u64> {
-    let applied = handles.core.read(|core| core.state().applied()).await.ok()?;
+/// The last log entry up to which history has all events.
+async fn complete_up_to(handles: &Handles) -> Result<u64, TransferError> {
+    let applied = handles.core.read(|core| core.state().applied()).await?;
     // Events that still wait to be written are not in history.
-    handles.history_writer.send(SettleHistory).await.ok()?.then_some(applied)
+    let is_settled = handles.history_writer.send(SettleHistory).await.map_err(|_| Stopping)?;
+    if is_settled { Ok(applied) } else { Err(TransferError::Behind) }
 }
 
 async fn list(blobs: BlobStore, after: Option<Digest>, limit: u32) -> Result<PeerReply, TransferError> {
