@@ -93,8 +93,10 @@ impl Effects {
                 if let What::Node { node, .. } = &event.what {
                     handles.node_links.close_removed(state, [*node]);
                 }
-                if self.pools.leads() { log_decision(&event.what, state); }
-self.record(event);
+                if self.pools.leads() {
+                    log_decision(&event.what, state);
+                }
+                self.record(event);
             }
             Effect::Snapshot { point, state } => snapshot::save(point, *state, handles),
             Effect::Compact { index } => self.disk.do_send(CompactLog(index)),

@@ -89,10 +89,12 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
             }
             (Some(account), Some(known)) if known.terms.location == account.settings.terms().location => {
                 let step = reconciler.step(now, &state, &pools(&state, name, account));
-                step.events.into_iter().for_each(|(node, event)| controller.0.handles.core.input(Input::Provider { node, event }));
+                for (node, event) in step.events {
+                    controller.0.handles.core.input(Input::Provider { node, event });
+                }
                 for call in step.calls {
-let answer = call_cloud(controller.clone(), account.clone(), name, &state, call);
-let answers = answers.clone();
+                    let answer = call_cloud(controller.clone(), account.clone(), name, &state, call);
+                    let answers = answers.clone();
                     // The receiver is gone if the term has ended.
                     actix_rt::spawn(async move { drop(answers.send(answer.await)) });
                 }

@@ -129,7 +129,6 @@ fn has_credentials(path: &Path) -> bool {
         }
         Some((_, "pem")) => beginning(path).contains(PRIVATE_KEY),
         None | Some(("", _) | (_, "key" | "token" | "txt")) => is_key_or_token(beginning(path).trim()),
-
         Some(_) => name.starts_with(".env.") && beginning(path).lines().any(sets_secret),
     }
 }

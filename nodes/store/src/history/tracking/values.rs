@@ -120,7 +120,7 @@ pub(super) struct ValueStamp {
     pub(super) attempt: u32,
 }
 
-/// Writes one value in the log entry `index`; `None` removes it.
+/// Writes one value; `None` removes it.
 pub(super) fn put(
     db: &Connection,
     (item, kind, key): (i64, ValueKind, &str),
