@@ -28,8 +28,10 @@ pub fn friendly_name() -> String {
 
 /// The name that belongs to a seed; always the same for the same seed.
 pub fn name_from_seed(seed: &[u8; 32]) -> String {
-    let (first, second) = (usize::from(seed[0]), usize::from(seed[1]));
-    let (adjective, noun) = (ADJECTIVES[first % ADJECTIVES.len()], NOUNS[second % NOUNS.len()]);
+    let first = usize::from(seed[0]);
+    let second = usize::from(seed[1]);
+    let adjective = ADJECTIVES[first % ADJECTIVES.len()];
+    let noun = NOUNS[second % NOUNS.len()];
     // Two bytes per letter make all letters almost equally likely.
     let letters = seed[2..22].chunks_exact(2).map(|two| usize::from(two[0]) << 8 | usize::from(two[1]));
     let suffix: String = letters.map(|number| char::from(LETTERS[number % LETTERS.len()])).collect();

@@ -124,11 +124,13 @@ impl SchedulerBuilder {
             self = self.limit(processors);
         }
         let (sender, jobs) = mpsc::unbounded_channel();
-        let (inbox, functions) = (DriverInbox(sender), Arc::new(functions));
+        let inbox = DriverInbox(sender);
+        let functions = Arc::new(functions);
         let mut parts = self.parts(&inbox).await?;
         let closers = std::mem::take(&mut parts.closers);
         let mut driver = EmbeddedDriver::new(parts, self.limits(), functions.clone(), inbox.clone())?;
-        let (mut commands, mut names) = (Vec::new(), BuilderNames::default());
+        let mut commands = Vec::new();
+        let mut names = BuilderNames::default();
         for WorkPool { settings, source } in self.pools {
             names.pools.insert(settings.name.to_ascii_lowercase());
             driver.nodes.sources.extend(source.map(|source| (settings.name.to_ascii_lowercase(), source)));

@@ -186,7 +186,8 @@ impl EmbeddedDriver {
             );
             self.process.nonce = random();
             self.extend_lease(self.now);
-            (self.next_tick, self.next_alive) = (self.now, self.now);
+            self.next_tick = self.now;
+            self.next_alive = self.now;
         }
     }
 
@@ -220,7 +221,9 @@ impl EmbeddedDriver {
             self.leave(until, has_changed || is_due);
         } else if self.next_alive <= self.now {
             self.next_alive = self.now.after(Millis(self.lost_after.0 / 10).min(Millis(500)));
-            let (process, former, waits) = (self.process, self.former, self.requests.waits_of_calls());
+            let process = self.process;
+            let former = self.former;
+            let waits = self.requests.waits_of_calls();
             self.tell_leader(ReplicaMessage::Alive { process, sent: self.now, former, waits });
             self.adopt_parked_work();
         }

@@ -98,7 +98,8 @@ where
 {
     let function = Arc::new(function);
     Box::new(move |bytes| {
-        let (function, argument) = (function.clone(), argument::<A>(bytes)?);
+        let function = function.clone();
+        let argument = argument::<A>(bytes)?;
         Ok(PreparedCall::Async(Box::new(move |context| {
             Box::pin(async move { CallReturn::of(function(argument, context).await) })
         })))
@@ -110,7 +111,8 @@ pub(crate) fn of_blocking<A: DeserializeOwned + Send + 'static, R: Serialize>(
 ) -> Prepare {
     let function = Arc::new(function);
     Box::new(move |bytes| {
-        let (function, argument) = (function.clone(), argument::<A>(bytes)?);
+        let function = function.clone();
+        let argument = argument::<A>(bytes)?;
         Ok(PreparedCall::Blocking(Box::new(move |context| CallReturn::of(function(argument, context)))))
     })
 }

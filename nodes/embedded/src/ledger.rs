@@ -67,7 +67,8 @@ impl LedgerNote {
 }
 
 pub(crate) fn report(fence: Fence, end: End) -> Report {
-    let (started, ended) = (WallMicros(0), WallMicros(0));
+    let started = WallMicros(0);
+    let ended = WallMicros(0);
     Report {
         fence,
         end,
@@ -219,7 +220,8 @@ impl WorkLedger {
             What::RunEnded { run, ending } => {
                 let in_pause = self.parked.remove(run).is_some() | self.paused.remove(run).is_some();
                 self.change(*run, |work| {
-                    (work.has_ended, work.ended_in_pause) = (true, in_pause);
+                    work.has_ended = true;
+                    work.ended_in_pause = in_pause;
                     if *ending == Ending::Completed {
                         work.body = ByteBuf::new();
                     }
@@ -236,7 +238,8 @@ impl WorkLedger {
 
     fn retried(&mut self, run: RunId, element: Option<u32>) {
         let Some(work) = self.works.get_mut(&run) else { return };
-        (work.has_ended, work.unmet) = (false, None);
+        work.has_ended = false;
+        work.unmet = None;
         work.results.retain(|index, result| element.map_or(result.is_ok(), |only| only != *index));
         if std::mem::take(&mut work.ended_in_pause) {
             // The leader releases work whose pause is over.
@@ -278,7 +281,8 @@ impl WorkLedger {
     fn assign(&mut self, slot: Slot, fence: Fence) {
         let adopter = self.work(slot.run).and_then(|work| work.adopter);
         self.turn += 1;
-        let (turn, processes) = (self.turn, self.roster.len() as u64);
+        let turn = self.turn;
+        let processes = self.roster.len() as u64;
         let chosen = (turn..)
             .zip(&mut self.roster)
             .min_by_key(|(place, (process, calls))| (Some(**process) != adopter, **calls, place % processes));

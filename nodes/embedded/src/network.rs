@@ -56,7 +56,8 @@ impl ReplicaSet {
         addresses: impl IntoIterator<Item = impl Into<String>>,
         secret: impl AsRef<[u8]>,
     ) -> ReplicaSet {
-        let (addresses, secret) = (addresses.into_iter().map(Into::into).collect(), secret.as_ref().to_vec());
+        let addresses = addresses.into_iter().map(Into::into).collect();
+        let secret = secret.as_ref().to_vec();
         ReplicaSet { number, addresses, secret, listen: None, lost_after: Duration::from_secs(15) }
     }
 
@@ -129,7 +130,7 @@ impl ReplicaSet {
             return Err(format!("`{bad}` is no address; write `host:port`").into());
         }
         if let Some((_, twice)) =
-            self.addresses.iter().enumerate().find(|(at, it)| self.addresses[..*at].contains(it))
+            self.addresses.iter().enumerate().find(|(at, address)| self.addresses[..*at].contains(address))
         {
             return Err(format!("`{twice}` is named twice; each replica needs an address of its own").into());
         }
@@ -203,7 +204,8 @@ impl ReplicaMesh {
     }
 
     async fn dial(self: Arc<Self>, endpoint: Endpoint, address: String) {
-        let (policy, dialled) = (DialPolicy::new(random()), address.clone());
+        let policy = DialPolicy::new(random());
+        let dialled = address.clone();
         let mut dialer =
             Dialer::new(endpoint, PeerRole::Controller, policy, move || resolve(dialled.clone()));
         loop {
@@ -253,7 +255,8 @@ impl ReplicaMesh {
 
     /// Returns the number of the peer, unless that is this replica itself.
     async fn greet(self: &Arc<Self>, link: &Link) -> Result<Option<u64>, BoxError> {
-        let (peer, folders) = (link.peer().name.parse::<u64>()?, locked(&self.identity).folders.clone());
+        let peer = link.peer().name.parse::<u64>()?;
+        let folders = locked(&self.identity).folders.clone();
         link.send(
             MessageClass::Control,
             &ReplicaGreeting { folders: folders.clone(), supports: version::NEWEST },
@@ -313,8 +316,8 @@ impl ReplicaMesh {
 
     async fn send_snapshot(&self, to: u64, message: PeerMessage) -> Result<(), BoxError> {
         let link = self.link(to).ok_or("the replica is not connected")?;
-        let (store, point) =
-            (self.snapshots.clone(), message.snapshot.clone().ok_or("no snapshot is named")?);
+        let store = self.snapshots.clone();
+        let point = message.snapshot.clone().ok_or("no snapshot is named")?;
         let read = move || -> Result<Vec<u8>, BoxError> {
             let mut bytes = Vec::new();
             store.open(&point)?.read_to_end(&mut bytes)?;
@@ -332,8 +335,8 @@ impl ReplicaMesh {
         message: Box<PeerMessage>,
         mut stream: BulkStream,
     ) -> Result<(), BoxError> {
-        let (store, point) =
-            (self.snapshots.clone(), message.snapshot.clone().ok_or("no snapshot is named")?);
+        let store = self.snapshots.clone();
+        let point = message.snapshot.clone().ok_or("no snapshot is named")?;
         let mut bytes = Vec::new();
         stream.recv.copy_body(&mut bytes, SNAPSHOT_BYTES).await?;
         let save = move || {

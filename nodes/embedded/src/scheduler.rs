@@ -75,7 +75,8 @@ impl fmt::Display for WorkExplanation {
 }
 
 pub(crate) fn quota_key(team: Option<&str>) -> QuotaKey {
-    let (workspace, team) = (team.map(|_| DEFAULT_WORKSPACE.into()), team.map(str::to_owned));
+    let workspace = team.map(|_| DEFAULT_WORKSPACE.into());
+    let team = team.map(str::to_owned);
     QuotaKey { region: "local".into(), family: None, tier: Tier::Dedicated, workspace, team }
 }
 
@@ -170,7 +171,8 @@ impl Scheduler {
     }
 
     async fn results(&self, id: &WorkId) -> Result<Vec<ElementResult>, SchedulerError> {
-        let (id, task) = (id.clone(), tokio::task::try_id());
+        let id = id.clone();
+        let task = tokio::task::try_id();
         self.ask(move |driver, responder| driver.wait(id, task, responder)).await
     }
 

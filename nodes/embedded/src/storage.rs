@@ -103,7 +103,9 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
     };
     if let Some(known) = &known {
         if known.member != *member {
-            let (id, had, has) = (known.member.id, known.member.founders.len(), member.founders.len());
+            let id = known.member.id;
+            let had = known.member.founders.len();
+            let has = member.founders.len();
             return Err(refuse(format!(
                 "is that of replica {id} of {had}, not {} of {has}; start it as before",
                 member.id
@@ -150,7 +152,8 @@ fn resume(
     snapshots: &SnapshotStore,
     member: Member,
 ) -> Result<(DurableLog, DriverParts), BoxError> {
-    let (mut parts, mut point) = (DriverParts::empty(member), SnapshotPoint::default());
+    let mut parts = DriverParts::empty(member);
+    let mut point = SnapshotPoint::default();
     if let Some((found, image)) = snapshots.load_latest()?.found {
         (parts.ledger, parts.loaded) = WorkLedger::read_image(&image)?;
         point = found;
@@ -167,21 +170,25 @@ fn write(
     jobs: &mpsc::Receiver<FolderJob>,
     inbox: &DriverInbox,
 ) -> Result<(), BoxError> {
-    let (snapshots, mut format, mut pressure) = (&SnapshotStore::of(folder), folder.format(), None);
+    let snapshots = &SnapshotStore::of(folder);
+    let mut format = folder.format();
+    let mut pressure = None;
     thread::scope(|scope| {
         loop {
             let first = match jobs.recv_timeout(CHECK_EVERY) {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 first => first.ok(),
             };
-            let (mut writes, mut compact_to) = (Vec::new(), None);
+            let mut writes = Vec::new();
+            let mut compact_to = None;
             for job in first.into_iter().chain(jobs.try_iter()) {
                 match job {
                     FolderJob::Write(write) => writes.push(write),
                     FolderJob::Compact(index) => compact_to = Some(index),
                     FolderJob::Version(version) => format.raise_to(version)?,
                     FolderJob::ShutDown(process) => {
-                        let (path, bytes) = (folder.store().join(SHUT_DOWN), stored::write(&process));
+                        let path = folder.store().join(SHUT_DOWN);
+                        let bytes = stored::write(&process);
                         if let Err(error) = atomic_file::write(&path, bytes, PRIVATE, Durability::Synced) {
                             tracing::warn!(%error, "the shutdown could not be noted, and counts as a crash");
                         }

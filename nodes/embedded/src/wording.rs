@@ -175,7 +175,8 @@ mod tests {
         let pool = || WorkPool::new("default", 1).preemption(Preemption::Bands);
         let hangs = |(): (), _| std::future::pending::<Result<(), BoxError>>();
         let scheduler = Scheduler::in_memory().function("hangs", hangs).pool(pool()).start().await?;
-        let (work, mut events) = (|| Work::new("hangs", ()), scheduler.events());
+        let work = || Work::new("hangs", ());
+        let mut events = scheduler.events();
         let low = scheduler.submit(work().priority(10)).await?;
         while !matches!(events.next().await.expect("it runs"), WorkEvent::Started { .. }) {}
         scheduler.submit(work().priority(90)).await?;

@@ -143,13 +143,15 @@ impl Work {
 
     /// Calls the function `count` times, each with its [index](crate::CallContext::index).
     pub fn array(mut self, count: u32) -> Work {
-        (self.submit.count, self.submit.scheduling.gang) = (count, None);
+        self.submit.count = count;
+        self.submit.scheduling.gang = None;
         self
     }
 
     /// An array whose calls start at once or not at all. If one must start again, all do.
     pub fn gang(mut self, count: u32) -> Work {
-        (self.submit.count, self.submit.scheduling.gang) = (count, Some(Gang::default()));
+        self.submit.count = count;
+        self.submit.scheduling.gang = Some(Gang::default());
         self
     }
 

@@ -81,12 +81,16 @@ impl BatchAiNeeds {
 impl BatchAiTranslation {
     /// Translates the request for a job that becomes the run `name`. Its directories are below `segment` and the run's id.
     pub fn of_job(body: &Value, name: &str, segment: &str) -> Result<BatchAiTranslation, SpecError> {
-        Self::read(request(body)?, &SourceText::new("", ""), |it, root| it.job(root, name, &quoted(segment)))
+        Self::read(request(body)?, &SourceText::new("", ""), |translation, root| {
+            translation.job(root, name, &quoted(segment))
+        })
     }
 
     /// Translates the request for a cluster.
     pub fn of_cluster(body: &Value, name: &str) -> Result<BatchAiTranslation, SpecError> {
-        Self::read(request(body)?, &SourceText::new("", ""), |it, root| it.cluster(root, name))
+        Self::read(request(body)?, &SourceText::new("", ""), |translation, root| {
+            translation.cluster(root, name)
+        })
     }
 
     fn read(
@@ -95,19 +99,19 @@ impl BatchAiTranslation {
         how: impl FnOnce(&mut Self, &Field<'_>) -> Result<(), SpecError>,
     ) -> Result<Self, SpecError> {
         remove_nulls(&mut node);
-        let mut it = Self::default();
+        let mut translation = Self::default();
         let done = Field::root(&node, source).read_map(&RESOURCE).and_then(|root| {
             let properties = root.required("properties")?;
-            it.shown = properties.object()?.into();
-            remove_secrets(&mut it.shown);
-            how(&mut it, &properties)?;
+            translation.shown = properties.object()?.into();
+            remove_secrets(&mut translation.shown);
+            how(&mut translation, &properties)?;
             for key in ["name", "tags"] {
-                root.get(key).into_iter().for_each(|given| it.keys[key] = given.node.to_json());
+                root.get(key).into_iter().for_each(|given| translation.keys[key] = given.node.to_json());
             }
             Ok(())
         });
         // The lines around an error may have a key.
-        done.map(|()| it).map_err(SpecError::without_source)
+        done.map(|()| translation).map_err(SpecError::without_source)
     }
 
     fn warn(&mut self, field: Option<Field<'_>>, what: impl Into<String>) {
@@ -135,22 +139,26 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
     };
     let path = Path::new(&source.name);
     if has(&["nodeCount", "stdOutErrPathPrefix"]) {
-        return Some(BatchAiTranslation::read(node, source, |it, root| {
+        return Some(BatchAiTranslation::read(node, source, |translation, root| {
             // The secrets of two files must not replace each other, and their names must tell nothing about their values.
             let place = std::path::absolute(path).unwrap_or_default();
             // So the ctime of the file stands for the values: unlike its mtime, no archive sets it.
             let changed = path.metadata().map(|file| (file.ctime(), file.ctime_nsec())).ok();
-            let digest =
-                Sha256::digest(format!("{} {changed:?} {} {}", place.display(), json["name"], it.shown));
+            let digest = Sha256::digest(format!(
+                "{} {changed:?} {} {}",
+                place.display(),
+                json["name"],
+                translation.shown
+            ));
             let owner: Vec<String> = digest[..6].iter().map(|byte| format!("{byte:02x}")).collect();
-            it.job(root, &owner.concat(), "workspaces/$TIDEGATE_WORKSPACE/jobs/$TIDEGATE_RUN")
+            translation.job(root, &owner.concat(), "workspaces/$TIDEGATE_WORKSPACE/jobs/$TIDEGATE_RUN")
         }));
     }
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let scale = &json["properties"]["scaleSettings"];
     (has(&["vmSize", "nodeSetup", "userAccountSettings"])
         || scale.get("manual").or(scale.get("autoScale")).is_some())
-    .then(|| BatchAiTranslation::read(node, source, |it, root| it.cluster(root, &name)))
+    .then(|| BatchAiTranslation::read(node, source, |translation, root| translation.cluster(root, &name)))
 }
 
 fn request(body: &Value) -> Result<YamlNode, SpecError> {

@@ -45,7 +45,8 @@ impl BatchDeploymentFile {
     /// # Errors
     /// When it or a file that it names cannot be read or is wrong.
     pub fn read(path: &Path, model: Option<&str>) -> Result<BatchDeploymentFile, SpecError> {
-        let (source, folder) = (read_source(path)?, path.parent().unwrap_or(Path::new("")));
+        let source = read_source(path)?;
+        let folder = path.parent().unwrap_or(Path::new(""));
         BatchDeploymentFile::read_root(&Field::root(&parse_yaml(&source)?, &source), model, Some(folder))
     }
 
@@ -63,7 +64,8 @@ impl BatchDeploymentFile {
         model: Option<&str>,
         folder: Option<&Path>,
     ) -> Result<BatchDeploymentFile, SpecError> {
-        let (fields, mut labels) = (Fields::of(root)?, root.object()?);
+        let fields = Fields::of(root)?;
+        let mut labels = root.object()?;
         labels.retain(|key, _| ["description", "tags", "properties"].contains(&key.as_str()));
         let mut file = BatchDeploymentFile {
             name: fields.text("name")?,
@@ -90,8 +92,8 @@ impl BatchDeploymentFile {
             file.read_model(&fields, model, folder)?;
         }
         if let Some(folder) = folder {
-            let (node, nowhere) =
-                (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
+            let node = YamlNode::deserialize(&file.job.json).map_err(malformed)?;
+            let nowhere = SourceText::new("", "");
             let loaded = PipelineDocument::load(&Field::root(&node, &nowhere), folder);
             file.job = loaded.map_err(|error| file.locate(error))?;
         }
@@ -119,9 +121,10 @@ impl BatchDeploymentFile {
 
     fn read_scoring(&mut self, fields: &Fields<'_>) -> Result<(), SpecError> {
         check_keys(&fields.map, &[COMMON, OF_MODEL, OF_SCORING, MINI_BATCH_SETTINGS].concat())?;
-        let settings =
-            fields.read("settings", |it| check_keys(it, &[OF_SCORING, MINI_BATCH_SETTINGS].concat()))?;
-        let setting = |key: &str| settings.as_ref().and_then(|it| it.get(key)).or_else(|| fields.get(key));
+        let settings = fields
+            .read("settings", |field| check_keys(field, &[OF_SCORING, MINI_BATCH_SETTINGS].concat()))?;
+        let setting =
+            |key: &str| settings.as_ref().and_then(|nested| nested.get(key)).or_else(|| fields.get(key));
         self.job.json = json!({
             "type": "parallel",
             "inputs": {},

@@ -24,7 +24,8 @@ const SIGNATURES: [&str; 7] = [
 pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
     text.match_indices("://").filter_map(|(colon, _)| {
         let start = colon + "://".len();
-        let (mut at, mut last) = (start, None);
+        let mut at = start;
+        let mut last = None;
         while let Some(one) = text[at..].chars().next() {
             if one.is_whitespace() || "/?#\"<>`".contains(one) {
                 break;
@@ -90,7 +91,8 @@ pub(crate) fn replace<E>(
     parts: impl Iterator<Item = Range<usize>>,
     new: impl Fn(&str) -> Result<String, E>,
 ) -> Result<Cow<'_, str>, E> {
-    let (mut replaced, mut rest) = (String::new(), 0);
+    let mut replaced = String::new();
+    let mut rest = 0;
     for part in parts {
         replaced.push_str(&text[rest..part.start]);
         rest = part.end;

@@ -31,7 +31,7 @@ macro_rules! keys {
 
 macro_rules! credentials {
     ($fields:expr, $($key:literal),*) => {
-        StoreCredentials($fields.read("credentials", |it| it.read_map(&MapSchema { known: &[$($key),*], read_only: &[] }))?)
+        StoreCredentials($fields.read("credentials", |field| field.read_map(&MapSchema { known: &[$($key),*], read_only: &[] }))?)
     };
 }
 
@@ -87,7 +87,8 @@ impl DatastoreSpec {
         let moved = |(key, value): (&String, &mut Value)| {
             let text =
                 value.as_str().filter(|text| !PUBLIC.contains(&key.as_str()) && !text.contains("${{"))?;
-            let (secret, text) = (format!("datastore.{name}.{key}"), text.to_owned());
+            let secret = format!("datastore.{name}.{key}");
+            let text = text.to_owned();
             *value = format!("${{{{secrets.{secret}}}}}").into();
             Some((secret, text))
         };
@@ -193,7 +194,8 @@ fn gcs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
 
 fn sftp(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
     let keys = credentials!(fields, "password", "private_key");
-    let (password_secret, private_key_secret) = (keys.secret("password")?, keys.secret("private_key")?);
+    let password_secret = keys.secret("password")?;
+    let private_key_secret = keys.secret("private_key")?;
     if password_secret.is_none() && private_key_secret.is_none() {
         return Err(fields
             .map

@@ -33,13 +33,17 @@ impl Document {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
-            Document::Pipeline(it) if PipelineDocument::is_automl(&it.json) => kind::AUTOML_JOB,
-            Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
-            Document::Pipeline(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_JOB,
-            Document::Component(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_COMPONENT,
-            Document::Component(it) if crate::is_spark(&it.json) => kind::SPARK_COMPONENT,
+            Document::Pipeline(job) if PipelineDocument::is_automl(&job.json) => kind::AUTOML_JOB,
+            Document::Pipeline(job) if PipelineDocument::is_sweep(&job.json) => kind::SWEEP_JOB,
+            Document::Pipeline(job) if PipelineDocument::is_parallel(&job.json) => kind::PARALLEL_JOB,
+            Document::Component(component) if PipelineDocument::is_parallel(&component.json) => {
+                kind::PARALLEL_COMPONENT
+            }
+            Document::Component(component) if crate::is_spark(&component.json) => kind::SPARK_COMPONENT,
             Document::Pipeline(_) => kind::PIPELINE_JOB,
-            Document::Component(it) if PipelineDocument::is_pipeline(&it.json) => kind::PIPELINE_COMPONENT,
+            Document::Component(component) if PipelineDocument::is_pipeline(&component.json) => {
+                kind::PIPELINE_COMPONENT
+            }
             Document::Component(_) => kind::COMMAND_COMPONENT,
         }
     }

@@ -9,10 +9,13 @@ pub fn parse_duration(text: &str) -> Option<u64> {
     if let Ok(number) = text.parse() {
         return Some(number);
     }
-    let (mut rest, mut total, mut units) = (text, 0_u64, UNITS.iter());
+    let mut rest = text;
+    let mut total = 0_u64;
+    let mut units = UNITS.iter();
     while !rest.is_empty() {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (digits, unit) = (&rest[..end], rest[end..].chars().next()?);
+        let digits = &rest[..end];
+        let unit = rest[end..].chars().next()?;
         let length = if rest[end..].starts_with("min") { "min".len() } else { unit.len_utf8() };
         // Each unit may appear once, in descending order: `30m1h` is refused.
         let (_, factor) = units.find(|(name, _)| *name == unit)?;
@@ -28,7 +31,8 @@ pub fn parse_duration(text: &str) -> Option<u64> {
 
 /// Seconds as an ISO 8601 duration of days, hours, minutes and seconds: `PT15M`, `P1DT1H1M1S`, `PT0S`.
 pub fn iso8601(seconds: u64) -> String {
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
+    let days = seconds / 86_400;
+    let rest = seconds % 86_400;
     let parts = [(rest / 3_600, 'H'), (rest / 60 % 60, 'M'), (rest % 60, 'S')];
     let mut text = "P".to_owned();
     if days > 0 {
@@ -60,7 +64,8 @@ pub(crate) fn iso8601_millis(text: &str) -> Option<u64> {
     for (mut rest, units) in [(days, &UNITS[1..2]), (time, &UNITS[2..])] {
         for (unit, factor) in units {
             if let Some((count, after)) = rest.split_once(*unit) {
-                seconds += count.parse::<f64>().ok().filter(|it| (0.0..1e12).contains(it))? * *factor as f64;
+                seconds +=
+                    count.parse::<f64>().ok().filter(|count| (0.0..1e12).contains(count))? * *factor as f64;
                 rest = after;
             }
         }

@@ -128,7 +128,8 @@ impl<'a> Field<'a> {
         match &self.node.value {
             Value::Text(text) => Ok(text.clone()),
             _ => {
-                let (expected, found) = ("text".to_owned(), "a value of another type (not shown)".to_owned());
+                let expected = "text".to_owned();
+                let found = "a value of another type (not shown)".to_owned();
                 Err(self.error(SpecProblem::WrongType { expected, found, hint: None }).without_source())
             }
         }

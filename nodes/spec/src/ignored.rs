@@ -16,7 +16,11 @@ pub fn ignored(job: &CommandJob) -> Vec<SpecError> {
 /// The same for a pool.
 pub fn ignored_pool(pool: &PoolSpec) -> Vec<SpecError> {
     let keys = [
-        ("identity", pool.identity.as_ref().is_some_and(|it| it.kind != PoolIdentityKind::None), NO_IDENTITY),
+        (
+            "identity",
+            pool.identity.as_ref().is_some_and(|identity| identity.kind != PoolIdentityKind::None),
+            NO_IDENTITY,
+        ),
         ("ssh_settings", pool.ssh_settings.is_some(), NO_LOGIN),
         ("ssh_public_access_enabled", pool.ssh_public_access_enabled == Some(true), NO_LOGIN),
     ];
@@ -27,7 +31,7 @@ pub fn ignored_pool(pool: &PoolSpec) -> Vec<SpecError> {
 
 /// `aml_token` is not among them: every run has a token with which it logs to its workspace.
 pub(crate) fn of_access(job: &CommandJob) -> Vec<SpecError> {
-    let identity = job.identity.iter().filter(|it| it.kind != JobIdentityKind::AmlToken);
+    let identity = job.identity.iter().filter(|identity| identity.kind != JobIdentityKind::AmlToken);
     let services = job.services.iter().flatten().filter(|(_, service)| service.ssh_public_keys.is_some());
     let keys = services.map(|(name, _)| (format!("services.{name}.ssh_public_keys"), NO_LOGIN));
     let all = identity.map(|_| ("identity".to_owned(), NO_IDENTITY)).chain(keys);
@@ -91,7 +95,10 @@ mod tests {
     }
 
     fn keys(warnings: &[SpecError]) -> Vec<String> {
-        warnings.iter().map(|it| it.to_string().split(": has no effect").next().unwrap().to_owned()).collect()
+        warnings
+            .iter()
+            .map(|warning| warning.to_string().split(": has no effect").next().unwrap().to_owned())
+            .collect()
     }
 
     #[test]

@@ -226,7 +226,8 @@ impl PoolSpec {
             unused: Vec::new(),
             source_map: SourceMap::of(root),
         };
-        let (least, most) = (pool.min_instances(), pool.max_instances());
+        let least = pool.min_instances();
+        let most = pool.max_instances();
         if least > most {
             let what = format!(
                 "min_instances ({least}) is more than max_instances ({most}); lower it or raise max_instances"

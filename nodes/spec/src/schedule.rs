@@ -69,7 +69,8 @@ impl ScheduleFile {
             }
         }
         let fields = root.read_map(&SCHEMA)?;
-        let (trigger, create_job) = (fields.required("trigger")?, fields.required("create_job")?);
+        let trigger = fields.required("trigger")?;
+        let create_job = fields.required("create_job")?;
         Trigger::read(&trigger)?;
         let mut definition = json!({"trigger": trigger.node.to_json()});
         for key in ["display_name", "description"] {
@@ -84,7 +85,7 @@ impl ScheduleFile {
             definition["tidegate"] =
                 json!({"overlap": settings.read("overlap", Field::boolean)?.unwrap_or(false)});
         }
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut warnings = Vec::new();
         let job = read_job(&root, &create_job, folder, &mut warnings)?;
         if job.is_none() {
@@ -162,15 +163,17 @@ fn read_job(
     })?;
     let mut tree = parse_yaml(&source)?;
     if let Value::Map(overrides) = &field.node.value {
-        let (job, own) = (tree.to_json(), field.node.to_json());
+        let job = tree.to_json();
+        let own = field.node.to_json();
         // A component declares the inputs of a pipeline that names it.
         let inputs = Fields::of(field)?.get("inputs").filter(|_| job["component"].is_null());
-        for (name, input) in inputs.and_then(|it| it.entries().ok()).unwrap_or_default() {
+        for (name, input) in inputs.and_then(|field| field.entries().ok()).unwrap_or_default() {
             let is_used = |keys: &serde_json::Value| keys.to_string().contains(&format!("inputs.{name}}}"));
             if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&own) {
                 let known =
                     job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
-                let near = crate::nearest::nearest(name, known).map(|it| format!("; did you mean `{it}`?"));
+                let near =
+                    crate::nearest::nearest(name, known).map(|near| format!("; did you mean `{near}`?"));
                 warnings.push(
                     input.contradiction(format!("the job has no such input{}", near.unwrap_or_default())),
                 );
@@ -217,7 +220,11 @@ fn without_positions(node: YamlNode) -> YamlNode {
         Value::Map(entries) => Value::Map(
             entries
                 .into_iter()
-                .map(|it| crate::tree::YamlEntry { position, node: without_positions(it.node), ..it })
+                .map(|entry| crate::tree::YamlEntry {
+                    position,
+                    node: without_positions(entry.node),
+                    ..entry
+                })
                 .collect(),
         ),
         scalar => scalar,

@@ -139,7 +139,7 @@ fn shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, SpecError>
 pub fn is_serving_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
 /// The content of a conda file, such as that of an MLflow model.

@@ -253,9 +253,9 @@ fn check_placement(job: &CommandJob, findings: &mut UnsupportedKeys) {
         let advice = Some("remove `compute`, or name a pool of that tier");
         findings.add("queue_settings.job_tier", what, advice);
     }
-    let has_mpirun = |it: &Distribution| {
-        matches!(it.kind, DistributionKind::Mpi { .. })
-            && it.processes_per_instance().max(job.instance_count()) > 1
+    let has_mpirun = |distribution: &Distribution| {
+        matches!(distribution.kind, DistributionKind::Mpi { .. })
+            && distribution.processes_per_instance().max(job.instance_count()) > 1
     };
     if job.tidegate.own_mpirun == Some(true) && !job.distribution.as_ref().is_some_and(has_mpirun) {
         findings.add(

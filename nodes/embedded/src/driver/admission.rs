@@ -11,7 +11,8 @@ impl EmbeddedDriver {
     /// Gives new work its pool, and refuses it if it could never start there.
     pub(super) fn admit(&self, command: &mut ClientCommand) -> Result<(), Refusal> {
         let ClientCommand::SubmitJob(job) = command else { return Ok(()) };
-        let (state, submit) = (self.core.state(), &mut job.submit);
+        let state = self.core.state();
+        let submit = &mut job.submit;
         if self.core.is_leading() && state.find_run(&submit.workspace, &submit.name).is_none() {
             submit.pool = Some(choose_pool(state, submit, &self.ledger.retired)?);
         }

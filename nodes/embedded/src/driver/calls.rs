@@ -62,7 +62,8 @@ impl EmbeddedDriver {
         }
         self.calls.pausing.retain(|fence, _| state.attempt(*fence).is_some());
         self.stop_calls();
-        let (mut own, mut orphans) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut orphans = Vec::new();
         for (fence, caller) in self.ledger.callers.values() {
             let Some(caller) = caller.filter(|_| !self.calls.reported.contains_key(fence)) else { continue };
             if !self.ledger.roster.contains_key(&caller) {
@@ -117,7 +118,8 @@ impl EmbeddedDriver {
 
     fn start_call(&mut self, fence: Fence) -> Option<()> {
         let state = self.core.state();
-        let (given, attempt) = (state.assignment(fence)?, state.attempt(fence)?);
+        let given = state.assignment(fence)?;
+        let attempt = state.attempt(fence)?;
         if attempt.stopping.is_some() {
             return self.report(ledger::report(fence, End::Stopped));
         }
@@ -152,7 +154,8 @@ impl EmbeddedDriver {
             gpus: given.devices.iter().collect(),
             stop: stopped,
         };
-        let (began, limit) = (Instant::now(), body.time_limit);
+        let began = Instant::now();
+        let limit = body.time_limit;
         let timed = move |returned| {
             if limit.is_some_and(|limit| began.elapsed() > limit) { CallReturn::Late } else { returned }
         };

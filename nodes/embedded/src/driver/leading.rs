@@ -158,7 +158,9 @@ impl EmbeddedDriver {
     }
 
     pub(super) fn drop_silent_replicas(&mut self) {
-        let (now, lost_after, heard) = (self.now, self.lost_after, &mut self.leading.heard);
+        let now = self.now;
+        let lost_after = self.lost_after;
+        let heard = &mut self.leading.heard;
         let is_silent =
             |process: &Incarnation| heard.entry(process.replica).or_insert(now).after(lost_after) <= now;
         let silent: Vec<Incarnation> = self.ledger.roster.keys().copied().filter(is_silent).collect();

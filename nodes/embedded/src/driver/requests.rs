@@ -115,7 +115,8 @@ impl EmbeddedDriver {
     pub(crate) fn set_up(&mut self, commands: Vec<ClientCommand>, names: BuilderNames) {
         let mut declares = Some(names);
         for command in commands {
-            let (number, declares) = (self.requests.number(), declares.take());
+            let number = self.requests.number();
+            let declares = declares.take();
             self.requests.setup.insert(number);
             self.request(number, ReplicaMessage::Command { number, key: None, command, declares }, None);
         }
@@ -158,7 +159,8 @@ impl EmbeddedDriver {
 
     /// Sends everything to a new leader, and otherwise what is due. Gives up what has waited too long.
     pub(super) fn send_requests(&mut self, is_due: bool) {
-        let (now, route) = (self.now, self.leader().map(|leader| (leader, self.core.term())));
+        let now = self.now;
+        let route = self.leader().map(|leader| (leader, self.core.term()));
         if std::mem::replace(&mut self.requests.route, route) != route {
             self.requests.to_leader.values_mut().for_each(|request| request.repeat_at = now);
             self.next_alive = now;
@@ -201,7 +203,8 @@ impl EmbeddedDriver {
     }
 
     pub(crate) fn read(&mut self, read: DriverRead) {
-        let (number, deadline) = (self.requests.number(), self.deadline());
+        let number = self.requests.number();
+        let deadline = self.deadline();
         self.requests.reads.insert(number, (read, deadline));
         self.step(Input::Read { token: ClientToken(number) });
     }

@@ -108,7 +108,8 @@ async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() ->
 
 #[tokio::test]
 async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
-    let (started, has_ended) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+    let started = Arc::new(Notify::new());
+    let has_ended = Arc::new(AtomicBool::new(false));
     let shared = (started.clone(), has_ended.clone());
     let blocks = move |(): (), call: CallContext| {
         shared.0.notify_one();
@@ -187,7 +188,8 @@ fn a_missing_or_ended_runtime_is_an_error() -> Tested {
     let outside = std::pin::pin!(Scheduler::in_memory().start()).poll(&mut context);
     assert!(matches!(outside, std::task::Poll::Ready(Err(_))), "{outside:?}");
 
-    let (first, second) = (tokio::runtime::Runtime::new()?, tokio::runtime::Runtime::new()?);
+    let first = tokio::runtime::Runtime::new()?;
+    let second = tokio::runtime::Runtime::new()?;
     let scheduler = first.block_on(with_functions(Scheduler::in_memory()).start())?;
     assert_eq!(second.block_on(run::<u64>(&scheduler, echo(1)))?, 1);
     drop(first);

@@ -81,7 +81,8 @@ fn ask(first: usize, step: usize, path: &str, body: Option<&str>) -> String {
 fn each_acknowledged_report_has_one_result_while_replicas_are_killed_in_turn() -> Tested {
     let root = tempfile::tempdir()?;
     let mut replicas: Vec<_> = (0..3).map(|at| Some(ServiceProcess::start(root.path(), at))).collect();
-    let (seen, is_over) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
+    let seen = Mutex::new(BTreeMap::new());
+    let is_over = AtomicBool::new(false);
     let user = |user: usize| {
         for report in (0..).take_while(|_| !is_over.load(Ordering::SeqCst)) {
             let path = format!("/users/u{user}/reports/r{report}");

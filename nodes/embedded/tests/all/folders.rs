@@ -93,7 +93,8 @@ async fn an_unknown_entry_or_a_lost_part_of_the_folder_stops_the_start() -> Test
     start().await?.shutdown().await?;
     let options = LogOptions { reserve_bytes: 1 << 20, ..LogOptions::default() };
     let (mut log, found) = DurableLog::open(&DataFolder::open(folder.path())?, options)?;
-    let (index, term) = (found.last_index + 1, found.hard_state.term);
+    let index = found.last_index + 1;
+    let term = found.hard_state.term;
     let entries =
         vec![LogEntry { index, term, kind: EntryKind::Commands, data: b"of a later release".to_vec() }];
     let hard_state = Some(HardState { commit: index, ..found.hard_state });
@@ -114,7 +115,8 @@ async fn an_unknown_entry_or_a_lost_part_of_the_folder_stops_the_start() -> Test
 fn a_function_that_blocks_every_thread_of_the_runtime_delays_no_write() -> Tested {
     let runtime =
         tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build()?;
-    let (folder, (unblock, blocked)) = (tempfile::tempdir()?, std::sync::mpsc::channel::<()>());
+    let folder = tempfile::tempdir()?;
+    let (unblock, blocked) = std::sync::mpsc::channel::<()>();
     let blocked = std::sync::Mutex::new(blocked);
     let blocks = move |(): (), call: tidegate_embedded::CallContext| {
         blocked.lock().unwrap().recv()?;

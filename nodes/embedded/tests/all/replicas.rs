@@ -34,7 +34,8 @@ impl ThreeFolders {
 #[tokio::test]
 async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snapshot() -> Tested {
     let mut folders = ThreeFolders::new(19_000)?;
-    let (one, two) = (folders.start(1).await?, folders.start(2).await?);
+    let one = folders.start(1).await?;
+    let two = folders.start(2).await?;
     let held = two.submit(echo(1000).held()).await?;
     for number in 0..45 {
         one.submit(echo(number).key(format!("n{number}"))).await?;
@@ -69,7 +70,8 @@ fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_
     let runtime = tokio::runtime::Runtime::new()?;
     let mut replicas = std::collections::BTreeMap::new();
     for number in 1..=3 {
-        let (own, started) = (tokio::runtime::Runtime::new()?, started.clone());
+        let own = tokio::runtime::Runtime::new()?;
+        let started = started.clone();
         let stays = move |(): (), _| {
             let (dropped, is_dropped) = tokio::sync::oneshot::channel::<()>();
             let sent = started.send((number, is_dropped));
@@ -105,7 +107,8 @@ fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_
 #[tokio::test]
 async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
     let folders = ThreeFolders::new(19_020)?;
-    let (one, _two) = (folders.start(1).await?, folders.start(2).await?);
+    let one = folders.start(1).await?;
+    let _two = folders.start(2).await?;
     run::<u64>(&one, echo(1)).await?;
     let newer = folders.replica(3).function("new", |(): (), call: CallContext| async move { Ok(call.index) });
     let three = newer.start().await?;
@@ -118,7 +121,8 @@ async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
 #[tokio::test]
 async fn a_deadlock_over_several_replicas_ends_with_an_error() -> Tested {
     let folders = ThreeFolders::new(19_080)?;
-    let (one, _two) = (nesting(folders.replica(1)).await?, nesting(folders.replica(2)).await?);
+    let one = nesting(folders.replica(1)).await?;
+    let _two = nesting(folders.replica(2)).await?;
     assert_eq!(run::<u32>(&one, Work::new("nests", (2, "default"))).await?, 2);
     assert_error(run::<u32>(&one, Work::new("nests", (3, "default"))).await, "can never end");
     Ok(())
@@ -127,7 +131,8 @@ async fn a_deadlock_over_several_replicas_ends_with_an_error() -> Tested {
 #[tokio::test]
 async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> Tested {
     let folders = ThreeFolders::new(19_030)?;
-    let (one, three) = (folders.start(1).await?, folders.start(3).await?);
+    let one = folders.start(1).await?;
+    let three = folders.start(3).await?;
     let id = three.submit(echo(7)).await?;
     let two = folders.start(2).await?;
     two.wait::<u64>(&id).await?;
@@ -168,9 +173,11 @@ async fn wrong_settings_of_replicas_are_refused() -> Tested {
 async fn another_secret_is_named_until_it_is_mended() -> Tested {
     let folders = ThreeFolders::new(19_090)?;
     let peers = ReplicaSet::new(2, addresses(folders.port), SECRET.to_uppercase());
-    let (one, two) = (folders.start(1).await?, folders.replica(2).with_peers(peers).start().await?);
-    let says =
-        |replica: &Scheduler, part: &str| replica.health().is_err_and(|it| it.to_string().contains(part));
+    let one = folders.start(1).await?;
+    let two = folders.replica(2).with_peers(peers).start().await?;
+    let says = |replica: &Scheduler, part: &str| {
+        replica.health().is_err_and(|error| error.to_string().contains(part))
+    };
     let named = format!("the secret of this replica is not that of {},", addresses(folders.port)[0]);
     until(async || says(&two, &named) && says(&one, "the secret")).await;
     two.shutdown().await?;
@@ -184,7 +191,8 @@ async fn only_the_same_secret_opens_a_link() -> Tested {
     use tidegate_transport::tls::{ClusterCa, PeerRole};
     use tidegate_transport::{config::Config, endpoint::Endpoint, error::ConnectError};
     let folders = ThreeFolders::new(19_070)?;
-    let (_one, all) = (folders.start(1).await?, addresses(folders.port));
+    let _one = folders.start(1).await?;
+    let all = addresses(folders.port);
     let dial = async |secret: &str, from: &str| -> Result<_, BoxError> {
         let authority = ClusterCa::of_secret("embedded-3", secret.as_bytes())?;
         let identity = authority.issue(PeerRole::Controller, "2", Duration::MAX)?;

@@ -66,10 +66,10 @@ impl BatchAiTranslation {
             self.keys["size"] = other.unwrap_or(size).into();
         }
         let tiers = [("dedicated", "dedicated"), ("lowpriority", "low_priority")];
-        if let Some(tier) = cluster.read("vmPriority", |it| it.choice(&tiers, str::to_lowercase))? {
+        if let Some(tier) = cluster.read("vmPriority", |field| field.choice(&tiers, str::to_lowercase))? {
             self.keys["tier"] = tier.into();
         }
-        cluster.read("scaleSettings", |it| self.scale(it))?;
+        cluster.read("scaleSettings", |field| self.scale(field))?;
         for (key, what) in [
             ("userAccountSettings", "no account is made; `tidegate ssh RUN` leads into a run"),
             (
@@ -88,7 +88,7 @@ impl BatchAiTranslation {
 
     fn node_setup(&mut self, cluster: &Fields<'_>) -> Result<(), SpecError> {
         let schema = keys!["setupTask", "mountVolumes", "performanceCountersSettings"];
-        let Some(node) = cluster.read("nodeSetup", |it| it.read_map(schema))? else { return Ok(()) };
+        let Some(node) = cluster.read("nodeSetup", |field| field.read_map(schema))? else { return Ok(()) };
         self.warn(
             node.get("performanceCountersSettings"),
             "is left out; `tidegate top` and /metrics have the counters",
@@ -102,7 +102,7 @@ impl BatchAiTranslation {
             );
             self.keys["tidegate"]["mounts"][path.replace('/', "_")] = mount;
         }
-        node.read("setupTask", |it| self.setup(it)).map(drop)
+        node.read("setupTask", |field| self.setup(field)).map(drop)
     }
 
     fn scale(&mut self, field: &Field<'_>) -> Result<(), SpecError> {
@@ -112,7 +112,7 @@ impl BatchAiTranslation {
                 let manual = manual.read_map(keys!["targetNodeCount", "nodeDeallocationOption"])?;
                 let stops = manual
                     .get("nodeDeallocationOption")
-                    .filter(|it| it.node.to_json() != "waitforjobcompletion");
+                    .filter(|field| field.node.to_json() != "waitforjobcompletion");
                 self.warn(stops, "a pool that shrinks always waits for its runs");
                 let count = manual.required("targetNodeCount")?.count(0)?;
                 (count, count)
@@ -121,7 +121,7 @@ impl BatchAiTranslation {
                 let auto =
                     auto.read_map(keys!["minimumNodeCount", "maximumNodeCount", "initialNodeCount"])?;
                 let least = auto.required("minimumNodeCount")?.count(0)?;
-                if auto.read("initialNodeCount", |it| it.count(0))? > Some(least) {
+                if auto.read("initialNodeCount", |field| field.count(0))? > Some(least) {
                     self.warn(
                         auto.get("initialNodeCount"),
                         "the pool begins with its minimum, and grows when runs wait",
@@ -147,8 +147,8 @@ impl BatchAiTranslation {
         ])?;
         let mut script = String::new();
         for variable in each(&task, "environmentVariables", keys!["name", "value"])? {
-            let (name, value) =
-                (variable_name(&variable.required("name")?)?, variable.required("value")?.text()?);
+            let name = variable_name(&variable.required("name")?)?;
+            let value = variable.required("value")?.text()?;
             script += &format!("export {name}={}\n", quoted(&value));
         }
         // A shell of its own goes on after a command that fails, as that of Batch AI did.
@@ -157,12 +157,12 @@ impl BatchAiTranslation {
         let uses_mounts = task.get("commandLine").filter(|_| script.contains("AZ_BATCHAI_MOUNT_ROOT"));
         self.refuse(uses_mounts, "mounts in a setup task", advice);
         self.refuse(
-            task.get("secrets").filter(|it| it.node.to_json() != json!([])),
+            task.get("secrets").filter(|field| field.node.to_json() != json!([])),
             "secrets in a setup task",
             advice,
         );
         self.warn(task.get("stdOutErrPathPrefix"), "the output goes to `setup.log` in the node's directory");
-        let as_user = task.get("runElevated").filter(|it| it.node.to_json() == false);
+        let as_user = task.get("runElevated").filter(|field| field.node.to_json() == false);
         self.warn(as_user, "the task always has the rights of the node's agent");
         self.keys["tidegate"]["setup"] = script.into();
         Ok(())

@@ -57,7 +57,7 @@ impl BatchAiTranslation {
         let nodes = job.required("nodeCount")?.integer(1, 10_000)? as u32;
         self.keys = json!({"type": "command", "command": "", "resources": {"instance_count": nodes}});
         self.scheduling(&job)?;
-        job.read("containerSettings", |it| self.container(it))?;
+        job.read("containerSettings", |field| self.container(field))?;
         let variables = self.variables(&job, owner)?;
         let launch = self.toolkit(&job, nodes)?;
         self.keys["command"] = format!(". {SCRIPT}; {}", launch.command).into();
@@ -74,9 +74,9 @@ impl BatchAiTranslation {
         }
         prepare += "_is_first_time=1 variables\n_is_first_time=\n";
         prepare += launch.preparation;
-        if let Some(line) = job
-            .read("jobPreparation", |it| it.read_map(keys!["commandLine"])?.required("commandLine")?.text())?
-        {
+        if let Some(line) = job.read("jobPreparation", |field| {
+            field.read_map(keys!["commandLine"])?.required("commandLine")?.text()
+        })? {
             prepare += &format!("job_preparation {} || exit\n", quoted(&line));
         }
         self.keys["tidegate"]["prepare"] = prepare.into();
@@ -91,15 +91,15 @@ impl BatchAiTranslation {
             value.into_iter().for_each(|value| self.keys[key] = value.into());
         }
         let priorities = [("low", "low"), ("normal", "medium"), ("high", "high")];
-        match job.read("schedulingPriority", |it| it.choice(&priorities, str::to_lowercase))? {
+        match job.read("schedulingPriority", |field| field.choice(&priorities, str::to_lowercase))? {
             Some(priority) => self.keys["queue_settings"] = json!({"priority": priority}),
             None => self.shown["schedulingPriority"] = "normal".into(),
         }
-        if let Some(priority) = job.read("priority", |it| it.integer(-1000, 1000))? {
+        if let Some(priority) = job.read("priority", |field| field.integer(-1000, 1000))? {
             self.keys["tidegate"]["priority"] = (50 + priority / 20).into();
         }
-        let limit = job.read("constraints", |it| {
-            it.read_map(keys!["maxWallClockTime"])?.read("maxWallClockTime", seconds)
+        let limit = job.read("constraints", |field| {
+            field.read_map(keys!["maxWallClockTime"])?.read("maxWallClockTime", seconds)
         })?;
         let limit = limit.flatten().unwrap_or(WEEK);
         self.keys["limits"] = json!({"timeout": limit});
@@ -120,11 +120,11 @@ impl BatchAiTranslation {
         if !host.is_empty() && !image.starts_with(&format!("{host}/")) {
             image = format!("{host}/{image}");
         }
-        if let Some(login) = source
-            .read("credentials", |it| it.read_map(keys!["username", "password", "passwordSecretReference"]))?
-        {
-            let (secret, user) =
-                (ImageName::parse(&image).login_secret(), login.required("username")?.text()?);
+        if let Some(login) = source.read("credentials", |field| {
+            field.read_map(keys!["username", "password", "passwordSecretReference"])
+        })? {
+            let secret = ImageName::parse(&image).login_secret();
+            let user = login.required("username")?.text()?;
             let what = format!(
                 "Key Vault is not asked; store `{user}:PASSWORD` with `tidegate secret set {secret}`"
             );
@@ -144,7 +144,8 @@ impl BatchAiTranslation {
     fn variables(&mut self, job: &Fields<'_>, owner: &str) -> Result<String, SpecError> {
         let mut lines = String::new();
         for variable in each(job, "environmentVariables", keys!["name", "value"])? {
-            let (name, value) = (variable.required("name")?, variable.required("value")?.text()?);
+            let name = variable.required("name")?;
+            let value = variable.required("value")?.text()?;
             if value.contains("$AZ_BATCH") || value.contains("${AZ_BATCH") {
                 let name = variable_name(&name)?;
                 // Any other `$` is text. The variable's own name extends a list such as `PATH`.
@@ -168,7 +169,8 @@ impl BatchAiTranslation {
             let reference = if let Some(in_vault) = secret.get("valueSecretReference") {
                 self.vault_secret(&in_vault)?
             } else {
-                let (stored, value) = (format!("batchai.{owner}.{name}"), secret.required("value")?);
+                let stored = format!("batchai.{owner}.{name}");
+                let value = secret.required("value")?;
                 self.needs.secrets.push((stored.clone(), value.secret()?));
                 self.warn(
                     Some(value),
@@ -184,14 +186,15 @@ impl BatchAiTranslation {
     fn directories(&mut self, job: &Fields<'_>) -> Result<String, SpecError> {
         let mut lines = String::new();
         for input in each(job, "inputDirectories", keys!["id", "path"])? {
-            let (id, path) = (variable_name(&input.required("id")?)?, input.required("path")?.text()?);
+            let id = variable_name(&input.required("id")?)?;
+            let path = input.required("path")?.text()?;
             lines += &format!("  export AZ_BATCHAI_INPUT_{id}={}\n", expanded(&path));
         }
         for output in
             each(job, "outputDirectories", keys!["id", "pathPrefix", "pathSuffix", "type", "createNew"])?
         {
-            let (id, prefix) =
-                (variable_name(&output.required("id")?)?, output.required("pathPrefix")?.text()?);
+            let id = variable_name(&output.required("id")?)?;
+            let prefix = output.required("pathPrefix")?.text()?;
             let is_new = output.read("createNew", Field::boolean)?.unwrap_or(true);
             let below = format!(
                 "{}{}",
@@ -199,7 +202,7 @@ impl BatchAiTranslation {
                 output.text("pathSuffix")?.unwrap_or_default()
             );
             self.warn(
-                output.get("type").filter(|it| it.node.to_json() != "custom"),
+                output.get("type").filter(|field| field.node.to_json() != "custom"),
                 "is left out: all outputs are alike",
             );
             lines += &format!(

@@ -53,7 +53,7 @@ impl BatchAiTranslation {
         };
         let settings = field.read_map(schema)?;
         self.shown["toolType"] = tool.into();
-        let processes = settings.read("processCount", |it| it.count(1))?.unwrap_or(nodes);
+        let processes = settings.read("processCount", |field| field.count(1))?.unwrap_or(nodes);
         let backend = settings.text("communicationBackend")?.map(|name| name.to_lowercase());
         if tool == "pytorch" {
             self.keys["environment_variables"]["AZ_BATCHAI_PYTORCH_BACKEND"] =
@@ -71,8 +71,8 @@ impl BatchAiTranslation {
         if tool == "tensorflow" {
             return self.tensorflow(&settings, nodes);
         }
-        let (line, mut launch) =
-            (quoted(&line(&settings, tool, "commandLineArgs")?), ToolkitLaunch::default());
+        let line = quoted(&line(&settings, tool, "commandLineArgs")?);
+        let mut launch = ToolkitLaunch::default();
         launch.command = if has_ranks && processes.max(nodes) > 1 {
             self.first_log = "-0";
             format!("[ $RANK -ge {processes} ] || WORLD_SIZE={processes} task -$RANK $RANK {line}")
@@ -92,8 +92,8 @@ impl BatchAiTranslation {
 
     fn tensorflow(&mut self, settings: &Fields<'_>, nodes: u32) -> Result<ToolkitLaunch, SpecError> {
         self.first_log = "-wk-0";
-        let workers = settings.read("workerCount", |it| it.integer(1, 1000))?.unwrap_or(nodes.into());
-        let servers = settings.read("parameterServerCount", |it| it.integer(0, nodes.into()))?;
+        let workers = settings.read("workerCount", |field| field.integer(1, 1000))?.unwrap_or(nodes.into());
+        let servers = settings.read("parameterServerCount", |field| field.integer(0, nodes.into()))?;
         let servers = servers.unwrap_or((workers > 1).into());
         let mut functions = include_str!("tensorflow.sh").to_owned();
         for role in ["master", "worker", "parameterServer"] {

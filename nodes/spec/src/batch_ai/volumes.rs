@@ -23,7 +23,9 @@ impl BatchAiTranslation {
     /// The mounts with their relative paths.
     pub(super) fn volumes(&mut self, of: &Fields<'_>) -> Result<Vec<(String, Value)>, SpecError> {
         let kinds = keys!["azureFileShares", "azureBlobFileSystems", "fileServers", "unmanagedFileSystems"];
-        let Some(all) = of.read("mountVolumes", |it| it.read_map(kinds))? else { return Ok(Vec::new()) };
+        let Some(all) = of.read("mountVolumes", |field| field.read_map(kinds))? else {
+            return Ok(Vec::new());
+        };
         let address =
             |name: &str, path: &str| format!("azureml://datastores/{name}/paths/{}", path.trim_matches('/'));
         let mut found = Vec::new();
@@ -61,8 +63,8 @@ impl BatchAiTranslation {
             "fileServers",
             keys!["fileServer", "sourceDirectory", "relativeMountPath", "mountOptions"],
         )? {
-            let (name, path) =
-                (resource_name(&server.required("fileServer")?)?, server.text("sourceDirectory")?);
+            let name = resource_name(&server.required("fileServer")?)?;
+            let path = server.text("sourceDirectory")?;
             found.push((server, "path", address(&name, &path.unwrap_or_default())));
         }
         for other in each(&all, "unmanagedFileSystems", keys!["mountCommand", "relativeMountPath"])? {
@@ -98,10 +100,10 @@ impl BatchAiTranslation {
 
     /// With its key, a share or container can become a datastore.
     fn storage(&mut self, volume: &Fields<'_>, name: &str, mut store: Value) -> Result<(), SpecError> {
-        let given =
-            volume.read("credentials", |it| it.read_map(keys!["accountKey", "accountKeySecretReference"]))?;
+        let given = volume
+            .read("credentials", |field| field.read_map(keys!["accountKey", "accountKeySecretReference"]))?;
         let Some(given) = given else { return Ok(()) };
-        let in_vault = given.read("accountKeySecretReference", |it| self.vault_secret(it))?;
+        let in_vault = given.read("accountKeySecretReference", |field| self.vault_secret(field))?;
         // `az batchai` filled in placeholders such as `<AZURE_BATCHAI_STORAGE_KEY>`.
         let key = given.read("accountKey", Field::secret)?.filter(|key| !key.starts_with('<'));
         if let Some(key) = key.or(in_vault) {

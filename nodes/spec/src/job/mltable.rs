@@ -80,7 +80,9 @@ fn is_match(pattern: &[&str], path: &str) -> bool {
 
 /// Only the last `any` is tried again, so no pattern takes exponential time.
 fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &T) -> bool) -> bool {
-    let (mut at, mut read, mut again) = (0, 0, None::<(usize, usize)>);
+    let mut at = 0;
+    let mut read = 0;
+    let mut again = None::<(usize, usize)>;
     while read < text.len() {
         (at, read, again) = match (pattern.get(at), again) {
             (Some(part), _) if part == any => (at + 1, read, Some((at + 1, read))),

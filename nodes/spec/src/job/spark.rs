@@ -129,7 +129,8 @@ pub(super) fn check_files(root: &Field<'_>, folder: &Path) -> Result<(), SpecErr
 /// An amount of memory as Spark writes it. All its units are binary.
 fn mib(field: &Field<'_>, least: u64) -> Result<u64, SpecError> {
     let text = field.text()?.trim().to_lowercase();
-    let (digits, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let (digits, unit) =
+        text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));
     let amount = digits.parse::<u32>().ok().map(u64::from).and_then(|number| match unit {
         "k" | "kb" => Some(number >> 10),
         "" | "m" | "mb" => Some(number),
@@ -174,13 +175,14 @@ pub(crate) fn command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
     for entry in entries(&mut job) {
         match (entry.key.as_str(), fields.get("args")) {
             ("command", Some(args)) => {
-                (entry.position, entry.node.position) = (args.position, args.node.position)
+                entry.position = args.position;
+                entry.node.position = args.node.position;
             }
             ("resources", _) => remove(&mut entry.node, |entry| entry.key == "runtime_version"),
             // Azure ML allows no other mode here. Its Spark has the keys of datastores, while ours gets paths.
             ("inputs" | "outputs", _) => entries(&mut entry.node).iter_mut().for_each(|port| {
-                remove(&mut port.node, |it| {
-                    it.key == "mode" && it.node.to_json().as_str().is_some_and(is_direct)
+                remove(&mut port.node, |setting| {
+                    setting.key == "mode" && setting.node.to_json().as_str().is_some_and(is_direct)
                 });
             }),
             _ => {}
@@ -204,7 +206,8 @@ fn command(job: &Fields<'_>) -> Result<String, SpecError> {
     let paths = |key| -> Result<Vec<String>, SpecError> {
         job.read(key, Field::list)?.iter().flatten().map(path).collect()
     };
-    let (entry, mut jars) = (job.required("entry")?.read_map(&ENTRY)?, paths("jars")?);
+    let entry = job.required("entry")?.read_map(&ENTRY)?;
+    let mut jars = paths("jars")?;
     let class = entry.text("class_name")?;
     let program = match entry.read("file", path)? {
         Some(file) => file,
@@ -238,7 +241,8 @@ fn share(
     instances: Option<u32>,
     conf: &mut BTreeMap<String, String>,
 ) -> Result<serde_json::Value, SpecError> {
-    let executors = EXECUTORS.iter().find_map(|key| settings.get(key)).map(|it| it.count(0)).transpose()?;
+    let executors =
+        EXECUTORS.iter().find_map(|key| settings.get(key)).map(|field| field.count(0)).transpose()?;
     conf.extend(executors.map(|count| (EXECUTORS[0].to_owned(), count.max(1).to_string())));
     let executors = executors.unwrap_or(1).max(1);
     let instances = instances.unwrap_or(executors);
@@ -258,8 +262,9 @@ fn share(
         Ok::<_, SpecError>((u64::from(cores), heap + overhead + memory("pyspark.memory")?.unwrap_or(0)))
     };
     // The instances of a gang are equal, so each has room for the driver. That mostly waits while executors compute.
-    let (driver, executor, each) =
-        (size("driver")?, size("executor")?, u64::from(executors.div_ceil(instances)));
+    let driver = size("driver")?;
+    let executor = size("executor")?;
+    let each = u64::from(executors.div_ceil(instances));
     let memory = format!("{}Mi", each * executor.1 + driver.1 + DAEMONS_MIB);
     Ok(json!({"instance_count": instances, "cpus": (each * executor.0).max(driver.0), "memory": memory}))
 }

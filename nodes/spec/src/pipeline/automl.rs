@@ -116,7 +116,8 @@ impl PlanCompiler<'_> {
     ) -> Result<[InputValues; 2], SpecError> {
         let fields = Fields::of(step)?;
         let task = TableTask::read(&fields.required("task")?)?;
-        let (mut sweep, mut own) = (Map::new(), Map::new());
+        let mut sweep = Map::new();
+        let mut own = Map::new();
         for (key, field) in step.entries()?.into_iter().filter(|(key, _)| present(&fields, key).is_some()) {
             if OF_SWEEP.contains(&key) {
                 sweep.insert(key.to_owned(), field.node.to_json());
@@ -132,7 +133,8 @@ impl PlanCompiler<'_> {
         let mut sweep = Value::Object(sweep);
         in_place_of(step, &own.into(), |own| {
             let mut warnings = Vec::new();
-            let (own, has) = (Fields::of(own)?, |table: &str| present(&fields, table).is_some());
+            let own = Fields::of(own)?;
+            let has = |table: &str| present(&fields, table).is_some();
             let mut settings = settings::read(&own, task, &has, &mut warnings)?;
             add_search(&own, task, (&mut sweep, &mut settings), &mut warnings)?;
             warnings.into_iter().for_each(|warning| self.warn(warning));
@@ -174,7 +176,7 @@ fn add_search(
     let whole = seconds("timeout_minutes", room(360, trials))?;
     // `--time` sets this key.
     let each = limit("trial_timeout")
-        .map_or_else(|| seconds("trial_timeout_minutes", room(30, 1)), |it| it.duration(1))?;
+        .map_or_else(|| seconds("trial_timeout_minutes", room(30, 1)), |field| field.duration(1))?;
     let share = (whole / u64::from(trials.div_ceil(at_once))).min(each) as f64 * SEARCHING;
     let searching = of_budget.map_or(share, |budget| budget.min(share));
     settings["seconds"] = json!(searching);
@@ -185,7 +187,8 @@ fn add_search(
         "max_total_trials": trials, "max_concurrent_trials": at_once.min(trials), "timeout": whole, "trial_timeout": each,
     });
     if let Some(score) = limit("exit_score").as_ref().map(number).transpose()? {
-        (settings["exit_score"], sweep["limits"]["target"]) = (json!(score), json!(score));
+        settings["exit_score"] = json!(score);
+        sweep["limits"]["target"] = json!(score);
     }
     if let Some(cost) = limit("max_cost") {
         sweep["limits"]["max_cost"] = cost.node.to_json();
@@ -248,7 +251,8 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
         // No text in the settings is an expression.
         "environment_variables": {"AUTOML_SETTINGS": settings.to_string().replace('$', "\\u0024")},
     });
-    (sweep["type"], sweep["sampling_algorithm"]) = (json!("sweep"), json!("grid"));
+    sweep["type"] = json!("sweep");
+    sweep["sampling_algorithm"] = json!("grid");
     Ok(())
 }
 

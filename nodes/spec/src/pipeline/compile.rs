@@ -244,7 +244,8 @@ impl PipelineDocument {
             );
             return Err(self.error_at("jobs", SpecProblem::TooComplex { what }));
         }
-        let (node, source) = (YamlNode::deserialize(&self.json).map_err(malformed)?, SourceText::new("", ""));
+        let node = YamlNode::deserialize(&self.json).map_err(malformed)?;
+        let source = SourceText::new("", "");
         let mut compiler = PlanCompiler {
             find,
             steps: Vec::new(),
@@ -274,7 +275,9 @@ fn without_registry(
 impl PlanCompiler<'_> {
     pub(super) fn warn(&mut self, warning: SpecError) {
         // A component that many steps use would say the same for each.
-        let is_same = |it: &SpecError| it.place() == warning.place() && it.problem() == warning.problem();
+        let is_same = |earlier: &SpecError| {
+            earlier.place() == warning.place() && earlier.problem() == warning.problem()
+        };
         if self.warnings.len() < 100 && !self.warnings.iter().any(is_same) {
             self.warnings.push(warning);
         }
@@ -365,7 +368,8 @@ impl PlanCompiler<'_> {
 
     /// The same for a parallel job. Its own outputs are those of the step that merges.
     fn parallel_job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
-        let (fields, mut pipeline) = (Fields::of(root)?, PipelineDraft::default());
+        let fields = Fields::of(root)?;
+        let mut pipeline = PipelineDraft::default();
         let mut plan = self.settings(&fields, &mut pipeline)?;
         let [_, made] = self.step("", root, &pipeline)?;
         self.bind_outputs(&fields, &made, &mut pipeline)?;
@@ -457,7 +461,8 @@ impl PlanCompiler<'_> {
         let fields = self.lenient(component, &[COMPONENT_KEYS, &["jobs"]].concat())?;
         inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         inherited.depth += 1;
-        let (inputs, outputs) = (self.bind_inputs(&fields, caller)?, self.declared_outputs(&fields)?);
+        let inputs = self.bind_inputs(&fields, caller)?;
+        let outputs = self.declared_outputs(&fields)?;
         let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
         let made =
             self.jobs(&fields, PipelineDraft { values, outputs, inherited, positions: BTreeMap::new() })?;

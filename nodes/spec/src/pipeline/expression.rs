@@ -145,7 +145,8 @@ impl ParentValues {
         text: &str,
         own: Option<&InputValues>,
     ) -> Result<InputValue, SpecError> {
-        let (mut result, mut at) = (String::new(), 0);
+        let mut result = String::new();
+        let mut at = 0;
         for (place, words) in expressions(text) {
             let Some(value) = self.find(field, &words, own)? else { continue };
             self.copied.set(self.copied.get().plus(size::of_input(value)).checked(field)?);

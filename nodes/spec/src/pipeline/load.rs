@@ -82,12 +82,13 @@ fn gives_values(file: &Value) -> bool {
 impl FileLoader<'_> {
     /// A pipeline, a step or a component.
     fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
-        let (fields, mut json) = (Fields::of(field)?, field.node.to_json());
+        let fields = Fields::of(field)?;
+        let mut json = field.node.to_json();
         // The compiler refuses other types by name, which helps more than an error in their files.
-        if json["type"].as_str().is_some_and(|it| {
+        if json["type"].as_str().is_some_and(|kind| {
             ![TASK_TYPES, &["command", "pipeline", "sweep", "automl", "parallel", "spark"]]
                 .concat()
-                .contains(&&*it.to_lowercase())
+                .contains(&&*kind.to_lowercase())
         }) {
             return Ok(json);
         }
@@ -138,7 +139,8 @@ impl FileLoader<'_> {
             field.error(SpecProblem::LocalPath { what })
         })?;
         let tree = parse_yaml(&source)?;
-        let (root, key) = (Field::root(&tree, &source), dotted(place.file_key, &field.key));
+        let root = Field::root(&tree, &source);
+        let key = dotted(place.file_key, &field.key);
         self.files.push((key.clone(), SourceMap::of(&root)));
         let folder = path.parent().unwrap_or(Path::new(""));
         self.map(&root, PlaceInFiles { file_key: &key, folder, depth: place.depth + 1 })

@@ -72,7 +72,8 @@ impl MiniBatchTask {
         options.extend(fault_options(&step)?);
         let folders = outputs.iter().filter(|(_, kind)| **kind != Some(DataKind::UriFile));
         options.extend(folders.map(|(name, _)| ("folder", name.clone())));
-        let (mut shard_command, mut merge_command) = (program("parallel"), program("merge"));
+        let mut shard_command = program("parallel");
+        let mut merge_command = program("merge");
         let _ = write!(merge_command, " \"${{{{inputs.{SHARDS}}}}}\"");
         if let Some(field) = present(&task, "append_row_to") {
             shard_command.push_str(" --keep-rows");
@@ -127,7 +128,8 @@ fn known_output(field: &Field<'_>, name: &str, outputs: &OutputKinds) -> Result<
 
 /// A text of the shards, with the places at which they keep the step's outputs.
 pub(super) fn redirected(text: &str, outputs: &OutputKinds) -> String {
-    let (mut result, mut at) = (String::new(), 0);
+    let mut result = String::new();
+    let mut at = 0;
     for (place, words) in expressions(text) {
         if let ["outputs", name] = words[..]
             && outputs.contains_key(name)
@@ -172,7 +174,7 @@ fn script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardOption
 /// As in Azure ML, a plain number counts files, but the bytes of a table.
 fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, SpecError> {
     let is_table = matches!(input, InputValue::Data(data)
-        if data.kind == Some(DataKind::Mltable) && !data.mode.as_ref().is_some_and(|it| it.starts_with("eval_")));
+        if data.kind == Some(DataKind::Mltable) && !data.mode.as_ref().is_some_and(|mode| mode.starts_with("eval_")));
     let keys = present(step, "partition_keys").map_or(Ok(Vec::new()), |keys| keys.list())?;
     let (mut unit, mut size) = if is_table { ("bytes", 1 << 20) } else { ("files", 10) };
     if let Some(field) = present(step, "mini_batch_size") {
@@ -197,7 +199,7 @@ fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, Sp
             "gb" => ("bytes", 1 << 30),
             _ => return Err(wrong()),
         };
-        size = u64::from(number.parse::<u32>().ok().filter(|it| *it > 0).ok_or_else(wrong)?) * factor;
+        size = u64::from(number.parse::<u32>().ok().filter(|count| *count > 0).ok_or_else(wrong)?) * factor;
     } else if !keys.is_empty()
         && matches!(input, InputValue::Data(data) if data.kind == Some(DataKind::UriFile))
     {
@@ -217,8 +219,8 @@ fn fault_options(step: &Fields<'_>) -> Result<ShardOptions, SpecError> {
         field.map_or(Ok(default), |field| field.integer(least, most)).map(|number| number.to_string())
     };
     let levels = ["debug", "info", "warning"].map(|level| (level, level));
-    let level =
-        present(step, "logging_level").map_or(Ok("info"), |it| it.choice(&levels, str::to_lowercase))?;
+    let level = present(step, "logging_level")
+        .map_or(Ok("info"), |field| field.choice(&levels, str::to_lowercase))?;
     Ok(vec![
         ("concurrency", number(present(step, "max_concurrency_per_instance"), 1, 1024, 1)?),
         ("retries", number(retry("max_retries"), 0, 1000, 2)?),

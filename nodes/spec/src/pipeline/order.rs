@@ -63,7 +63,8 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
         })
     };
     let of_step = |(_, step): &(&str, Field<'a>)| {
-        let (mut needed, mut open) = (BTreeMap::new(), step.entries()?);
+        let mut needed = BTreeMap::new();
+        let mut open = step.entries()?;
         for named in depends_on(&Fields::of(step)?)? {
             needed.insert(*position(&named.text()?, &named)?, named);
         }

@@ -68,7 +68,8 @@ impl PlanCompiler<'_> {
         field: &Field<'_>,
         data: &GivenData,
     ) -> Result<Option<DataKind>, SpecError> {
-        let (mut output, kind) = (read(field)?, data.kind);
+        let mut output = read(field)?;
+        let kind = data.kind;
         let is_array = matches!(&data.source, GivenSource::Step(from) if self.steps[from.step].job.tidegate.array.is_some());
         // The step of an array gives the type of what each element writes.
         output.kind.take_if(|kind| is_array && *kind == DataKind::UriFile);
@@ -111,7 +112,7 @@ impl PlanCompiler<'_> {
         let is_model = |kind: &DataKind| kind.name().ends_with("_model");
         let model =
             output.kind.into_iter().chain(kind).find(is_model).or(kind).unwrap_or(DataKind::UriFolder);
-        let is_number = |version: &String| version.parse::<u32>().is_ok_and(|it| it > 0);
+        let is_number = |version: &String| version.parse::<u32>().is_ok_and(|number| number > 0);
         if is_model(&model) && !output.version.iter().all(is_number) {
             return Err(
                 below("version").invalid("a whole number from 1; without `version` the next one is used")
@@ -119,7 +120,8 @@ impl PlanCompiler<'_> {
         }
         let step = &mut self.steps[from.step];
         let is_file = from.output.as_ref().is_some_and(|name| step.writes_file(name));
-        let (version, kind_name) = (output.version, model.name().to_owned());
+        let version = output.version;
+        let kind_name = model.name().to_owned();
         step.models.push(ModelToRegister {
             output: from.output.clone(),
             name,

@@ -121,7 +121,8 @@ impl PlanCompiler<'_> {
 
 /// Moves the refusal of a step's input to the input of the outermost pipeline that has the value.
 fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
-    let (keys, key) = (step.node.to_json(), dotted(&step.key, &format!("inputs.{name}")));
+    let keys = step.node.to_json();
+    let key = dotted(&step.key, &format!("inputs.{name}"));
     let is_outermost = step.key.matches('.').count() == 1 && error.place().key.as_ref() == Some(&key);
     let words = keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
     match words[..] {

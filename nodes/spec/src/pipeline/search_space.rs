@@ -95,7 +95,8 @@ impl SpaceReader {
                 sigma: base * positive(&fields.required("sigma")?)?,
             },
             _ => {
-                let (low, high) = (number(&fields.required("min_value")?)?, fields.required("max_value")?);
+                let low = number(&fields.required("min_value")?)?;
+                let high = fields.required("max_value")?;
                 let high = Some(number(&high)?)
                     .filter(|high| *high > low)
                     .ok_or_else(|| high.invalid(format!("a number above `min_value`, which is {low}")))?;
@@ -123,12 +124,10 @@ impl SpaceReader {
     }
 
     fn choice(&mut self, values: &Field<'_>) -> Result<Parameter, SpecError> {
-        let (values, mut seen) = (
-            Some(values.list()?)
-                .filter(|all| !all.is_empty())
-                .ok_or_else(|| values.invalid("a list with a value"))?,
-            HashSet::<Value>::new(),
-        );
+        let values = Some(values.list()?)
+            .filter(|all| !all.is_empty())
+            .ok_or_else(|| values.invalid("a list with a value"))?;
+        let mut seen = HashSet::<Value>::new();
         if let Some(twice) = values.iter().find(|value| !seen.insert(value.node.to_json())) {
             return Err(twice.contradiction(
                 "this value is in the list twice, and no point runs twice; to repeat trials, add a parameter such as `seed`",
@@ -149,8 +148,10 @@ impl SpaceReader {
                 self.distribution(field)
             }
             tree::Value::Map(_) => {
-                let entries =
-                    field.entries()?.into_iter().map(|(name, it)| Ok((name.to_owned(), self.value(&it)?)));
+                let entries = field
+                    .entries()?
+                    .into_iter()
+                    .map(|(name, entry)| Ok((name.to_owned(), self.value(&entry)?)));
                 Ok(Parameter::Map(SearchSpace(entries.collect::<Result<_, SpecError>>()?)))
             }
             tree::Value::List(_) | tree::Value::Null => Ok(Parameter::Fixed(json)),

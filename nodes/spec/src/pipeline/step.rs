@@ -121,7 +121,8 @@ impl PlanCompiler<'_> {
             return self.automl_step(name, step, pipeline);
         }
         let is_sweep = PipelineDocument::is_sweep(&step.node.to_json());
-        let (says_pipeline, fields) = (!is_sweep && is_pipeline(step, "a step")?, Fields::of(step)?);
+        let says_pipeline = !is_sweep && is_pipeline(step, "a step")?;
+        let fields = Fields::of(step)?;
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
         (draft.job, draft.origin) = pipeline.inherited.defaults.clone();
         for name in order::depends_on(&fields)? {
@@ -378,7 +379,8 @@ impl StepDraft {
 
     /// Puts the inputs into the job. Returns those that earlier steps make.
     fn add_inputs(&mut self) -> IndexMap<String, StepInput> {
-        let (mut inputs, mut holes) = (Map::new(), IndexMap::new());
+        let mut inputs = Map::new();
+        let mut holes = IndexMap::new();
         for (name, value) in &self.inputs {
             let input = match value {
                 InputValue::Absent => continue,
@@ -412,7 +414,8 @@ impl StepDraft {
     fn add_outputs(&mut self, step: usize) -> InputValues {
         let mentions_artifacts =
             expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
-        let (mut outputs, mut made) = (Map::new(), InputValues::new());
+        let mut outputs = Map::new();
+        let mut made = InputValues::new();
         for (name, kind) in &self.outputs {
             let kind = kind.unwrap_or(DataKind::UriFolder);
             let output = (name != ARTIFACTS || mentions_artifacts).then(|| name.clone());

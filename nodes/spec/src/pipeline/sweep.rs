@@ -56,17 +56,19 @@ impl SweepSettings {
         fields: &Fields<'_>,
     ) -> Result<(SweepSettings, Option<u64>, Vec<SpecError>), SpecError> {
         let (sampling, seed, log_base) = present(fields, "sampling_algorithm")
-            .map_or(Ok((Sampling::Random, 0, 1.0)), |it| sampling(&it))?;
+            .map_or(Ok((Sampling::Random, 0, 1.0)), |field| sampling(&field))?;
         let mut reader = SpaceReader { log_base, warnings: Vec::new() };
         let written = fields.required("search_space")?;
         let space = reader.space(&written)?;
-        let mut endless = space.0.iter().zip(written.entries()?).filter(|((_, it), _)| it.size().is_none());
+        let mut endless =
+            space.0.iter().zip(written.entries()?).filter(|((_, parameter), _)| parameter.size().is_none());
         if let Some((_, (_, field))) = endless.next().filter(|_| sampling == Sampling::Grid) {
             return Err(field.contradiction(
                 "a grid needs a finite number of values: write `choice`, `randint` or `quniform`, or sample with `random` or `bayesian`",
             ));
         }
-        let (mut rules, mut metric) = (SweepRules::default(), None);
+        let mut rules = SweepRules::default();
+        let mut metric = None;
         if let Some(objective) = present(fields, "objective") {
             let objective = objective.read_map(&OBJECTIVE)?;
             let goals = [("minimize", Goal::Minimize), ("maximize", Goal::Maximize)];
@@ -77,7 +79,7 @@ impl SweepSettings {
             }
             metric = Some(objective.required("primary_metric")?.name("the name of a metric")?);
         }
-        rules.policy = present(fields, "early_termination").map(|it| policy(&it)).transpose()?;
+        rules.policy = present(fields, "early_termination").map(|field| policy(&field)).transpose()?;
         let trial_timeout = read_limits(fields, (sampling, space.size()), &mut rules, &mut reader.warnings)?;
         let judges = [
             (sampling == Sampling::Bayesian, "sampling_algorithm"),
@@ -149,7 +151,7 @@ fn sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
     {
         Some(base) => number(&base)
             .ok()
-            .filter(|it| *it > 1.0)
+            .filter(|value| *value > 1.0)
             .ok_or_else(|| base.invalid("`e` or a number above 1"))?
             .ln(),
         None => 1.0,
@@ -164,8 +166,8 @@ fn policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
     // The Azure ML client writes 0 for the slack that is not set.
     let slack = |key| {
         present(&fields, key)
-            .filter(|it| !number(it).is_ok_and(|it| it == 0.0))
-            .map(|it| positive(&it))
+            .filter(|field| !number(field).is_ok_and(|slack| slack == 0.0))
+            .map(|field| positive(&field))
             .transpose()
     };
     let rule = match (snake_case(&kind.text()?).as_str(), slack("slack_factor")?, slack("slack_amount")?) {
@@ -182,7 +184,7 @@ fn policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
         }
     };
     let count =
-        |key| Ok::<_, SpecError>(present(&fields, key).map(|it| it.count(0)).transpose()?.unwrap_or(0));
+        |key| Ok::<_, SpecError>(present(&fields, key).map(|field| field.count(0)).transpose()?.unwrap_or(0));
     Ok(StoppingPolicy {
         rule,
         interval: count("evaluation_interval")?.max(1),
@@ -199,17 +201,24 @@ fn read_limits(
 ) -> Result<Option<u64>, SpecError> {
     let limits = present(sweep, "limits").map(|field| field.read_declared(SWEEP_LIMITS)).transpose()?;
     let get = |key| present(limits.as_ref()?, key);
-    let count = |key| get(key).map(|it| it.integer(1, TRIAL_LIMIT.into()).map(|it| it as u32)).transpose();
-    let seconds =
-        |key| Ok::<_, SpecError>(get(key).map(|it| it.duration(0)).transpose()?.filter(|it| *it > 0));
+    let count = |key| {
+        get(key).map(|field| field.integer(1, TRIAL_LIMIT.into()).map(|count| count as u32)).transpose()
+    };
+    let seconds = |key| {
+        Ok::<_, SpecError>(
+            get(key).map(|field| field.duration(0)).transpose()?.filter(|seconds| *seconds > 0),
+        )
+    };
     rules.timeout = seconds("timeout")?.map(Millis::seconds);
-    rules.max_cost =
-        get("max_cost").map(|it| positive(&it)).transpose()?.map(|dollars| (dollars * 1e6).ceil() as u64);
-    rules.target = get("target").map(|it| number(&it)).transpose()?;
+    rules.max_cost = get("max_cost")
+        .map(|field| positive(&field))
+        .transpose()?
+        .map(|dollars| (dollars * 1e6).ceil() as u64);
+    rules.target = get("target").map(|field| number(&field)).transpose()?;
     let at_once = if sampling == Sampling::Bayesian { BAYESIAN_AT_ONCE } else { AT_ONCE };
     rules.concurrent = count("max_concurrent_trials")?.unwrap_or(at_once);
     // More trials than the space has points are no mistake, however many they are.
-    let most = get("max_total_trials").map(|it| it.count(1)).transpose()?.map(u64::from);
+    let most = get("max_total_trials").map(|field| field.count(1)).transpose()?.map(u64::from);
     let trials = most.into_iter().chain(size).min().unwrap_or(u64::MAX);
     if trials > TRIAL_LIMIT.into() && (most.is_some() || rules.timeout.is_none()) {
         let what = match size {

@@ -42,7 +42,7 @@ impl Accelerator {
 
     /// Reads a map, or the kind alone.
     pub(super) fn read(field: &Field<'_>, is_rented: bool) -> Result<Accelerator, SpecError> {
-        let it = if field.node.to_json().is_object() {
+        let accelerator = if field.node.to_json().is_object() {
             let fields = field.read_map(&SCHEMA)?;
             let kind = kind(&fields.required("kind")?)?;
             Accelerator {
@@ -58,16 +58,18 @@ impl Accelerator {
         } else {
             Accelerator { kind: kind(field)?, ..Accelerator::default() }
         };
-        let what = match (KNOWN_KINDS.contains(&it.kind.as_str()), &it.devices) {
+        let what = match (KNOWN_KINDS.contains(&accelerator.kind.as_str()), &accelerator.devices) {
             (true, Some(_)) => "the driver lists the devices of this kind; remove `devices`",
             (false, None) => {
                 "a kind other than nvidia, mig and amd needs its device files, as in {kind: fpga, devices: /dev/dfl-port.*}"
             }
-            _ if it.profile.is_some() && it.kind != Accelerator::MIG => "only the kind mig has a `profile`",
-            _ if it.count.is_some() && !is_rented => {
+            _ if accelerator.profile.is_some() && accelerator.kind != Accelerator::MIG => {
+                "only the kind mig has a `profile`"
+            }
+            _ if accelerator.count.is_some() && !is_rented => {
                 "machines count their devices when they join; remove `count`"
             }
-            _ => return Ok(it),
+            _ => return Ok(accelerator),
         };
         Err(field.contradiction(what))
     }

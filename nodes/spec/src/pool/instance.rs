@@ -42,7 +42,7 @@ impl PoolSpec {
         let pool = PoolSpec::read(&Field::root(&shared, root.source()))?;
         let minutes = fields.read(IDLE[0], |field| field.integer(0, MAX_SECONDS as i64 / 60))?;
         let seconds = fields.read(IDLE[1], |field| {
-            let seconds = parse_iso8601(&field.text()?).filter(|it| *it <= MAX_SECONDS);
+            let seconds = parse_iso8601(&field.text()?).filter(|seconds| *seconds <= MAX_SECONDS);
             seconds.ok_or_else(|| field.invalid("a duration such as PT30M"))
         })?;
         let idle = minutes.map(|minutes| minutes.unsigned_abs() * 60).or(seconds);

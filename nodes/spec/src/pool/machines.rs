@@ -36,7 +36,9 @@ pub struct MachineNodeSize {
 impl MachinePool {
     /// Reads the map `tidegate` of a pool of machines. The settings that all pools have are read elsewhere.
     pub(super) fn read(field: &Field<'_>) -> Result<MachinePool, SpecError> {
-        let (mut cpus, mut memory_size, mut gpus) = (None, None, None);
+        let mut cpus = None;
+        let mut memory_size = None;
+        let mut gpus = None;
         let mut pool = MachinePool::default();
         for (key, value) in field.entries()? {
             match key {

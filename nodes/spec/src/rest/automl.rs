@@ -17,8 +17,9 @@ pub(super) fn job(json: &Value, mut whole: Value) -> Value {
         ("environment", "environmentId"),
         ("environment_variables", "environmentVariables"),
     ] {
-        let given =
-            json.get(key).and_then(|it| CommandJob::from_json(&json!({"command": "true", key: it})).ok());
+        let given = json
+            .get(key)
+            .and_then(|value| CommandJob::from_json(&json!({"command": "true", key: value})).ok());
         body.put_some(name, given.and_then(|job| job.rest_body()["properties"].get(name).cloned()));
     }
     let mut own = json.as_object().cloned().unwrap_or_default();
@@ -52,7 +53,8 @@ fn setting(key: &str, value: &Value) -> Option<(String, Value)> {
         }
         "limits" => {
             let mut limits = settings(value);
-            (limits["sweepConcurrentTrials"], limits["sweepTrials"]) = (json!(0), json!(0));
+            limits["sweepConcurrentTrials"] = json!(0);
+            limits["sweepTrials"] = json!(0);
             ("limit_settings", limits)
         }
         "featurization" => {

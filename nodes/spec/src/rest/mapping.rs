@@ -175,8 +175,8 @@ fn rows(table: FieldTable) -> Vec<(&'static str, String, FieldForm)> {
 
 /// Steps have in snake case what jobs have in camel case, and the client writes words in either.
 fn is_same_word(one: &str, other: &str) -> bool {
-    let [one, other] =
-        [one, other].map(|word| word.bytes().filter(|it| *it != b'_').map(|it| it.to_ascii_lowercase()));
+    let [one, other] = [one, other]
+        .map(|word| word.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase()));
     one.eq(other)
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
     let has = |field: &&str| body["properties"].get(*field).is_some();
     // A batch endpoint takes only tokens of Azure's directory.
     let is_online =
-        body["properties"]["authMode"].as_str().is_some_and(|it| !it.eq_ignore_ascii_case("AADToken"));
+        body["properties"]["authMode"].as_str().is_some_and(|mode| !mode.eq_ignore_ascii_case("AADToken"));
     let (_, kind, schema) = *KINDS
         .iter()
         .find(|(fields, kind, _)| fields.iter().any(has) || is_online && *kind == RestKind::OnlineEndpoint)?;
@@ -55,7 +55,7 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
     // Without these, nothing is left to print.
     let whole = ["properties", "properties.taskDetails", "properties.action"];
     if let Some(at) =
-        notes.iter().position(|it| whole.contains(&it.place().key.as_deref().unwrap_or_default()))
+        notes.iter().position(|note| whole.contains(&note.place().key.as_deref().unwrap_or_default()))
     {
         return Some(Err(notes.swap_remove(at)));
     }
@@ -67,14 +67,16 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
     }
     // A request has its name only in its URL.
     let stem =
-        Path::new(&source.name).file_stem().and_then(|it| it.to_str()).filter(|_| kind != RestKind::Job);
+        Path::new(&source.name).file_stem().and_then(|stem| stem.to_str()).filter(|_| kind != RestKind::Job);
     let id: Vec<&str> = body["id"].as_str().unwrap_or_default().split('/').collect();
     match (&id[..], body["name"].as_str().or(stem)) {
         ([.., name, "versions", version], _) => {
-            (keys["name"], keys["version"]) = (json!(name), json!(version))
+            keys["name"] = json!(name);
+            keys["version"] = json!(version);
         }
-        ([.., of, "deployments", name], _) => {
-            (keys["name"], keys["endpoint_name"]) = (json!(name), json!(of))
+        ([.., endpoint, "deployments", name], _) => {
+            keys["name"] = json!(name);
+            keys["endpoint_name"] = json!(endpoint);
         }
         (_, Some(name)) => keys["name"] = json!(name),
         (_, None) => {}

@@ -14,7 +14,10 @@ pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
     let mut body = Object(whole["properties"].as_object().cloned().unwrap_or_default());
     body.0.retain(|key, _| !["jobs", "settings", "environmentId"].contains(&key.as_str()));
     let space = json["search_space"].as_object().into_iter().flatten();
-    body.put("searchSpace", space.map(|(name, it)| (name.clone(), distribution(it))).collect::<Map<_, _>>());
+    body.put(
+        "searchSpace",
+        space.map(|(name, keys)| (name.clone(), distribution(keys))).collect::<Map<_, _>>(),
+    );
     let sampling = &json["sampling_algorithm"];
     let sampling = if sampling.is_string() { &json!({"type": sampling}) } else { sampling };
     body.put_some("samplingAlgorithm", typed(sampling, "samplingAlgorithmType"));
@@ -27,8 +30,9 @@ pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
     let mut limits = typed(&json["limits"], "").unwrap_or_default();
     limits.retain(|key, _| key != "maxCost" && key != "target");
     for key in ["timeout", "trialTimeout"] {
-        let seconds =
-            limits.get(key).and_then(|it| it.as_u64().or_else(|| crate::parse_duration(it.as_str()?)));
+        let seconds = limits
+            .get(key)
+            .and_then(|limit| limit.as_u64().or_else(|| crate::parse_duration(limit.as_str()?)));
         limits.extend(seconds.map(|seconds| (key.to_owned(), iso8601(seconds).into())));
     }
     limits.insert("jobLimitsType".to_owned(), "Sweep".into());

@@ -67,7 +67,10 @@ pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
 fn values(text: &str, least: i64, most: i64, names: &[&str]) -> Option<Vec<i64>> {
     let value = |word: &str| {
         let named = names.iter().position(|name| word.len() >= 3 && name.starts_with(word));
-        named.map(|at| at as i64 + least).or(word.parse().ok()).filter(|it| (least..=most).contains(it))
+        named
+            .map(|at| at as i64 + least)
+            .or(word.parse().ok())
+            .filter(|number| (least..=most).contains(number))
     };
     let mut all = std::collections::BTreeSet::new();
     for item in text.split(',') {

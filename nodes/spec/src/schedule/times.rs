@@ -76,14 +76,17 @@ impl Trigger {
     /// `first` is the local time from which intervals count.
     fn by_calendar(&self, after: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
         let searched = SEARCHED_DAYS + if self.frequency < Frequency::Day { 0 } else { 31 * self.interval };
-        let (mut day, mut found, mut empty_days) = (after.div_euclid(DAY) - 2, BTreeSet::new(), 0);
+        let mut day = after.div_euclid(DAY) - 2;
+        let mut found = BTreeSet::new();
+        let mut empty_days = 0;
         std::iter::from_fn(move || {
             // When clocks change, the times of neighbouring days can mix.
             while found.first().is_none_or(|time| *time >= (day - 1) * DAY) && empty_days < searched {
                 if self.has_day(day, first.div_euclid(DAY)) == Some(true) {
                     found.extend(self.times_of(day, first).filter(|time| *time > after));
                 }
-                (day, empty_days) = (day + 1, if found.is_empty() { empty_days + 1 } else { 0 });
+                day = day + 1;
+                empty_days = if found.is_empty() { empty_days + 1 } else { 0 };
             }
             found.pop_first()
         })
@@ -93,7 +96,8 @@ impl Trigger {
     fn has_day(&self, day: i64, first_day: i64) -> Option<bool> {
         let date_of =
             |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);
-        let (date, first) = (date_of(day)?, date_of(first_day)?);
+        let date = date_of(day)?;
+        let first = date_of(first_day)?;
         let CalendarPattern { week_days, month_days, months, .. } = &self.pattern;
         let month = |date: Date| i64::from(date.year()) * 12 + date.month() as i64;
         // Weeks begin on Monday, and day 0 was a Thursday.
@@ -138,7 +142,7 @@ impl Trigger {
             self.frequency >= Frequency::Day || (local / unit - first / unit) % self.interval == 0
         };
         let of_hour = move |hour: i64| {
-            minutes.clone().into_iter().map(move |it| day * DAY + hour * 3600 + it * 60 + second)
+            minutes.clone().into_iter().map(move |minute| day * DAY + hour * 3600 + minute * 60 + second)
         };
         hours
             .into_iter()

@@ -113,11 +113,11 @@ fn pattern(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     };
     let week_days: Vec<(&str, i64)> = WEEK_DAYS.into_iter().zip(0..).collect();
     Ok(CalendarPattern {
-        minutes: list("minutes", &|it| it.integer(0, 59))?,
-        hours: list("hours", &|it| it.integer(0, 23))?,
-        week_days: list("week_days", &|it| it.choice(&week_days, str::to_lowercase))?,
-        month_days: list("month_days", &|it| match it.integer(-31, 31)? {
-            0 => Err(it.invalid("a day from 1 to 31, or -1 for the last")),
+        minutes: list("minutes", &|field| field.integer(0, 59))?,
+        hours: list("hours", &|field| field.integer(0, 23))?,
+        week_days: list("week_days", &|field| field.choice(&week_days, str::to_lowercase))?,
+        month_days: list("month_days", &|field| match field.integer(-31, 31)? {
+            0 => Err(field.invalid("a day from 1 to 31, or -1 for the last")),
             day => Ok(day),
         })?,
         months: Vec::new(),

@@ -133,10 +133,12 @@ impl DeploymentSpec {
         fields
             .read("type", |field| field.choice(&[("managed", ()), ("kubernetes", ())], str::to_lowercase))?;
         let own = fields.read("tidegate", |field| field.read_map(&OWN))?;
-        let (own, code) = (own.as_ref(), fields.read("code_configuration", |field| field.read_map(&CODE))?);
+        let own = own.as_ref();
+        let code = fields.read("code_configuration", |field| field.read_map(&CODE))?;
         let text =
             |map: Option<&Fields<'_>>, key| map.map(|map| map.text(key)).transpose().map(Option::flatten);
-        let (script, command) = (text(code.as_ref(), "scoring_script")?, text(own, "command")?);
+        let script = text(code.as_ref(), "scoring_script")?;
+        let command = text(own, "command")?;
         if script.is_none()
             && command.is_none()
             && fields.get("model").or(fields.get("environment")).is_none()
@@ -161,10 +163,12 @@ impl DeploymentSpec {
             ("app_insights_enabled", "`/metrics` has requests, errors and latency"),
             ("egress_public_network_access", "instances have the network of their nodes"),
         ];
-        let (mut warnings, limits) = (without_effect(&fields, &unused), settings::limits(&fields, own)?);
-        let (readiness, liveness) =
-            (settings::probe(&fields, "readiness_probe")?, settings::probe(&fields, "liveness_probe")?);
-        let patience = |it: ProbeSpec| it.initial_delay + it.period * u64::from(it.failure_threshold);
+        let mut warnings = without_effect(&fields, &unused);
+        let limits = settings::limits(&fields, own)?;
+        let readiness = settings::probe(&fields, "readiness_probe")?;
+        let liveness = settings::probe(&fields, "liveness_probe")?;
+        let patience =
+            |probe: ProbeSpec| probe.initial_delay + probe.period * u64::from(probe.failure_threshold);
         let usual_start = if command.is_some() { 1800 } else { 600 };
         Ok(DeploymentSpec {
             name: fields.text("name")?,
@@ -176,7 +180,7 @@ impl DeploymentSpec {
             start_timeout_seconds: settings::seconds(own, "start_timeout")?
                 .unwrap_or(patience(readiness).max(patience(liveness)).max(usual_start)),
             collector: fields
-                .read("data_collector", |it| settings::collector(it, own, &mut warnings))?
+                .read("data_collector", |field| settings::collector(field, own, &mut warnings))?
                 .flatten(),
             keys: root.node.to_json(),
             script,
@@ -223,12 +227,13 @@ fn read_model(field: &Field<'_>, is_served: bool, place: &mut ModelPlace) -> Res
     if matches!(field.node.value, tree::Value::Map(_)) {
         let fields = field.read_map(&MODEL)?;
         let kinds = [("custom_model", false), ("mlflow_model", false), ("triton_model", true)];
-        if fields.read("type", |it| it.choice(&kinds, str::to_lowercase))? == Some(true) && !is_served {
+        if fields.read("type", |field| field.choice(&kinds, str::to_lowercase))? == Some(true) && !is_served {
             let advice = "name an image of Triton under `environment`, with its `inference_config`";
             return Err(unsupported(&fields.required("type")?, "Azure's image for Triton models", advice));
         }
-        (place.name, place.version, place.folder) =
-            (fields.text("name")?, fields.text("version")?, fields.text("folder")?);
+        place.name = fields.text("name")?;
+        place.version = fields.text("version")?;
+        place.folder = fields.text("folder")?;
         path = fields.required("path")?;
     }
     let written = path.name("the path of a model, or a registered one as `azureml:NAME:VERSION`")?;

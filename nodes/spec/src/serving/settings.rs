@@ -126,7 +126,8 @@ pub(super) fn scale(
 ) -> Result<ScaleRules, SpecError> {
     let count = number(Some(fields), "instance_count", (0, MOST_INSTANCES))?.unwrap_or(1);
     let settings = fields.read("scale_settings", |field| field.read_map(&SCALE))?;
-    let (mut min, mut max) = (count, count);
+    let mut min = count;
+    let mut max = count;
     if let Some(settings) = &settings {
         let kinds = [("default", false), ("target_utilization", true)];
         let kind = settings.read("type", |field| field.choice(&kinds, str::to_lowercase))?;
@@ -219,7 +220,9 @@ pub(super) fn collector(
         answers: false,
         sampling_rate: fields.read("sampling_rate", rate)?.unwrap_or(1.0),
         data: None,
-        folder_depth: fields.read("rolling_rate", |it| it.choice(&depths, str::to_lowercase))?.unwrap_or(4),
+        folder_depth: fields
+            .read("rolling_rate", |field| field.choice(&depths, str::to_lowercase))?
+            .unwrap_or(4),
         headers: fields.read("request_logging", headers)?.unwrap_or_default(),
         every_seconds: seconds(own, "collect_every")?.unwrap_or(60),
     };

@@ -65,7 +65,8 @@ impl<'a> ScriptJob<'a> {
         code: &str,
         arguments: &[String],
     ) -> Result<Converted, SpecError> {
-        let (source, options) = (script.source, std::mem::take(&mut script.options));
+        let source = script.source;
+        let options = std::mem::take(&mut script.options);
         let mut job = ScriptJob {
             script,
             keys: json!({"type": "command", "display_name": source.name.rsplit('/').next()}),
@@ -123,7 +124,7 @@ impl<'a> ScriptJob<'a> {
             "exclusive" => self.settings.exclusive = true,
             "array" => {
                 self.keys["tidegate"]["array"] =
-                    json!(value.split('%').next().map(|it| it.trim_matches(['[', ']'])));
+                    json!(value.split('%').next().map(|indices| indices.trim_matches(['[', ']'])));
                 if let Some((_, most)) = value.split_once('%') {
                     self.keys["tidegate"]["max_concurrent"] =
                         json!(SlurmOption { name, value: most.to_owned() }.count()?);
@@ -186,8 +187,10 @@ impl<'a> ScriptJob<'a> {
     ) -> Result<(), SlurmOptionError> {
         let (model, count) = option.gpus()?;
         if option.name == "gres" {
-            for other in
-                option.value.split(',').filter(|it| !matches!(it.split(':').next(), Some("gpu" | "none")))
+            for other in option
+                .value
+                .split(',')
+                .filter(|resource| !matches!(resource.split(':').next(), Some("gpu" | "none")))
             {
                 self.script.warn(place, format!("--gres={other} has no effect here: only `gpu` is reserved"));
             }
@@ -206,7 +209,8 @@ impl<'a> ScriptJob<'a> {
     }
 
     fn take_dependency(&mut self, option: &SlurmOption, place: &OptionPlace) -> Result<(), SlurmOptionError> {
-        let (mut after, mut kind) = (Vec::new(), "afterany");
+        let mut after = Vec::new();
+        let mut kind = "afterany";
         for condition in option.value.split_terminator(',') {
             let runs;
             (kind, runs) = condition.split_once(':').unwrap_or((kind, condition));

@@ -29,7 +29,7 @@ pub struct SlurmOption {
 /// Why Slurm would refuse an option too.
 #[derive(Debug, thiserror::Error)]
 pub enum SlurmOptionError {
-    #[error("unknown or ambiguous option `{option}`{}", nearest.as_ref().map(|it| format!("; did you mean `--{it}`?")).unwrap_or_default())]
+    #[error("unknown or ambiguous option `{option}`{}", nearest.as_ref().map(|name| format!("; did you mean `--{name}`?")).unwrap_or_default())]
     Unknown { option: String, nearest: Option<String> },
     #[error("--{0} needs a value")]
     NoValue(&'static str),
@@ -69,10 +69,12 @@ pub fn slurm_options(
             let mut value = after;
             letters = "";
             if takes == OptionValue::Never && letter != '-' {
-                (value, letters) = ("", after);
+                value = "";
+                letters = after;
             } else if takes == OptionValue::Required && after.is_empty() && !word.ends_with('=') {
                 let (next, rest) = words.split_first().ok_or(SlurmOptionError::NoValue(name))?;
-                (value, words) = (next.as_str(), rest);
+                value = next.as_str();
+                words = rest;
             }
             let name = match name {
                 "tasks-per-node" => "ntasks-per-node",
@@ -96,7 +98,7 @@ fn find(written: &str, is_srun: bool) -> Result<(&'static str, OptionValue), Slu
     let all = lists
         .into_iter()
         .flat_map(|(list, takes)| {
-            list.split(' ').map(move |it| (it.split_once('/').unwrap_or((it, "")), takes))
+            list.split(' ').map(move |entry| (entry.split_once('/').unwrap_or((entry, "")), takes))
         })
         .filter(|((name, _), _)| is_srun || *name != "jobid");
     let long = written.strip_prefix('-');

@@ -95,7 +95,8 @@ impl<'a> BatchScript<'a> {
         let mut offset = 0;
         let mut is_head = true;
         for line in source.text.split('\n') {
-            let (place, text) = (Some(offset..offset + line.len()), line.trim_start());
+            let place = Some(offset..offset + line.len());
+            let text = line.trim_start();
             offset += line.len() + 1;
             if line.ends_with('\r') {
                 return Err(
@@ -149,12 +150,18 @@ impl<'a> BatchScript<'a> {
 
 /// The words of a directive, up to a comment. `None` if a quote stays open.
 fn words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut letters = line.chars();
     while let Some(letter) = letters.next() {
         match (letter, quote) {
             ('\\', _) => word.get_or_insert_default().extend(letters.next()),
-            ('"' | '\'', None) => (quote, word) = (Some(letter), Some(word.unwrap_or_default())),
+            ('"' | '\'', None) => {
+                quote = Some(letter);
+                // An empty pair of quotes is a word too.
+                word.get_or_insert_default();
+            }
             (_, Some(open)) if letter == open => quote = None,
             ('#', None) => break,
             (_, None) if letter.is_whitespace() => words.extend(word.take()),

@@ -40,7 +40,7 @@ impl SlurmOption {
 
     /// The model and the number in `[MODEL:]N`, or in `gpu[:MODEL][:N]` among the resources of `--gres`.
     pub fn gpus(&self) -> Result<(Option<&str>, u32), SlurmOptionError> {
-        let mut resources = self.value.split(',').map(|it| it.split(':').collect::<Vec<_>>());
+        let mut resources = self.value.split(',').map(|resource| resource.split(':').collect::<Vec<_>>());
         let is_gres = self.name == "gres";
         let mut of_gpus = resources.by_ref().filter(|parts| !is_gres || parts[0] == "gpu");
         let Some(parts) = of_gpus.next() else { return Ok((None, 0)) };

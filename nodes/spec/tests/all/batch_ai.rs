@@ -114,10 +114,11 @@ fn a_file_with_another_value_does_not_replace_the_secret_of_a_waiting_job() {
             json!({"customMpiSettings": {"commandLine": "true"}, "secrets": [{"name": "K", "value": value}]});
         std::fs::write(file.path(), job(keys).to_string()).unwrap();
         file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
-        file.as_file().metadata().map(|it| (it.ctime(), it.ctime_nsec())).unwrap()
+        file.as_file().metadata().map(|metadata| (metadata.ctime(), metadata.ctime_nsec())).unwrap()
     };
     let name = || tidegate_spec::BatchAiNeeds::of_file(file.path()).unwrap().secrets.remove(0).0;
-    let (written, first) = (write("ann"), name());
+    let written = write("ann");
+    let first = name();
     assert_eq!(name(), first);
     // Two writes within one tick of the kernel's clock have the same time.
     while write("bob") == written {}

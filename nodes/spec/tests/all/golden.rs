@@ -61,12 +61,14 @@ fn same_last_part(wanted: &Value, got: &Value) -> bool {
 }
 
 fn compare_job(row: &ExampleFile, mut wanted: Value, mut got: Value) {
-    let (wanted, got) = (wanted.as_object_mut().unwrap(), got.as_object_mut().unwrap());
+    let wanted = wanted.as_object_mut().unwrap();
+    let got = got.as_object_mut().unwrap();
     if wanted.get("displayName").is_some_and(is_generated) {
         wanted.remove("displayName");
         assert_eq!(got.remove("displayName"), None, "{}", row.path);
     }
-    let (code, has_code) = (wanted.remove("codeId"), got.remove("codeId"));
+    let code = wanted.remove("codeId");
+    let has_code = got.remove("codeId");
     assert_eq!(code.is_some(), has_code.is_some(), "{}: codeId", row.path);
     let environment = (wanted.remove("environmentId").unwrap(), got.remove("environmentId").unwrap());
     let anonymous = |id: &Value| id.as_str().is_some_and(|id| id.contains("CliV2AnonymousEnvironment"));

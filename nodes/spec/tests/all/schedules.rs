@@ -19,9 +19,11 @@ fn every(interval: u32, frequency: &str, start: &str, pattern: Value) -> Value {
 
 #[test]
 fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
-    let (spring, autumn, berlin) =
-        ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z", "W. Europe Standard Time");
-    let (none, year) = (|| json!({}), "2027-01-01");
+    let spring = "2027-03-27T23:45:00Z";
+    let autumn = "2027-10-30T23:45:00Z";
+    let berlin = "W. Europe Standard Time";
+    let none = || json!({});
+    let year = "2027-01-01";
     let nine = json!({"type": "recurrence", "frequency": "day", "interval": 1, "schedule": {"hours": 9}});
     let mut ending = cron("0 9 * * *", "utc");
     ending["end_time"] = "2027-01-02".into();
@@ -88,7 +90,8 @@ fn only_the_last_time_of_an_outage_gets_a_run_and_none_from_before_a_change() {
     let since = at("2027-05-01T10:20:00Z");
     let decide =
         |since, now, is_blocked| trigger.decide(ScheduleFacts { created: since, since, now, is_blocked });
-    let (next, due) = (at("2027-05-01T11:00:00Z"), at("2027-05-02T10:00:00Z"));
+    let next = at("2027-05-01T11:00:00Z");
+    let due = at("2027-05-02T10:00:00Z");
     assert_eq!(decide(since, next - 1, false), Wait(Some(next)));
     assert_eq!(decide(since, next, false), Submit { due: next, missed: 0 });
     assert_eq!(decide(since, next, true), Skip { due: next, missed: 0 });
@@ -107,7 +110,8 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
             .unwrap();
         ScheduleFile::read(&path)
     };
-    let (good, job) = ("0 * * * *", "create_job: job.yml");
+    let good = "0 * * * *";
+    let job = "create_job: job.yml";
     let file = read(good, "create_job: {job: ./job.yml, inputs: {b: 3}}").unwrap();
     assert!(file.warnings.is_empty());
     let typo = read(good, "create_job: {job: job.yml, inputs: {c: 3}}").unwrap().warnings;

@@ -19,7 +19,8 @@ fn points(sampling: &str, x: &str, trials: u32, loss: fn(&Value) -> Option<f64>)
          objective: {{goal: minimize, primary_metric: m}}"
     );
     let plan = compile(&keys).unwrap_or_else(|error| panic!("{error}")).plan;
-    let (mut sampler, mut all) = (plan.sweep().unwrap().0.sampler(), Vec::new());
+    let mut sampler = plan.sweep().unwrap().0.sampler();
+    let mut all = Vec::new();
     for position in 0..plan.children() {
         let point = sampler.propose(position, &all);
         all.push((point.clone(), loss(&point["x"])));
@@ -85,10 +86,8 @@ fn a_seed_decides_the_points_and_the_bayesian_sampler_learns() {
 
 #[test]
 fn a_mistake_has_its_line_and_says_what_to_do() {
-    let (one, real) = (
-        "search_space: {x: {values: [1]}}",
-        "search_space: {x: {type: uniform, min_value: 0, max_value: 1}}",
-    );
+    let one = "search_space: {x: {values: [1]}}";
+    let real = "search_space: {x: {type: uniform, min_value: 0, max_value: 1}}";
     for (keys, line, words) in [
         (real.to_owned(), 2, "has no end; set `limits.max_total_trials`"),
         (format!("{real}\nsampling_algorithm: grid"), 2, "a grid needs a finite number of values"),

@@ -16,7 +16,8 @@ use crate::tree::parse_yaml;
 
 /// The environment of a conda file in `folder`.
 pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
-    let (mut content, mut files) = (root.object()?, BTreeMap::new());
+    let mut content = root.object()?;
+    let mut files = BTreeMap::new();
     include_lists(&mut content, &mut files, folder, &SourceMap::of(root), "")?;
     Ok(InlineEnvironment {
         conda_file: Some(CondaFile::Inline(content)),

@@ -27,7 +27,8 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
         return Err(refuse(&project, what.to_owned()));
     }
-    let (mut files, lock) = (BTreeMap::new(), folder.join("uv.lock"));
+    let mut files = BTreeMap::new();
+    let lock = folder.join("uv.lock");
     // A lock file says itself where each package is.
     if !lock.exists() {
         check_indexes(&project, whole.get("tool").and_then(|tool| tool.get("uv")?.as_table()))?;

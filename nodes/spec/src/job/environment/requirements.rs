@@ -115,7 +115,8 @@ impl<'a> Requirements<'a> {
         if option == "-r" && !self.constrains {
             return self.add_file(&source, &path);
         }
-        let (lines, constrains) = (take(&mut self.lines), replace(&mut self.constrains, option == "-c"));
+        let lines = take(&mut self.lines);
+        let constrains = replace(&mut self.constrains, option == "-c");
         self.add_file(&source, &path)?;
         let included = replace(&mut self.lines, lines);
         self.constrains = constrains;

@@ -122,7 +122,8 @@ fn range(text: &str) -> Option<IndexRange> {
     let number = |text: &str| text.trim().parse::<u32>().ok();
     let (first, rest) = text.split_once('-').unwrap_or((text, text));
     let (last, step) = rest.split_once(':').unwrap_or((rest, "1"));
-    let (first, step) = (number(first)?, number(step)?);
+    let first = number(first)?;
+    let step = number(step)?;
     let count = number(last)?.checked_sub(first)?.checked_div(step)?.checked_add(1)?;
     Some(IndexRange { first, step, count })
 }

@@ -27,9 +27,10 @@ const USUAL: u32 = 6;
 /// One of some words, in any of Azure's spellings, such as `LightGBM` and `light_gbm`.
 pub(super) fn word(field: &Field<'_>, known: &[&'static str]) -> Result<&'static str, SpecError> {
     let plain = |text: &str| text.to_lowercase().replace('_', "");
-    let spelt =
-        |written: &str| known.iter().find(|it| plain(it) == plain(written)).map(|it| (*it).to_owned());
-    field.choice(&Vec::from_iter(known.iter().map(|it| (*it, *it))), |written| {
+    let spelt = |written: &str| {
+        known.iter().find(|name| plain(name) == plain(written)).map(|name| (*name).to_owned())
+    };
+    field.choice(&Vec::from_iter(known.iter().map(|name| (*name, *name))), |written| {
         spelt(written).unwrap_or_default()
     })
 }

@@ -137,8 +137,10 @@ pub(super) fn read(
     if task == TableTask::Forecasting {
         own.required("forecasting")?;
     }
-    own.read("log_verbosity", |it| word(it, &["not_set", "debug", "info", "warning", "error", "critical"]))?;
-    if let Some(training) = own.read("training", |it| it.read_map(&TRAINING))? {
+    own.read("log_verbosity", |field| {
+        word(field, &["not_set", "debug", "info", "warning", "error", "critical"])
+    })?;
+    if let Some(training) = own.read("training", |field| field.read_map(&TRAINING))? {
         settings["explain"] = json!(training.read("enable_model_explainability", Field::boolean)?);
     }
     for (map, key, why) in IDLE {

@@ -74,7 +74,8 @@ impl PlanCompiler<'_> {
         shards.refuse_array(
             "a parallel step divides its input itself; set `resources.instance_count` instead",
         )?;
-        let (task, given) = (shards.take_task(step)?, shards.inputs.clone());
+        let task = shards.take_task(step)?;
+        let given = shards.inputs.clone();
         let name = std::mem::take(&mut shards.inherited.name);
         let mut merge = shards.merging(&task);
         (shards.inherited.name, merge.inherited.name) = match name.as_str() {

@@ -107,7 +107,7 @@ impl PlanCompiler<'_> {
             let declared = || declared.iter().map(|(name, _)| *name);
             if let Some((name, field)) = entries_of(sweep, "search_space")?
                 .into_iter()
-                .find(|(name, _)| !declared().any(|it| it == *name))
+                .find(|(name, _)| !declared().any(|input| input == *name))
             {
                 return Err(field.contradiction(format!(
                     "the trial's component has no such input; {}",

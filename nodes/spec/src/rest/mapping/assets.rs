@@ -13,8 +13,8 @@ use crate::serving::read_conda_text;
 pub(super) const COMPUTE: FieldForm = Map(&[
     (
         "properties>",
-        Custom(read_compute, |to, it| {
-            to.map(if it["type"] == "computeinstance" { INSTANCE } else { CLUSTER }, it)
+        Custom(read_compute, |to, keys| {
+            to.map(if keys["type"] == "computeinstance" { INSTANCE } else { CLUSTER }, keys)
         }),
     ),
     ("tags", LABELS),
@@ -84,7 +84,7 @@ const OF_INSTANCE: FieldTable = &[
     ("applicationSharingPolicy computeInstanceAuthorizationType", ReadOnly),
 ];
 /// It is read, and never written.
-const SECRET: FieldForm = Custom(|_, it| it.clone(), |_, _| Value::Null);
+const SECRET: FieldForm = Custom(|_, secret| secret.clone(), |_, _| Value::Null);
 
 const ASSET: FieldTable = &[
     ("description", Same),
@@ -97,7 +97,7 @@ pub(super) const ENVIRONMENT: FieldForm = Map(&[("properties>", Map(OF_ENVIRONME
 const OF_ENVIRONMENT: FieldTable = &[
     ("image", Same),
     ("osType", WORD),
-    ("condaFile", Custom(read_conda, |_, it| format!("{it:#}").into())),
+    ("condaFile", Custom(read_conda, |_, content| format!("{content:#}").into())),
     ("build", Map(&[("contextUri>path", Address), ("dockerfilePath", Same)])),
     ("inferenceConfig", Map(&[("livenessRoute readinessRoute scoringRoute", Same)])),
     ("properties", Or("{}", &Idle("an environment has only tags"))),
@@ -160,7 +160,11 @@ fn read_identities(_: &mut FieldReader<'_>, body: &Value) -> Value {
 }
 
 fn write_identities(_: FieldWriter<'_>, keys: &Value) -> Value {
-    keys.as_array().into_iter().flatten().map(|it| (text_of(&it["resource_id"]), json!({}))).collect()
+    keys.as_array()
+        .into_iter()
+        .flatten()
+        .map(|identity| (text_of(&identity["resource_id"]), json!({})))
+        .collect()
 }
 
 fn read_conda(from: &mut FieldReader<'_>, body: &Value) -> Value {

@@ -73,7 +73,8 @@ impl FieldReader<'_> {
 
 impl FieldWriter<'_> {
     pub(super) fn id(self, collection: &str, value: &Value) -> String {
-        let (all, text) = (format!("{}/{collection}", self.workspace_id), value.as_str().unwrap_or_default());
+        let all = format!("{}/{collection}", self.workspace_id);
+        let text = value.as_str().unwrap_or_default();
         let short = text.strip_prefix("azureml:");
         let version = match collection {
             _ if !has_versions(collection) => return format!("{all}/{}", compute_name(text)),

@@ -34,7 +34,7 @@ const PROGRAM: FieldTable = &[
     ("codeId>code", Id("codes")),
     ("environmentId>environment", Id("environments")),
     ("environmentVariables", Each(&Text)),
-    ("distribution", Custom(|from, it| from.read(Map(DISTRIBUTION), it), write_distribution)),
+    ("distribution", Custom(|from, body| from.read(Map(DISTRIBUTION), body), write_distribution)),
     RESOURCES,
 ];
 const ANY_JOB: FieldTable = &[
@@ -69,8 +69,11 @@ pub(super) const RESOURCES: FieldRow = (
     "resources",
     Map(&[
         ("instanceCount instanceType maxInstanceCount locations shmSize properties runtimeVersion", Same),
-        ("dockerArgs", Custom(|_, line| line.clone(), |_, it| it.as_str().into())),
-        ("dockerArgsList>docker_args", Custom(|_, list| list.clone(), |_, it| it.as_array().cloned().into())),
+        ("dockerArgs", Custom(|_, line| line.clone(), |_, line| line.as_str().into())),
+        (
+            "dockerArgsList>docker_args",
+            Custom(|_, list| list.clone(), |_, list| list.as_array().cloned().into()),
+        ),
     ]),
 );
 
@@ -134,7 +137,10 @@ pub(super) const POLICY: FieldRow = (
 const SWEEP: FieldTable = &[
     ("", With(ANY_JOB)),
     ("trial", Or(r#"{"command":""}"#, &Map(PROGRAM))),
-    ("searchSpace", Or("{}", &Each(&Custom(|_, it| read_parameter(it), |_, it| write_parameter(it))))),
+    (
+        "searchSpace",
+        Or("{}", &Each(&Custom(|_, body| read_parameter(body), |_, keys| write_parameter(keys)))),
+    ),
     ("samplingAlgorithm", Map(&[("samplingAlgorithmType>type", WORD), ("seed rule logbase", Same)])),
     ("objective", Map(&[("goal primaryMetric", Same)])),
     ("limits", Map(SWEEP_LIMITS)),
@@ -147,8 +153,8 @@ const SWEEP_LIMITS: FieldTable = &[
 ];
 
 const AUTOML: FieldTable =
-    &[("", With(ANY_JOB)), ("taskDetails>", Custom(read_task, |to, it| to.map(TASK, it)))];
-const AUTO: FieldForm = Custom(read_auto, |_, it| write_auto("value", it.clone(), it));
+    &[("", With(ANY_JOB)), ("taskDetails>", Custom(read_task, |to, keys| to.map(TASK, keys)))];
+const AUTO: FieldForm = Custom(read_auto, |_, written| write_auto("value", written.clone(), written));
 const MINUTES: FieldForm = Time(60_000);
 const TASK: FieldTable = &[
     ("taskType>task primaryMetric logVerbosity", WORD),
@@ -181,7 +187,7 @@ const FORECASTING: FieldTable = &[
     ("timeColumnName frequency countryOrRegionForHolidays cvStepSize", Same),
     ("timeSeriesIdColumnNames featuresUnknownAtForecastTime", List),
     ("forecastHorizon seasonality targetRollingWindowSize", AUTO),
-    ("targetLags", Custom(read_auto, |to, it| write_auto("values", to.write(List, it), it))),
+    ("targetLags", Custom(read_auto, |to, written| write_auto("values", to.write(List, written), written))),
     ("targetAggregateFunction featureLags useStl shortSeriesHandlingConfig", WORD),
 ];
 
@@ -190,7 +196,7 @@ const OF_SCHEDULE: FieldTable = &[
     ("displayName description isEnabled", Same),
     ("tags properties", LABELS),
     ("trigger", Map(TRIGGER)),
-    ("action>", Custom(read_action, |to, it| to.map(ACTION, it))),
+    ("action>", Custom(read_action, |to, keys| to.map(ACTION, keys))),
     ("provisioningState", ReadOnly),
 ];
 const ACTION: FieldTable = &[("actionType", Or("CreateJob", &ReadOnly)), ("jobDefinition>create_job", JOB)];
@@ -215,7 +221,8 @@ fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
     // It leaves out an argument of a pipeline that is `None`, but still binds steps to it.
     for (_, input) in entries(&body["jobs"]).flat_map(|(_, step)| entries(&step["inputs"])) {
         let binding = input["value"].as_str().filter(|text| is_expression(text));
-        if let Some(name) = binding.and_then(|it| it.strip_prefix("${{parent.inputs.")?.strip_suffix("}}"))
+        if let Some(name) =
+            binding.and_then(|text| text.strip_prefix("${{parent.inputs.")?.strip_suffix("}}"))
             && job["inputs"][name].is_null()
         {
             set(&mut job["inputs"], name, Value::Null);
@@ -247,15 +254,17 @@ pub(super) fn sampling(keys: &Value) -> Value {
     let mut map =
         if keys.is_object() { keys.clone() } else { json!({"type": keys.as_str().unwrap_or("random")}) };
     if map["type"] == "sobol" {
-        (map["type"], map["rule"]) = (json!("random"), json!("sobol"));
+        map["type"] = json!("random");
+        map["rule"] = json!("sobol");
     }
     map
 }
 
 /// The client fails on a type that Azure ML lacks.
 fn write_distribution(to: FieldWriter<'_>, keys: &Value) -> Value {
-    let is_known =
-        ["mpi", "pytorch", "tensorflow", "ray"].iter().any(|it| is_same_word(it, &text_of(&keys["type"])));
+    let is_known = ["mpi", "pytorch", "tensorflow", "ray"]
+        .iter()
+        .any(|kind| is_same_word(kind, &text_of(&keys["type"])));
     if is_known { to.map(DISTRIBUTION, keys) } else { Value::Null }
 }
 
@@ -322,7 +331,7 @@ fn inside(value: &Value, each: fn(&Value) -> Value) -> Value {
 fn read_parameter(body: &Value) -> Value {
     match body[0].as_str().and_then(arguments).zip(body[1].as_array()) {
         Some((keys, values)) if keys.len() == values.len() => {
-            let values = keys.iter().copied().zip(values.iter().map(|it| inside(it, read_parameter)));
+            let values = keys.iter().copied().zip(values.iter().map(|value| inside(value, read_parameter)));
             [("type", body[0].clone())].into_iter().chain(values).collect()
         }
         _ => inside(body, read_parameter),

@@ -30,7 +30,9 @@ impl FieldReader<'_> {
                 map.iter().map(|(name, value)| (name, self.below(name, *form, value))).collect()
             }
             (_, Value::String(text)) if text.starts_with("${{") => value.clone(),
-            (FieldForm::Words(_), Value::Array(all)) => all.iter().map(|it| self.read(form, it)).collect(),
+            (FieldForm::Words(_), Value::Array(all)) => {
+                all.iter().map(|item| self.read(form, item)).collect()
+            }
             (FieldForm::Words(words), _) => {
                 let word = text_of(value);
                 let known = words.iter().find(|(theirs, _)| is_same_word(theirs, &word));
@@ -49,14 +51,16 @@ impl FieldReader<'_> {
         if !body.is_object() {
             return self.refuse("a value that is no map".to_owned(), "send an object");
         }
-        let (rows, mut keys) = (rows(table), Map::new());
+        let rows = rows(table);
+        let mut keys = Map::new();
         for (name, value) in entries(body) {
             let row = rows.iter().find(|(field, ..)| *field == "*" || is_same_word(field, name));
             let (key, form) = match row {
                 Some((field, key, form)) => (if *field == "*" { name } else { key }, *form),
                 None => (name, FieldForm::Refused("leave it out, since it has no counterpart here")),
             };
-            let counts = |it: &Value| !is_empty(it) || matches!(form, FieldForm::Exact) && !it.is_null();
+            let counts =
+                |value: &Value| !is_empty(value) || matches!(form, FieldForm::Exact) && !value.is_null();
             match counts(value).then(|| self.below(name, form, value)).filter(counts) {
                 Some(Value::Object(more)) if key.is_empty() => keys.extend(more),
                 Some(_) if key.is_empty() => {

@@ -54,7 +54,10 @@ const OF_DEPLOYMENT: FieldTable = &[
     ("instanceType modelMountPath", Same),
     ("appInsightsEnabled", Unless("false", &Same)),
     ("egressPublicNetworkAccess", Unless("Enabled", &WORD)),
-    ("scaleSettings", Or(r#"{"scaleType":"Default"}"#, &Custom(|from, it| from.map(SCALE, it), write_scale))),
+    (
+        "scaleSettings",
+        Or(r#"{"scaleType":"Default"}"#, &Custom(|from, body| from.map(SCALE, body), write_scale)),
+    ),
     ("requestSettings", Map(REQUESTS)),
     (
         "livenessProbe readinessProbe",
@@ -85,7 +88,7 @@ const COLLECTION: FieldTable = &[
     ("dataCollectionMode>enabled", Words(&[("Enabled", "true"), ("Disabled", "false")])),
     (
         "dataId>data",
-        Custom(read_data, |_, it| it["name"].as_str().map(|name| format!("azureml:{name}:1")).into()),
+        Custom(read_data, |_, data| data["name"].as_str().map(|name| format!("azureml:{name}:1")).into()),
     ),
     ("samplingRate clientId", Same),
 ];
@@ -141,7 +144,8 @@ fn collections(collector: &mut Value) -> impl Iterator<Item = &mut Value> {
 /// The client repeats the one rate of a file in each collection.
 fn read_collector(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut keys = from.map(COLLECTOR, body);
-    let mut rates: Vec<Value> = collections(&mut keys).filter_map(|it| take(it, "sampling_rate")).collect();
+    let mut rates: Vec<Value> =
+        collections(&mut keys).filter_map(|collection| take(collection, "sampling_rate")).collect();
     rates.dedup();
     if rates.len() > 1 {
         return from.refuse("different sampling rates".to_owned(), "give all collections the same one");
@@ -152,7 +156,8 @@ fn read_collector(from: &mut FieldReader<'_>, body: &Value) -> Value {
 
 fn write_collector(to: FieldWriter<'_>, keys: &Value) -> Value {
     let mut spread = keys.clone();
-    collections(&mut spread).for_each(|it| set(it, "sampling_rate", keys["sampling_rate"].clone()));
+    collections(&mut spread)
+        .for_each(|collection| set(collection, "sampling_rate", keys["sampling_rate"].clone()));
     to.map(COLLECTOR, &spread)
 }
 
@@ -168,7 +173,8 @@ fn read_batch(from: &mut FieldReader<'_>, body: &Value) -> Value {
 
 /// A batch deployment is stored as the job that its file makes.
 fn write_batch(to: FieldWriter<'_>, stored: &Value) -> Value {
-    let (job, task) = (&stored["job"], &stored["job"]["task"]);
+    let job = &stored["job"];
+    let task = &job["task"];
     let mut keys: Value =
         entries(job).chain(entries(stored)).map(|(key, value)| (key, value.clone())).collect();
     if !task.is_object() {

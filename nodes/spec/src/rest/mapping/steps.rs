@@ -14,7 +14,7 @@ const VERSION: FieldTable = &[
     ("componentSpec>", Map(SPECIFICATION)),
     ("description", Same),
     ("tags", LABELS),
-    ("properties", Or("{}", &Custom(read_properties, |to, it| to.write(LABELS, it)))),
+    ("properties", Or("{}", &Custom(read_properties, |to, keys| to.write(LABELS, keys)))),
     ("isAnonymous isArchived provisioningState stage", ReadOnly),
 ];
 const SPECIFICATION: FieldTable = &[
@@ -29,17 +29,20 @@ const SPECIFICATION: FieldTable = &[
     ("", With(PROGRAM)),
 ];
 const PROGRAM: FieldTable = &[
-    ("code", Custom(|from, it| from.read(Id("codes"), it), |to, it| reference(to, "codes", it))),
+    ("code", Custom(|from, id| from.read(Id("codes"), id), |to, value| reference(to, "codes", value))),
     (
         "environment",
-        Custom(|from, it| from.read(Id("environments"), it), |to, it| reference(to, "environments", it)),
+        Custom(
+            |from, id| from.read(Id("environments"), id),
+            |to, value| reference(to, "environments", value),
+        ),
     ),
     ("*", Same),
 ];
 const PARALLEL: FieldTable = &[
     ("task", Map(PROGRAM)),
     ("mini_batch_size", Unless("0", &Same)),
-    ("partition_keys", Custom(read_partition_keys, |_, it| text_of(it).into())),
+    ("partition_keys", Custom(read_partition_keys, |_, names| text_of(names).into())),
 ];
 
 pub(super) const STEP: FieldForm = Custom(read_step, write_step);
@@ -53,7 +56,7 @@ const ANY_STEP: FieldTable = &[
 const PLAIN: FieldTable = &[LIMITS, ENTRY, ("", With(PARALLEL)), ("", With(ANY_STEP))];
 const SWEEP: FieldTable = &[
     ("trial>", Map(&[("componentId>trial", Id("components"))])),
-    ("sampling_algorithm", Custom(|_, it| it.clone(), |_, it| sampling(it))),
+    ("sampling_algorithm", Custom(|_, body| body.clone(), |_, keys| sampling(keys))),
     ("limits", Map(&[("max_total_trials max_concurrent_trials timeout trial_timeout", Same)])),
     POLICY,
     // For `*`, which would write the key again.
@@ -61,7 +64,7 @@ const SWEEP: FieldTable = &[
     ("", With(ANY_STEP)),
 ];
 const AUTOML: FieldTable = &[
-    ("training_data validation_data test_data", Custom(read_table, |_, it| it.clone())),
+    ("training_data validation_data test_data", Custom(read_table, |_, data| data.clone())),
     ("", With(ANY_STEP)),
 ];
 
@@ -126,6 +129,6 @@ fn read_properties(_: &mut FieldReader<'_>, body: &Value) -> Value {
 /// Data that is not bound comes as Python prints a `dict`, which is YAML too.
 fn read_table(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let printed =
-        body.as_str().filter(|text| text.starts_with('{')).and_then(|it| read_conda_text("", it).ok());
+        body.as_str().filter(|text| text.starts_with('{')).and_then(|text| read_conda_text("", text).ok());
     from.read(Map(&[("path", Address), ("*", Same)]), &printed.unwrap_or_else(|| json!(body)))
 }

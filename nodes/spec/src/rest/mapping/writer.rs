@@ -19,9 +19,9 @@ impl FieldWriter<'_> {
     /// Null is an absent field.
     pub(super) fn write(self, form: FieldForm, value: &Value) -> Value {
         match (form, value) {
-            (FieldForm::Or(usual, form), _) => {
-                Some(self.write(*form, value)).filter(|it| !it.is_null()).unwrap_or_else(|| value_of(usual))
-            }
+            (FieldForm::Or(usual, form), _) => Some(self.write(*form, value))
+                .filter(|written| !written.is_null())
+                .unwrap_or_else(|| value_of(usual)),
             (FieldForm::ReadOnly | FieldForm::Idle(_) | FieldForm::Refused(_), _) | (_, Value::Null) => {
                 Value::Null
             }
@@ -37,14 +37,16 @@ impl FieldWriter<'_> {
             (FieldForm::Text, _) if value.is_f64() => value.as_f64().map(python_float).into(),
             (FieldForm::Text, _) => text_of(value).into(),
             (FieldForm::List, _) if !value.is_array() => json!([value]),
-            (FieldForm::Words(_), Value::Array(all)) => all.iter().map(|it| self.write(form, it)).collect(),
+            (FieldForm::Words(_), Value::Array(all)) => {
+                all.iter().map(|item| self.write(form, item)).collect()
+            }
             (FieldForm::Words(words), _) => {
                 let word = text_of(value);
                 let known = words.iter().find(|(_, ours)| is_same_word(ours, &word));
                 known.map_or_else(|| capitals(&word).into(), |(theirs, _)| value_of(theirs))
             }
             (FieldForm::Time(unit), _) => {
-                match parse_duration(&text_of(value)).map(|it| it.saturating_mul(unit)) {
+                match parse_duration(&text_of(value)).map(|count| count.saturating_mul(unit)) {
                     Some(time) if time % 1000 > 0 => format!("PT{}.{:03}S", time / 1000, time % 1000).into(),
                     time => time.map(|time| iso8601(time / 1000)).into(),
                 }
@@ -55,7 +57,8 @@ impl FieldWriter<'_> {
     }
 
     pub(super) fn map(self, table: FieldTable, keys: &Value) -> Value {
-        let (rows, mut body) = (rows(table), Map::new());
+        let rows = rows(table);
+        let mut body = Map::new();
         for (field, key, form) in &rows {
             if *field == "*" {
                 let others = entries(keys).filter(|(name, _)| rows.iter().all(|(_, key, _)| key != *name));

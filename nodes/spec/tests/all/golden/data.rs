@@ -11,9 +11,11 @@ fn datastores_have_the_place_and_the_credentials_that_the_client_sends() {
     let files: Vec<_> = rows(&azureml).into_iter().filter(|row| row.kind == "datastore").collect();
     assert!(files.len() > 5);
     for row in files {
-        let (file, sent) = (azureml.join("examples").join(&row.path), golden(&azureml, &row, "/datastores/"));
+        let file = azureml.join("examples").join(&row.path);
+        let sent = golden(&azureml, &row, "/datastores/");
         assert_eq!(file_kind(&file).unwrap(), Some(FileKind::Other("datastore".to_owned())));
-        let (mut keys, sent) = (Value::Object(read_keys(&file).unwrap()), &sent["properties"]);
+        let mut keys = Value::Object(read_keys(&file).unwrap());
+        let sent = &sent["properties"];
         let plain =
             sent["credentials"]["secrets"].get("key").or(sent["credentials"]["secrets"].get("sasToken"));
         if let Some(plain) = plain.and_then(Value::as_str) {
@@ -54,16 +56,19 @@ fn a_path_of_data_is_local_where_the_client_uploads_it() {
         rows(&azureml).into_iter().filter(|row| row.kind.starts_with("data.") && row.accepted).collect();
     assert!(files.len() > 8);
     for row in files {
-        let (file, sent) = (azureml.join("examples").join(&row.path), golden(&azureml, &row, "/data/"));
+        let file = azureml.join("examples").join(&row.path);
+        let sent = golden(&azureml, &row, "/data/");
         assert_eq!(file_kind(&file).unwrap(), Some(FileKind::Other("data".to_owned())));
-        let (keys, sent) = (Value::Object(read_keys(&file).unwrap()), &sent["properties"]);
+        let keys = Value::Object(read_keys(&file).unwrap());
+        let sent = &sent["properties"];
         assert_eq!(
             [&keys["type"], &keys["description"]],
             [&sent["dataType"], &sent["description"]],
             "{}",
             row.path
         );
-        let (path, uri) = (keys["path"].as_str().unwrap(), sent["dataUri"].as_str().unwrap());
+        let path = keys["path"].as_str().unwrap();
+        let uri = sent["dataUri"].as_str().unwrap();
         if uri.contains("/LocalUpload/") {
             assert!(matches!(DataPath::parse(path), DataPath::Local(_)), "{}", row.path);
         } else {

@@ -21,8 +21,9 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
     let last = text.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default().to_owned();
     let meaning = match (name, value) {
         ("componentId", _) if text.contains("/azureml_anonymous/") => {
-            let request =
-                requests.iter().find(|it| it["method"] == "PUT" && it["path"].to_string().contains(&last));
+            let request = requests
+                .iter()
+                .find(|request| request["method"] == "PUT" && request["path"].to_string().contains(&last));
             let mut spec = request.unwrap()["body"]["properties"]["componentSpec"].clone();
             // For an inline step, the client repeats what the step says. It names the same source for a component's own
             // file if the step has a `type`: only `$schema` tells the two apart.
@@ -54,7 +55,8 @@ fn flatten(key: &str, value: &Value, requests: &[Value], all: &mut BTreeMap<Stri
 #[test]
 fn pipelines_and_components_are_read_as_the_azure_ml_client_reads_them_or_refused_by_what_they_need() {
     let Some(azureml) = shared() else { return };
-    let (mut compared, mut wrong) = (0, Vec::new());
+    let mut compared = 0;
+    let mut wrong = Vec::new();
     for row in rows(&azureml).iter().filter(|row| KINDS.contains(&row.kind.as_str()) && row.accepted) {
         let document = read_file(azureml.join("examples").join(&row.path)).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(document.kind(), row.kind, "{}", row.path);

@@ -65,7 +65,7 @@ fn kind_of(path: &[&str]) -> Option<RestKind> {
 /// The keys of a file, with those of the files that it names.
 fn written(file: &Path) -> Value {
     let mut keys = match read_file(file) {
-        Ok(Document::Pipeline(it) | Document::Component(it)) => it.json,
+        Ok(Document::Pipeline(document) | Document::Component(document)) => document.json,
         Ok(Document::Command(job)) if !job.command.starts_with("spark-submit") => json!(job),
         _ => read_keys(file).unwrap().into(),
     };
@@ -86,7 +86,8 @@ fn by_role(keys: &mut Value, folder: &Path) {
             ("mode", Some("mount")) => *value = json!("rw_mount"),
             // The client renames a component, and sends no type with a binding.
             ("component", None) => {
-                (value["name"], value["version"]) = (Value::Null, Value::Null);
+                value["name"] = Value::Null;
+                value["version"] = Value::Null;
                 by_role(value, folder);
             }
             _ if value["mode"].is_null() && value["path"].to_string().contains("${{parent.outputs.") => {
@@ -109,7 +110,7 @@ fn leaves(key: &str, value: &Value) -> BTreeMap<String, String> {
     let text = match value {
         Value::Null => return BTreeMap::new(),
         Value::Object(map) => {
-            return map.iter().flat_map(|(name, it)| leaves(&format!("{key}.{name}"), it)).collect();
+            return map.iter().flat_map(|(name, inner)| leaves(&format!("{key}.{name}"), inner)).collect();
         }
         Value::String(text) if key.ends_with("AUTOML_SETTINGS") => {
             return leaves(key, &serde_json::from_str::<Value>(text).unwrap());
@@ -117,7 +118,7 @@ fn leaves(key: &str, value: &Value) -> BTreeMap<String, String> {
         Value::String(text) => text.trim_start_matches("azureml:").to_owned(),
         other => other.to_string(),
     };
-    let is_word = text.chars().all(|it| it.is_alphanumeric() || "_[]\",".contains(it));
+    let is_word = text.chars().all(|letter| letter.is_alphanumeric() || "_[]\",".contains(letter));
     let text = match text.parse::<f64>() {
         Ok(number) => number.to_string(),
         _ if key.ends_with("start_time") => text.replace('T', " "),
@@ -141,7 +142,9 @@ fn meaning(mut keys: Value, folder: &Path) -> BTreeMap<String, String> {
 
 fn differences(file: &BTreeMap<String, String>, read: &BTreeMap<String, String>) -> Vec<String> {
     let is_among = |usual: &[(&str, &str)], key: &str, value: &str| {
-        usual.iter().any(|(name, it)| key.ends_with(&format!(".{name}")) && (it.is_empty() || *it == value))
+        usual.iter().any(|(name, default)| {
+            key.ends_with(&format!(".{name}")) && (default.is_empty() || *default == value)
+        })
     };
     let keys: std::collections::BTreeSet<&String> = file.keys().chain(read.keys()).collect();
     let difference = |key: &String| match (file.get(key), read.get(key)) {
@@ -156,19 +159,28 @@ fn differences(file: &BTreeMap<String, String>, read: &BTreeMap<String, String>)
 fn lost_in_an_answer(kind: RestKind, keys: &Value) -> Vec<String> {
     let again = read_rest(kind, &write_rest(kind, keys, WORKSPACE), &mut |_| None).unwrap().keys;
     let mut wanted = leaves("", keys);
-    wanted
-        .retain(|key, _| !["account_key", "sas_token", "admin_password"].iter().any(|it| key.ends_with(it)));
-    differences(&wanted, &leaves("", &again)).iter().map(|it| format!("answer: {it}")).collect()
+    wanted.retain(|key, _| {
+        !["account_key", "sas_token", "admin_password"].iter().any(|secret| key.ends_with(secret))
+    });
+    differences(&wanted, &leaves("", &again))
+        .iter()
+        .map(|difference| format!("answer: {difference}"))
+        .collect()
 }
 
 #[test]
 fn every_request_is_read_back_into_what_its_file_says() {
     let Some(azureml) = shared() else { return };
-    let (mut read, mut compared, mut refused, mut wrong) = (0, 0, BTreeMap::new(), Vec::new());
+    let mut read = 0;
+    let mut compared = 0;
+    let mut refused = BTreeMap::new();
+    let mut wrong = Vec::new();
     for row in rows(&azureml) {
         let recorded = std::fs::read(azureml.join(format!("golden/{}.json", row.path))).unwrap();
         let recorded: Value = serde_json::from_slice(&recorded).unwrap();
-        let (mut made, mut last, mut found) = (BTreeMap::<String, Value>::new(), None, Vec::new());
+        let mut made = BTreeMap::<String, Value>::new();
+        let mut last = None;
+        let mut found = Vec::new();
         for request in recorded["requests"].as_array().unwrap() {
             let path: Vec<&str> = request["path"].as_str().unwrap().split('/').collect();
             let Some(kind) = kind_of(&path) else { continue };
@@ -200,11 +212,12 @@ fn every_request_is_read_back_into_what_its_file_says() {
         }
         if let Some(keys) = last {
             let file = azureml.join("examples").join(&row.path);
-            let [file, keys] = [written(&file), keys].map(|it| meaning(it, file.parent().unwrap()));
+            let [file, keys] =
+                [written(&file), keys].map(|document| meaning(document, file.parent().unwrap()));
             found.extend(differences(&file, &keys));
             compared += 1;
         }
-        wrong.extend(found.iter().map(|it| format!("{}: {it}", row.path)));
+        wrong.extend(found.iter().map(|difference| format!("{}: {difference}", row.path)));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let by_name = json!({"FineTuning": 6, "ImportData": 1, "SynapseSpark": 2, "TextClassification": 1, 
