@@ -241,7 +241,7 @@ pub struct RunDetails {
     /// Deadline of the run. It uses low-priority nodes as long as it can still meet the deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Timestamp>,
-    /// Settings that were added after 0037fe1.
+    /// Retention, required labels and further settings.
     #[serde(flatten)]
     pub settings: RunSettings,
     /// Resources that each element needs.
@@ -280,7 +280,7 @@ pub struct RunDetails {
     pub notes: Vec<String>,
 }
 
-/// Settings of a run that were added after 0037fe1. New settings go here.
+/// How long a run is kept, the labels that it requires, and further settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunSettings {
     /// The run, its logs and its outputs are kept at least until this time.

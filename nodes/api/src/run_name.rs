@@ -20,8 +20,8 @@ const NOUNS: [&str; 64] = [
 
 const LETTERS: &[u8; 31] = b"0123456789abcdfghjkmnpqrstvwxyz";
 
-/// A random name such as `brisk_pelican_0f3k9tq2vx`, with 61 bits of entropy. The suffix has no vowels, so that it
-/// spells no words.
+/// A random name such as `brisk_pelican_0f3k9tq2vx`, with 61 bits of entropy. The only vowel of the suffix is `a`, so
+/// it hardly ever spells a word.
 pub fn friendly_name() -> String {
     name_from_seed(&rand::random())
 }

@@ -47,7 +47,7 @@ pub(crate) struct DriverParts {
     pub(crate) links: Option<Box<dyn ReplicaLinks>>,
     /// How long a silent replica keeps its calls; for ever if there is only one.
     pub(crate) lost_after: Millis,
-    /// The latest life of this replica that has shut down without a majority.
+    /// The latest incarnation of this replica that has shut down without a majority.
     pub(crate) former: Option<Incarnation>,
     /// They run after the driver's end, the last one first, and end when the folder or the port is free.
     pub(crate) closers: Vec<BoxFuture<()>>,
@@ -72,7 +72,7 @@ impl DriverParts {
 pub(crate) struct EmbeddedDriver {
     pub(crate) core: Core,
     pub(crate) ledger: WorkLedger,
-    /// The ledger of the snapshot that the core is just offered.
+    /// The ledger of a received snapshot, while the core decides whether to install that snapshot.
     pub(crate) offered: Option<WorkLedger>,
     pub(crate) readers: EventReaders,
     pub(crate) nodes: nodes::SourcedNodes,
@@ -86,8 +86,10 @@ pub(crate) struct EmbeddedDriver {
     began: Instant,
     now: Millis,
     next_tick: Millis,
-    /// The entry and the machine version that the driver has acted on.
-    followed: (u64, u32),
+    /// The last applied entry that the driver has acted on.
+    followed_index: u64,
+    /// The last machine version that was passed on to storage.
+    stored_version: u32,
     process: Incarnation,
     former: Option<Incarnation>,
     lost_after: Millis,
@@ -135,7 +137,8 @@ impl EmbeddedDriver {
             began: Instant::now(),
             now: Millis(0),
             next_tick: Millis(0),
-            followed: (0, 0),
+            followed_index: 0,
+            stored_version: 0,
             process: Incarnation { replica: member.id, nonce: random() },
             former,
             lost_after,
@@ -177,7 +180,7 @@ impl EmbeddedDriver {
         }
     }
 
-    /// A replica whose lease has ended begins a new life, before it acts on anything. The leader may have given up the old one.
+    /// A replica whose lease has ended becomes a new incarnation before it acts on anything. The leader may have given up the old one.
     fn read_clock(&mut self) {
         self.now = millis(self.began.elapsed());
         if self.lease_until <= self.now {
@@ -196,7 +199,7 @@ impl EmbeddedDriver {
         self.lease_until = self.lease_until.max(from.after(Millis(self.lost_after.0 / 3 * 2)));
     }
 
-    /// Does what follows from the time and from the state.
+    /// Runs after each batch of inputs: fires timers, resends requests, starts and stops calls, and sends the heartbeat.
     fn follow_up(&mut self) {
         if self.core.next_wakeup().is_some_and(|at| at <= self.now) {
             self.step(Input::Wake);
@@ -213,7 +216,7 @@ impl EmbeddedDriver {
         }
         self.send_requests(is_due);
         let applied = self.core.state().applied();
-        let has_changed = std::mem::replace(&mut self.followed.0, applied) != applied;
+        let has_changed = std::mem::replace(&mut self.followed_index, applied) != applied;
         if has_changed || is_due {
             self.follow_attempts();
         }
@@ -284,7 +287,7 @@ impl EmbeddedDriver {
         }
         self.core.step(Moment { elapsed: self.now, wall: wall() }, input);
         let version = self.core.state().version();
-        if std::mem::replace(&mut self.followed.1, version) != version {
+        if std::mem::replace(&mut self.stored_version, version) != version {
             self.store(FolderJob::Version(version));
         }
         while self.ended.is_none()
@@ -302,7 +305,11 @@ impl EmbeddedDriver {
                 self.store(FolderJob::Save { point, state, ledger: Box::new(self.ledger.clone()) });
             }
             Effect::Compact { index } => self.store(FolderJob::Compact(index)),
-            Effect::SendPeer { to, message } => self.links.iter().for_each(|links| links.raft(to, &message)),
+            Effect::SendPeer { to, message } => {
+                if let Some(links) = &self.links {
+                    links.raft(to, &message);
+                }
+            }
             Effect::SendSnapshot { to, message } => {
                 if let Some(links) = &self.links {
                     links.snapshot(to, *message);

@@ -103,7 +103,7 @@ impl EventReaders {
     }
 
     pub(crate) fn send(&mut self, event: &WorkEvent) {
-        // The last free place takes the mark, so a full queue always ends with one.
+        // The last free slot gets `Missed`, so a reader always learns that events were dropped.
         self.0.retain(|reader| match reader.capacity() {
             0 => !reader.is_closed(),
             1 => reader.try_send(WorkEvent::Missed).is_ok(),

@@ -45,7 +45,7 @@ pub(crate) enum LedgerNote {
     Joined(Incarnation),
     /// It was silent for too long.
     Left(Incarnation),
-    /// It has stopped its functions in order, so they lose no try.
+    /// It has shut down cleanly, so its interrupted calls do not use up a retry.
     ShutDown(Incarnation),
     /// The work is held between two attempts.
     Paused {
@@ -218,10 +218,11 @@ impl WorkLedger {
                 self.retired.remove(&pool.to_ascii_lowercase());
             }
             What::RunEnded { run, ending } => {
-                let in_pause = self.parked.remove(run).is_some() | self.paused.remove(run).is_some();
+                let was_parked = self.parked.remove(run).is_some();
+                let was_paused = self.paused.remove(run).is_some();
                 self.change(*run, |work| {
                     work.has_ended = true;
-                    work.ended_in_pause = in_pause;
+                    work.ended_in_pause = was_parked || was_paused;
                     if *ending == Ending::Completed {
                         work.body = ByteBuf::new();
                     }
@@ -256,14 +257,18 @@ impl WorkLedger {
                 let without: Vec<(Slot, Fence)> = without.map(|(slot, (fence, _))| (*slot, *fence)).collect();
                 without.into_iter().for_each(|(slot, fence)| self.assign(slot, fence));
             }
-            LedgerNote::Left(old) => self.roster.retain(|known, _| *known != old),
+            LedgerNote::Left(old) => {
+                self.roster.remove(&old);
+            }
             LedgerNote::ShutDown(old) => {
                 self.roster.remove(&old);
                 let own = self.callers.values().filter(|(_, caller)| *caller == Some(old));
                 self.given_back.extend(own.map(|(fence, _)| *fence));
             }
             LedgerNote::Paused { run, until } => {
-                self.paused.extend(self.work(run).filter(|work| !work.has_ended).map(|_| (run, until)));
+                if self.work(run).is_some_and(|work| !work.has_ended) {
+                    self.paused.insert(run, until);
+                }
             }
             LedgerNote::Declared(names) => {
                 self.retired.append(&mut self.declared.pools);

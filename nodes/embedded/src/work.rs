@@ -191,7 +191,7 @@ impl Work {
         self
     }
 
-    /// Refuses work that this program could not run: that is a mistake far more often than a plan.
+    /// Refuses work that this program could not run, which is usually a typo or an argument of the wrong type.
     pub(crate) fn into_command(
         self,
         functions: &FunctionTable,

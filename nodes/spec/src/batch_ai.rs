@@ -20,9 +20,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::foreign::Converted;
+use crate::job::malformed;
 use crate::load::read_source;
 use crate::shell::quoted;
 use crate::source::SourceText;
@@ -59,7 +60,7 @@ pub struct BatchAiNeeds {
 }
 
 impl BatchAiNeeds {
-    /// Those of a file; none if it is not of Batch AI.
+    /// Reads what a file needs. The result is empty unless it is a Batch AI file.
     pub fn of_file(path: &Path) -> Result<BatchAiNeeds, SpecError> {
         Ok(translate(&read_source(path)?).transpose()?.unwrap_or_default().needs)
     }
@@ -106,11 +107,13 @@ impl BatchAiTranslation {
             remove_secrets(&mut translation.shown);
             how(&mut translation, &properties)?;
             for key in ["name", "tags"] {
-                root.get(key).into_iter().for_each(|given| translation.keys[key] = given.node.to_json());
+                if let Some(given) = root.get(key) {
+                    translation.keys[key] = given.node.to_json();
+                }
             }
             Ok(())
         });
-        // The lines around an error may have a key.
+        // The lines around an error may contain a storage key or a password.
         done.map(|()| translation).map_err(SpecError::without_source)
     }
 
@@ -162,9 +165,7 @@ fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, Spec
 }
 
 fn request(body: &Value) -> Result<YamlNode, SpecError> {
-    YamlNode::deserialize(body).map_err(|error| {
-        SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
-    })
+    YamlNode::deserialize(body).map_err(malformed)
 }
 
 /// Azure's tools write null for a key that is not set.

@@ -31,7 +31,9 @@ pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, boo
                 break;
             }
             // A password may have an `@` itself.
-            last = if one == '@' { Some(at) } else { last };
+            if one == '@' {
+                last = Some(at);
+            }
             at += expression(&text[at..]).unwrap_or(one.len_utf8());
         }
         let scheme = text.as_bytes()[colon.saturating_sub("https".len())..colon].to_ascii_lowercase();

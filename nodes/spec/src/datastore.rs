@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
-use crate::job::{AzureStorage, RemoteStore};
+use crate::job::{AzureStorage, RemoteStore, malformed};
 use crate::secret;
 use crate::source::SourceText;
 use crate::tree::YamlNode;
@@ -70,9 +70,7 @@ impl DatastoreSpec {
     /// # Errors
     /// The first key that is wrong. No error repeats a credential.
     pub fn from_json(value: &Value) -> Result<DatastoreSpec, SpecError> {
-        let node = YamlNode::deserialize(value).map_err(|error| {
-            SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
-        })?;
+        let node = YamlNode::deserialize(value).map_err(malformed)?;
         let source = SourceText::new("", "");
         let root = Field::root(&node, &source);
         let (schema, read) = Fields::of(&root)?.required("type")?.choice(&TYPES, str::to_lowercase)?;

@@ -23,7 +23,10 @@ pub fn parse_duration(text: &str) -> Option<u64> {
         let scale = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
         let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(*factor)?;
         // A part of a second would be dropped in silence.
-        total = total.checked_add(scaled.is_multiple_of(scale).then_some(scaled / scale)?)?;
+        if !scaled.is_multiple_of(scale) {
+            return None;
+        }
+        total = total.checked_add(scaled / scale)?;
         rest = &rest[end + length..];
     }
     (!text.is_empty()).then_some(total)
@@ -69,7 +72,9 @@ pub(crate) fn iso8601_millis(text: &str) -> Option<u64> {
                 rest = after;
             }
         }
-        rest.is_empty().then_some(())?;
+        if !rest.is_empty() {
+            return None;
+        }
     }
     Some((seconds * 1000.0).round() as u64)
 }

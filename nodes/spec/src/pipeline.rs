@@ -1,7 +1,7 @@
 //! Pipelines, sweeps and components.
 //!
 //! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
-//! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
+//! server compiles it to a plan. Errors name a key of that document; only the client, which has the files, can turn it into a line.
 
 mod automl;
 mod body;
@@ -39,7 +39,7 @@ use crate::nearest::nearest;
 use crate::source_map::SourceMap;
 use crate::tree;
 
-/// How deep pipelines may stand in pipelines.
+/// How deeply pipelines may be nested.
 const NESTING_LIMIT: usize = 8;
 
 /// A pipeline job or a component, with all components that it names by file.

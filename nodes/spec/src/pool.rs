@@ -9,9 +9,9 @@ use serde_json::{Map, Value};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::PoolPolicy;
 
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::error::SpecError;
 use crate::fields::{Field, Fields, MAX_SECONDS, MapSchema};
-use crate::job::MountRequest;
+use crate::job::{MountRequest, malformed};
 use crate::source::SourceText;
 use crate::source_map::SourceMap;
 use crate::tree::YamlNode;
@@ -242,9 +242,6 @@ impl PoolSpec {
     /// # Errors
     /// As for a file, with keys but without line numbers.
     pub fn from_json(value: &Value) -> Result<PoolSpec, SpecError> {
-        let malformed = |error: serde_json::Error| {
-            SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
-        };
         YamlNode::deserialize(value).map_err(malformed).and_then(|node| PoolSpec::from_node(&node))
     }
 

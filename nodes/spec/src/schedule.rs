@@ -106,7 +106,9 @@ impl ScheduleFile {
             "tags": keys.get("tags").unwrap_or(&json!({})), "properties": keys.get("properties").unwrap_or(&json!({})),
             "action": {"actionType": "CreateJob", "jobDefinition": job}, "trigger": rest_trigger(&keys["trigger"]),
         });
-        all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
+        if let Some(all) = all.as_object_mut() {
+            all.retain(|_, value| !value.is_null());
+        }
         json!({"properties": all})
     }
 }

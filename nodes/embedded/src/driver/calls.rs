@@ -67,7 +67,9 @@ impl EmbeddedDriver {
         for (fence, caller) in self.ledger.callers.values() {
             let Some(caller) = caller.filter(|_| !self.calls.reported.contains_key(fence)) else { continue };
             if !self.ledger.roster.contains_key(&caller) {
-                orphans.extend(self.core.is_leading().then_some((*fence, caller.replica)));
+                if self.core.is_leading() {
+                    orphans.push((*fence, caller.replica));
+                }
             } else if caller == self.process
                 && self.closing.is_none()
                 && !self.calls.running.contains_key(fence)

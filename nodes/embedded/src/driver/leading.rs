@@ -43,13 +43,15 @@ impl EmbeddedDriver {
             ReplicaMessage::Command { number, key, mut command, declares } => {
                 let token = ClientToken(self.requests.number());
                 self.leading.askers.insert(token, (from, number));
-                declares.into_iter().for_each(|names| self.declare(names));
+                if let Some(names) = declares {
+                    self.declare(names);
+                }
                 match self.admit(&mut command) {
                     Ok(()) => self.step(Input::Client { token, key, command }),
                     Err(refusal) => self.answer(token, Err(refusal)),
                 }
             }
-            // Their senders repeat them.
+            // Only the leader handles the remaining messages. Dropping them is safe, since their senders repeat them.
             _ if !self.core.is_leading() => {}
             ReplicaMessage::Ended { node, report } => self.attempt_ended(node, report),
             ReplicaMessage::Alive { process, sent, former, waits } => {
@@ -127,7 +129,7 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Needs no answer: what has led here comes again until the log shows its effect.
+    /// Proposes a command without waiting for the answer. Callers are triggered again until the log shows its effect.
     pub(super) fn order(&mut self, command: ClientCommand) {
         let token = ClientToken(self.requests.number());
         self.step(Input::Client { token, key: None, command });

@@ -24,7 +24,7 @@ const FAILED_NODES: u32 = 3;
 /// Gets the driver once it has all that was committed before the call, or an error.
 pub(crate) type DriverRead = Box<dyn FnOnce(Result<&mut EmbeddedDriver, SchedulerError>) + Send>;
 
-/// With the call that waits, if it is one of this scheduler.
+/// Someone who waits for the results of work. If that is a function of this scheduler, its fence serves to detect deadlocks.
 type Waiter = (Responder<Vec<ElementResult>>, Option<Fence>);
 
 /// A message that is repeated until it is answered or withdrawn.
@@ -35,7 +35,7 @@ struct LeaderRequest {
 }
 
 pub(super) struct OpenRequests {
-    /// It begins anywhere, so that an answer to an earlier process fits no request.
+    /// Starts at a random value, so that a late answer to an earlier process matches no request.
     last_number: u64,
     to_leader: BTreeMap<u64, LeaderRequest>,
     /// The commands for the builder's pools and quota. All other commands wait for them.

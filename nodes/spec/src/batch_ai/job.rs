@@ -88,7 +88,9 @@ impl BatchAiTranslation {
             ("compute", job.read("cluster", resource_name)?),
             ("experiment_name", job.text("experimentName")?),
         ] {
-            value.into_iter().for_each(|value| self.keys[key] = value.into());
+            if let Some(value) = value {
+                self.keys[key] = value.into();
+            }
         }
         let priorities = [("low", "low"), ("normal", "medium"), ("high", "high")];
         match job.read("schedulingPriority", |field| field.choice(&priorities, str::to_lowercase))? {
@@ -133,10 +135,9 @@ impl BatchAiTranslation {
                 login.read("password", Field::secret)?.map(|password| (secret, format!("{user}:{password}")));
         }
         self.keys["environment"] = json!({"image": image});
-        container
-            .text("shmSize")?
-            .into_iter()
-            .for_each(|size| self.keys["resources"]["shm_size"] = size.into());
+        if let Some(size) = container.text("shmSize")? {
+            self.keys["resources"]["shm_size"] = size.into();
+        }
         Ok(())
     }
 

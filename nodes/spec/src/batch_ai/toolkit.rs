@@ -101,7 +101,7 @@ impl BatchAiTranslation {
             let key = if settings.get(&key).is_some() { &key } else { "masterCommandLineArgs" };
             functions += &format!("_{role}={}\n", quoted(&line(settings, "tensorflow", key)?));
         }
-        // The last word is for lists of runs.
+        // The script's name is appended only so that `run list` shows it in the command.
         let script = quoted(&settings.required("pythonScriptFilePath")?.text()?);
         Ok(ToolkitLaunch {
             command: format!("tensorflow {workers} {servers} {script}"),

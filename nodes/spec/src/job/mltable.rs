@@ -82,14 +82,25 @@ fn is_match(pattern: &[&str], path: &str) -> bool {
 fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &T) -> bool) -> bool {
     let mut at = 0;
     let mut read = 0;
-    let mut again = None::<(usize, usize)>;
+    // The position after the last wildcard, and where the text that it matches ends so far.
+    let mut again: Option<(usize, usize)> = None;
     while read < text.len() {
-        (at, read, again) = match (pattern.get(at), again) {
-            (Some(part), _) if part == any => (at + 1, read, Some((at + 1, read))),
-            (Some(part), _) if is_same(part, &text[read]) => (at + 1, read + 1, again),
-            (_, Some((after, from))) => (after, from + 1, Some((after, from + 1))),
+        match (pattern.get(at), again) {
+            (Some(part), _) if part == any => {
+                at += 1;
+                again = Some((at, read));
+            }
+            (Some(part), _) if is_same(part, &text[read]) => {
+                at += 1;
+                read += 1;
+            }
+            (_, Some((after, from))) => {
+                at = after;
+                read = from + 1;
+                again = Some((at, read));
+            }
             (_, None) => return false,
-        };
+        }
     }
     pattern[at..].iter().all(|part| part == any)
 }

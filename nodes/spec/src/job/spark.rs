@@ -10,6 +10,7 @@ use super::{CommandJob, DistributionKind, malformed};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
 use crate::keys::JOB_KEYS;
+use crate::shell::quoted;
 use crate::tree::{Value, YamlEntry, YamlNode};
 
 /// The keys that a command job lacks.
@@ -218,7 +219,6 @@ fn command(job: &Fields<'_>) -> Result<String, SpecError> {
                 .contradiction("an entry needs a `file`, or a `class_name` that is in `jars`"));
         }
     };
-    let quoted = |word: String| format!("'{}'", word.replace('\'', "'\\''"));
     let mut words = vec!["spark-submit".to_owned()];
     for (option, values) in [
         ("class", Vec::from_iter(class)),
@@ -227,9 +227,11 @@ fn command(job: &Fields<'_>) -> Result<String, SpecError> {
         ("files", paths("files")?),
         ("archives", paths("archives")?),
     ] {
-        words.extend((!values.is_empty()).then(|| format!("--{option} {}", quoted(values.join(",")))));
+        if !values.is_empty() {
+            words.push(format!("--{option} {}", quoted(&values.join(","))));
+        }
     }
-    words.push(quoted(program));
+    words.push(quoted(&program));
     // A second line has more arguments, and no second command.
     words.extend(job.text("args")?.map(|args| args.replace("\\\n", " ").trim().replace('\n', " ")));
     Ok(words.join(" "))
@@ -262,11 +264,12 @@ fn share(
         Ok::<_, SpecError>((u64::from(cores), heap + overhead + memory("pyspark.memory")?.unwrap_or(0)))
     };
     // The instances of a gang are equal, so each has room for the driver. That mostly waits while executors compute.
-    let driver = size("driver")?;
-    let executor = size("executor")?;
+    let (driver_cores, driver_mib) = size("driver")?;
+    let (executor_cores, executor_mib) = size("executor")?;
     let each = u64::from(executors.div_ceil(instances));
-    let memory = format!("{}Mi", each * executor.1 + driver.1 + DAEMONS_MIB);
-    Ok(json!({"instance_count": instances, "cpus": (each * executor.0).max(driver.0), "memory": memory}))
+    let memory = format!("{}Mi", each * executor_mib + driver_mib + DAEMONS_MIB);
+    let cpus = (each * executor_cores).max(driver_cores);
+    Ok(json!({"instance_count": instances, "cpus": cpus, "memory": memory}))
 }
 
 /// The environment for a `runtime_version`.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::compile::{PipelineDraft, PlanCompiler};
-use super::expression::InputValues;
+use super::expression::StepPorts;
 use super::search_space::number;
 use super::{PipelineDocument, entries_of, not_yet, present};
 use crate::azure_environments::AUTOML;
@@ -113,7 +113,7 @@ impl PlanCompiler<'_> {
         name: &str,
         step: &Field<'_>,
         pipeline: &PipelineDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         let fields = Fields::of(step)?;
         let task = TableTask::read(&fields.required("task")?)?;
         let mut sweep = Map::new();
@@ -136,7 +136,7 @@ impl PlanCompiler<'_> {
             let own = Fields::of(own)?;
             let has = |table: &str| present(&fields, table).is_some();
             let mut settings = settings::read(&own, task, &has, &mut warnings)?;
-            add_search(&own, task, (&mut sweep, &mut settings), &mut warnings)?;
+            add_search(&own, task, &mut sweep, &mut settings, &mut warnings)?;
             warnings.into_iter().for_each(|warning| self.warn(warning));
             add_trial(&fields, &mut sweep, settings)
         })?;
@@ -148,7 +148,8 @@ impl PlanCompiler<'_> {
 fn add_search(
     own: &Fields<'_>,
     task: TableTask,
-    (sweep, settings): (&mut Value, &mut Value),
+    sweep: &mut Value,
+    settings: &mut Value,
     warnings: &mut Vec<SpecError>,
 ) -> Result<(), SpecError> {
     let limits = own.read("limits", |limits| limits.read_map(&LIMITS))?;

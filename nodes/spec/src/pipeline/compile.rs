@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, StepPorts};
 use super::keys::SETTINGS;
 use super::outputs;
 use super::ports::OutputKinds;
@@ -192,7 +192,7 @@ impl PipelineDocument {
         self.compile_until(find, || false)
     }
 
-    /// The same, for a caller who may lose interest.
+    /// Like [`PipelineDocument::compile`], but checks for cancellation between steps.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`], and when `is_cancelled` holds.
@@ -297,7 +297,7 @@ impl PlanCompiler<'_> {
         Fields::of(field)
     }
 
-    /// The plan without its steps.
+    /// Compiles a pipeline job. Its steps go to `self.steps`, so the returned plan has none yet.
     fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         if let Some((key, field)) =
             root.entries()?.into_iter().find(|(key, _)| !SCHEMA.known.contains(key) && DEFAULTS.contains(key))
@@ -324,7 +324,7 @@ impl PlanCompiler<'_> {
             }
             (Some(component), None) => self.with_component(&component, |this, component, _| {
                 let caller = Some((root, &pipeline.values.inputs));
-                Ok(this.pipeline_component(component, caller, pipeline.inherited.clone())?[1].clone())
+                Ok(this.pipeline_component(component, caller, pipeline.inherited.clone())?.outputs)
             })?,
             (None, _) => self.jobs(&fields, pipeline)?,
         };
@@ -350,15 +350,14 @@ impl PlanCompiler<'_> {
         Ok(plan)
     }
 
-    /// The same for a sweep that is no step.
+    /// Compiles a top-level sweep, whose only step is the trial.
     fn sweep(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         let mut draft = PipelineDraft::default();
-        let [_, made] = self.step("trial", root, &draft)?;
+        let made = self.step("trial", root, &draft)?.outputs;
         self.bind_outputs(&Fields::of(root)?, &made, &mut draft)?;
-        let (steps, outputs) = Default::default();
         Ok(PipelinePlan {
-            steps,
-            outputs,
+            steps: Vec::new(),
+            outputs: indexmap::IndexMap::new(),
             continue_on_step_failure: true,
             force_rerun: false,
             is_sweep: true,
@@ -366,12 +365,12 @@ impl PlanCompiler<'_> {
         })
     }
 
-    /// The same for a parallel job. Its own outputs are those of the step that merges.
+    /// Compiles a top-level parallel job. Its own outputs are those of the step that merges.
     fn parallel_job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         let fields = Fields::of(root)?;
         let mut pipeline = PipelineDraft::default();
         let mut plan = self.settings(&fields, &mut pipeline)?;
-        let [_, made] = self.step("", root, &pipeline)?;
+        let made = self.step("", root, &pipeline)?.outputs;
         self.bind_outputs(&fields, &made, &mut pipeline)?;
         for (name, value) in made {
             if let InputValue::Data(GivenData { source: GivenSource::Step(from), .. }) = value {
@@ -442,7 +441,7 @@ impl PlanCompiler<'_> {
             let first = self.steps.len();
             let ports = self.step(name, step, &pipeline)?;
             pipeline.positions.insert((*name).to_owned(), first..self.steps.len());
-            self.bind_outputs(&Fields::of(step)?, &ports[1], &mut pipeline)?;
+            self.bind_outputs(&Fields::of(step)?, &ports.outputs, &mut pipeline)?;
             pipeline.values.steps.insert((*name).to_owned(), ports);
         }
         Ok(pipeline.values.outputs)
@@ -454,7 +453,7 @@ impl PlanCompiler<'_> {
         component: &Field<'_>,
         caller: Option<(&Field<'_>, &InputValues)>,
         mut inherited: Inherited,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         if !super::step::is_pipeline(component, "a component")? {
             return Err(component.contradiction("this is a command component; make it a step under `jobs`"));
         }
@@ -466,7 +465,7 @@ impl PlanCompiler<'_> {
         let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
         let made =
             self.jobs(&fields, PipelineDraft { values, outputs, inherited, positions: BTreeMap::new() })?;
-        Ok([inputs, made])
+        Ok(StepPorts { inputs, outputs: made })
     }
 
     /// Calls `work` with the definition of a component, and with `NAME:VERSION` if it is registered.

@@ -43,6 +43,12 @@ pub(super) enum GivenSource {
 
 pub(super) type InputValues = IndexMap<String, InputValue>;
 
+/// What later steps can refer to as `${{parent.jobs.STEP...}}`.
+pub(super) struct StepPorts {
+    pub(super) inputs: InputValues,
+    pub(super) outputs: InputValues,
+}
+
 /// What `parent` means to the steps of one pipeline.
 #[derive(Default)]
 pub(super) struct ParentValues {
@@ -50,7 +56,7 @@ pub(super) struct ParentValues {
     /// Those that a step writes, as far as the steps are compiled.
     pub(super) outputs: InputValues,
     /// The inputs and the outputs of the steps that are compiled.
-    pub(super) steps: IndexMap<String, [InputValues; 2]>,
+    pub(super) steps: IndexMap<String, StepPorts>,
     /// The size of the values that expressions have copied so far.
     pub(super) copied: Cell<ExpandedSize>,
 }
@@ -189,7 +195,8 @@ impl ParentValues {
                 if self.steps.contains_key(*step) =>
             {
                 let lack = format!("the step `{step}` has no {}", side.trim_end_matches('s'));
-                (&self.steps[*step][usize::from(*side == "outputs")], name, lack)
+                let ports = &self.steps[*step];
+                (if *side == "outputs" { &ports.outputs } else { &ports.inputs }, name, lack)
             }
             (["parent", ..], _) => {
                 return Err(field.contradiction(format!(

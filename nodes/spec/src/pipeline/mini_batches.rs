@@ -84,8 +84,10 @@ impl MiniBatchTask {
         }
         let arguments = present(&task, "program_arguments");
         let text = arguments.as_ref().map(Field::text).transpose()?.unwrap_or_default();
-        for (field, (_, words)) in arguments.iter().cycle().zip(expressions(&text)) {
-            if let ["outputs", name] = words[..] {
+        for (_, words) in expressions(&text) {
+            if let Some(field) = &arguments
+                && let ["outputs", name] = words[..]
+            {
                 known_output(field, name, outputs)?;
             }
         }

@@ -22,7 +22,9 @@ pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecEr
         order.push(step);
         for user in &users[step] {
             waits_for[*user] -= 1;
-            ready.extend((waits_for[*user] == 0).then_some(*user));
+            if waits_for[*user] == 0 {
+                ready.insert(*user);
+            }
         }
     }
     // Each step that is left waits for another that is left, so following them leads into a cycle.

@@ -95,7 +95,7 @@ impl PlanCompiler<'_> {
                 let what = format!("has no effect, because the component has no such input; {known}");
                 let key = dotted(&step.key, &format!("inputs.{name}"));
                 let error = SpecError::at_key(&key, SpecProblem::Dropped { what });
-                // With a slip of the pen, the step would run with the default.
+                // A likely typo is an error, because the step would silently run with the default.
                 if nearest(name, values.keys().map(String::as_str))
                     .is_some_and(|near| !given.contains_key(near))
                 {

@@ -8,7 +8,9 @@ use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
 use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
-use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
+use super::expression::{
+    GivenData, GivenSource, InputValue, InputValues, ParentValues, StepPorts, expressions,
+};
 use super::ports::OutputKinds;
 use super::size::ExpandedSize;
 use super::{
@@ -116,7 +118,7 @@ impl PlanCompiler<'_> {
         name: &str,
         step: &Field<'_>,
         pipeline: &PipelineDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         if automl::is_automl(&step.node.to_json()) {
             return self.automl_step(name, step, pipeline);
         }
@@ -186,7 +188,7 @@ impl PlanCompiler<'_> {
         step: &Fields<'_>,
         mut draft: StepDraft,
         pipeline: &PipelineDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         draft.origin.is_spark = is_spark(&step.map.node.to_json());
         let keys = [PROGRAM, SHARED, OF_STEP, draft.spark_keys()].concat();
         let known = [&keys[..], STRUCTURE].concat();
@@ -241,7 +243,7 @@ impl PlanCompiler<'_> {
     }
 
     /// Checks the job, and adds it to the plan.
-    fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<[InputValues; 2], SpecError> {
+    fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<StepPorts, SpecError> {
         if self.steps.len() >= STEP_LIMIT {
             return Err(too_many_steps(step));
         }
@@ -282,7 +284,7 @@ impl PlanCompiler<'_> {
             sweep: None,
         });
         self.origins.push(draft.origin);
-        Ok([draft.inputs, made])
+        Ok(StepPorts { inputs: draft.inputs, outputs: made })
     }
 }
 

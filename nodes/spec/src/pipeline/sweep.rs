@@ -80,7 +80,7 @@ impl SweepSettings {
             metric = Some(objective.required("primary_metric")?.name("the name of a metric")?);
         }
         rules.policy = present(fields, "early_termination").map(|field| policy(&field)).transpose()?;
-        let trial_timeout = read_limits(fields, (sampling, space.size()), &mut rules, &mut reader.warnings)?;
+        let trial_timeout = read_limits(fields, sampling, space.size(), &mut rules, &mut reader.warnings)?;
         let judges = [
             (sampling == Sampling::Bayesian, "sampling_algorithm"),
             (rules.policy.is_some(), "early_termination"),
@@ -195,7 +195,8 @@ fn policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
 /// Returns the time limit of a trial.
 fn read_limits(
     sweep: &Fields<'_>,
-    (sampling, size): (Sampling, Option<u64>),
+    sampling: Sampling,
+    size: Option<u64>,
     rules: &mut SweepRules,
     warnings: &mut Vec<SpecError>,
 ) -> Result<Option<u64>, SpecError> {

@@ -51,41 +51,38 @@ impl PlanStockOuts {
 }
 
 impl PlanEvictions {
-    /// A rate alone, or a map whose first key says what kind it is.
+    /// A rate alone, or a map whose keys tell the kind.
     pub(super) fn read(field: &Field<'_>) -> Result<PlanEvictions, SpecError> {
         let Value::Map(_) = &field.node.value else { return PlanEvictions::of_rate(field) };
         let entries = field.entries()?;
         let has = |key: &str| entries.iter().any(|(name, _)| *name == key);
-        match () {
-            () if has("rate") => PlanEvictions::of_rate(&field.read_map(&RATE)?.required("rate")?),
-            () if has("by_age") => {
-                let phase = |field: &Field<'_>| {
-                    let fields = field.read_map(&PHASE)?;
-                    Ok((millis(&fields.required("from")?)?, rate(&fields.required("rate")?)?))
-                };
-                let phases = field.read_map(&BY_AGE)?.required("by_age")?.list()?;
-                Ok(PlanEvictions::ByAge { phases: phases.iter().map(phase).collect::<Result<_, _>>()? })
-            }
-            () if has("shock") => {
-                let fields = field.read_map(&SHOCK)?;
-                Ok(PlanEvictions::Shock {
-                    name: fields.required("shock")?.name("a name for the shocks")?,
-                    every: millis(&fields.required("every")?)?,
-                    percent: percent(&fields.required("percent")?, 1, 100)?,
-                })
-            }
-            () if has("trace") => {
-                let fields = field.read_map(&TRACE)?;
-                Ok(PlanEvictions::Trace {
-                    path: fields.required("trace")?.name("the path of a trace of spot VMs")?,
-                    series: fields.text("series")?,
-                    times: fields.read("times", |field| field.count(1))?.unwrap_or(1),
-                    begins: fields.read("begins", millis)?,
-                })
-            }
-            () => Err(field.contradiction(
-                "say why VMs are evicted, with one of the keys rate, by_age, shock and trace",
-            )),
+        if has("rate") {
+            PlanEvictions::of_rate(&field.read_map(&RATE)?.required("rate")?)
+        } else if has("by_age") {
+            let phase = |field: &Field<'_>| {
+                let fields = field.read_map(&PHASE)?;
+                Ok((millis(&fields.required("from")?)?, rate(&fields.required("rate")?)?))
+            };
+            let phases = field.read_map(&BY_AGE)?.required("by_age")?.list()?;
+            Ok(PlanEvictions::ByAge { phases: phases.iter().map(phase).collect::<Result<_, _>>()? })
+        } else if has("shock") {
+            let fields = field.read_map(&SHOCK)?;
+            Ok(PlanEvictions::Shock {
+                name: fields.required("shock")?.name("a name for the shocks")?,
+                every: millis(&fields.required("every")?)?,
+                percent: percent(&fields.required("percent")?, 1, 100)?,
+            })
+        } else if has("trace") {
+            let fields = field.read_map(&TRACE)?;
+            Ok(PlanEvictions::Trace {
+                path: fields.required("trace")?.name("the path of a trace of spot VMs")?,
+                series: fields.text("series")?,
+                times: fields.read("times", |field| field.count(1))?.unwrap_or(1),
+                begins: fields.read("begins", millis)?,
+            })
+        } else {
+            Err(field
+                .contradiction("say why VMs are evicted, with one of the keys rate, by_age, shock and trace"))
         }
     }
 

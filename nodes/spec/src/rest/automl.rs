@@ -120,7 +120,9 @@ pub(super) fn capitals(words: &str) -> String {
         let is_short = ["gbm", "xg", "sgd", "svm", "knn", "tcn", "auc"].contains(&word);
         let mut word = word.to_owned();
         let end = if is_short { word.len() } else { 1 };
-        word.get_mut(..end).into_iter().for_each(str::make_ascii_uppercase);
+        if let Some(start) = word.get_mut(..end) {
+            start.make_ascii_uppercase();
+        }
         word
     };
     words.split('_').map(capital).collect()

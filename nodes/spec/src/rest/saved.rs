@@ -42,7 +42,9 @@ const ENVELOPE: [&str; 11] = [
 
 pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, SpecError>> {
     let body: Value = serde_json::from_str(&source.text).ok()?;
-    body.as_object()?.keys().all(|key| ENVELOPE.contains(&key.as_str())).then_some(())?;
+    if !body.as_object()?.keys().all(|key| ENVELOPE.contains(&key.as_str())) {
+        return None;
+    }
     let has = |field: &&str| body["properties"].get(*field).is_some();
     // A batch endpoint takes only tokens of Azure's directory.
     let is_online =

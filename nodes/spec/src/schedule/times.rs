@@ -85,7 +85,7 @@ impl Trigger {
                 if self.has_day(day, first.div_euclid(DAY)) == Some(true) {
                     found.extend(self.times_of(day, first).filter(|time| *time > after));
                 }
-                day = day + 1;
+                day += 1;
                 empty_days = if found.is_empty() { empty_days + 1 } else { 0 };
             }
             found.pop_first()

@@ -4,8 +4,9 @@ use serde::Deserialize;
 
 use super::cron;
 use super::zone::{DAY, Zone, ZonedTime};
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::error::SpecError;
 use crate::fields::{Field, Fields, MapSchema};
+use crate::job::malformed;
 use crate::source::SourceText;
 use crate::tree::{Value, YamlNode};
 
@@ -60,9 +61,7 @@ impl Trigger {
     /// # Errors
     /// When a key is unknown, missing or wrong.
     pub fn from_json(trigger: &serde_json::Value) -> Result<Trigger, SpecError> {
-        let node = YamlNode::deserialize(trigger).map_err(|error| {
-            SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
-        })?;
+        let node = YamlNode::deserialize(trigger).map_err(malformed)?;
         Trigger::read(&Field::root(&node, &SourceText::new("", "")))
     }
 

@@ -207,12 +207,14 @@ impl DeploymentSpec {
 
 fn copy_job_keys(fields: &Fields<'_>, own: Option<&Fields<'_>>, job: &mut Value) {
     for key in ["environment_variables", "compute", "queue_settings"] {
-        fields.get(key).into_iter().for_each(|field| job[key] = field.node.to_json());
+        if let Some(field) = fields.get(key) {
+            job[key] = field.node.to_json();
+        }
     }
     for key in OF_JOB {
-        own.and_then(|own| own.get(key))
-            .into_iter()
-            .for_each(|field| job["tidegate"][key] = field.node.to_json());
+        if let Some(field) = own.and_then(|own| own.get(key)) {
+            job["tidegate"][key] = field.node.to_json();
+        }
     }
 }
 

@@ -5,8 +5,9 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
+use crate::job::malformed;
 use crate::load::read_source;
 use crate::source::SourceText;
 use crate::tree::{YamlNode, parse_yaml};
@@ -31,7 +32,6 @@ pub(super) fn with_json<T>(
     keys: &Value,
     read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,
 ) -> Result<T, SpecError> {
-    let malformed = |what| SpecError::new(SpecProblem::Malformed { what }, ErrorLocation::default());
-    let node = YamlNode::deserialize(keys).map_err(|error| malformed(error.to_string()))?;
+    let node = YamlNode::deserialize(keys).map_err(malformed)?;
     read(&Field::root(&node, &SourceText::new("", "")))
 }

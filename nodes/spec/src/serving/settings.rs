@@ -1,5 +1,7 @@
 //! The keys of a deployment about scale, requests, probes, resources and collected data.
 
+use std::ops::RangeInclusive;
+
 use serde_json::{Map, Value, json};
 use tidegate_scheduler::serving::ScaleRules;
 use tidegate_scheduler::time::Millis;
@@ -89,9 +91,11 @@ pub struct CollectorSpec {
 pub(super) fn number(
     map: Option<&Fields<'_>>,
     key: &str,
-    (least, most): (i64, i64),
+    allowed: RangeInclusive<i64>,
 ) -> Result<Option<u64>, SpecError> {
-    map.and_then(|map| map.get(key)).map(|field| Ok(field.integer(least, most)? as u64)).transpose()
+    map.and_then(|map| map.get(key))
+        .map(|field| Ok(field.integer(*allowed.start(), *allowed.end())? as u64))
+        .transpose()
 }
 
 pub(super) fn seconds(map: Option<&Fields<'_>>, key: &str) -> Result<Option<u64>, SpecError> {
@@ -108,12 +112,12 @@ pub(super) fn limits(fields: &Fields<'_>, own: Option<&Fields<'_>>) -> Result<Re
     let usual =
         if own.is_some_and(|own| own.get("command").is_some()) { COMMAND_LIMITS } else { SCORING_LIMITS };
     Ok(RequestLimits {
-        concurrency: number(settings, "max_concurrent_requests_per_instance", (1, 1000))?
+        concurrency: number(settings, "max_concurrent_requests_per_instance", 1..=1000)?
             .map_or(usual.concurrency, |count| count as u32),
-        timeout_ms: number(settings, "request_timeout_ms", (1, DAY_MS))?.unwrap_or(usual.timeout_ms),
-        queue_wait_ms: number(settings, "max_queue_wait_ms", (1, DAY_MS))?.unwrap_or(usual.queue_wait_ms),
+        timeout_ms: number(settings, "request_timeout_ms", 1..=DAY_MS)?.unwrap_or(usual.timeout_ms),
+        queue_wait_ms: number(settings, "max_queue_wait_ms", 1..=DAY_MS)?.unwrap_or(usual.queue_wait_ms),
         start_wait_ms: seconds(own, "start_wait")?.map_or(usual.start_wait_ms, |seconds| seconds * 1000),
-        queue: number(own, "max_queue", (1, 1000))?.map_or(usual.queue, |count| count as u32),
+        queue: number(own, "max_queue", 1..=1000)?.map_or(usual.queue, |count| count as u32),
         body_bytes: body.transpose()?.unwrap_or(usual.body_bytes),
     })
 }
@@ -124,7 +128,7 @@ pub(super) fn scale(
     concurrency: u32,
     warnings: &mut Vec<SpecError>,
 ) -> Result<ScaleRules, SpecError> {
-    let count = number(Some(fields), "instance_count", (0, MOST_INSTANCES))?.unwrap_or(1);
+    let count = number(Some(fields), "instance_count", 0..=MOST_INSTANCES)?.unwrap_or(1);
     let settings = fields.read("scale_settings", |field| field.read_map(&SCALE))?;
     let mut min = count;
     let mut max = count;
@@ -136,21 +140,21 @@ pub(super) fn scale(
             return Err(bound.contradiction("a range of instances needs `type: target_utilization`"));
         }
         if kind == Some(true) || bound.is_some() {
-            min = number(Some(settings), "min_instances", (0, MOST_INSTANCES))?.unwrap_or(1);
-            max = number(Some(settings), "max_instances", (min.max(1) as i64, MOST_INSTANCES))?
+            min = number(Some(settings), "min_instances", 0..=MOST_INSTANCES)?.unwrap_or(1);
+            max = number(Some(settings), "max_instances", min.max(1) as i64..=MOST_INSTANCES)?
                 .unwrap_or(min.max(1));
             warnings.extend(without_effect(fields, &[("instance_count", "`scale_settings` decides")]));
         }
         warnings
             .extend(without_effect(settings, &[("polling_interval", "the load is measured all the time")]));
     }
-    let percent = number(settings.as_ref(), "target_utilization_percentage", (1, 100))?.unwrap_or(70);
+    let percent = number(settings.as_ref(), "target_utilization_percentage", 1..=100)?.unwrap_or(70);
     Ok(ScaleRules {
         min: min as u32,
         max: max as u32,
         target_load: u64::from(concurrency) * percent * 10,
         idle: Millis::seconds(seconds(own, "idle_time")?.unwrap_or(300)),
-        surge: number(own, "max_surge", (0, MOST_INSTANCES))?.unwrap_or(1) as u32,
+        surge: number(own, "max_surge", 0..=MOST_INSTANCES)?.unwrap_or(1) as u32,
     })
 }
 
@@ -158,7 +162,7 @@ pub(super) fn scale(
 pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecError> {
     let settings = fields.read(key, |field| field.read_map(&PROBE))?;
     let read = |key, least, usual| {
-        Ok::<_, SpecError>(number(settings.as_ref(), key, (least, 86_400))?.unwrap_or(usual))
+        Ok::<_, SpecError>(number(settings.as_ref(), key, least..=86_400)?.unwrap_or(usual))
     };
     Ok(ProbeSpec {
         initial_delay: read("initial_delay", 0, 10)?,

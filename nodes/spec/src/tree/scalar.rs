@@ -39,21 +39,28 @@ pub(crate) fn integer(text: &str) -> Option<Value> {
     let (negative, digits) = sign(text);
     let plain: String = digits.chars().filter(|c| *c != '_').collect();
     let magnitude = if let Some(binary) = digits.strip_prefix("0b") {
-        (!binary.is_empty() && binary.bytes().all(|b| matches!(b, b'0' | b'1' | b'_'))).then_some(())?;
+        if binary.is_empty() || !binary.bytes().all(|b| matches!(b, b'0' | b'1' | b'_')) {
+            return None;
+        }
         i128::from_str_radix(&plain[2..], 2)
     } else if let Some(hexadecimal) = digits.strip_prefix("0x") {
-        (!hexadecimal.is_empty() && hexadecimal.bytes().all(|b| b == b'_' || b.is_ascii_hexdigit()))
-            .then_some(())?;
+        if hexadecimal.is_empty() || !hexadecimal.bytes().all(|b| b == b'_' || b.is_ascii_hexdigit()) {
+            return None;
+        }
         i128::from_str_radix(&plain[2..], 16)
     } else if digits.contains(':') {
         return sexagesimal_integer(digits).map(|n| Value::Int(if negative { -n } else { n }));
     } else if digits.starts_with('0') && digits.len() > 1 {
-        digits.bytes().all(|b| matches!(b, b'0'..=b'7' | b'_')).then_some(())?;
+        if !digits.bytes().all(|b| matches!(b, b'0'..=b'7' | b'_')) {
+            return None;
+        }
         i128::from_str_radix(&plain, 8)
     } else {
         let decimal = digits.starts_with(|c: char| c.is_ascii_digit())
             && digits.bytes().all(|b| b == b'_' || b.is_ascii_digit());
-        decimal.then_some(())?;
+        if !decimal {
+            return None;
+        }
         match plain.parse::<i128>() {
             Ok(number) => Ok(number),
             Err(_) => return Some(Value::Text(format!("{}{plain}", if negative { "-" } else { "" }))),

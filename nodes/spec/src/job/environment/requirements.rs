@@ -95,7 +95,9 @@ impl<'a> Requirements<'a> {
                  install` under `tidegate.prepare`"
             )));
         }
-        self.lines.extend((!line.is_empty()).then(|| line.to_owned()));
+        if !line.is_empty() {
+            self.lines.push(line.to_owned());
+        }
         Ok(())
     }
 

@@ -213,7 +213,9 @@ fn forecasting(given: &Fields<'_>) -> Result<Value, SpecError> {
             }
             "target_aggregate_function" => {
                 let how = word(&field, &["none", "sum", "max", "min", "mean"])?;
-                (how != "none").then(|| given.required("frequency")).transpose()?;
+                if how != "none" {
+                    given.required("frequency")?;
+                }
                 json!(how)
             }
             "feature_lags" | "use_stl" | "short_series_handling_config" => continue,

@@ -10,7 +10,7 @@ use crate::job::{ArrayElements, DataKind, malformed};
 use crate::keys::JOB_KEYS;
 use crate::literal::Literal;
 use crate::pipeline::compile::{COMPONENT_KEYS, PipelineDraft, PlanCompiler};
-use crate::pipeline::expression::{InputValue, InputValues, ParentValues};
+use crate::pipeline::expression::{InputValue, InputValues, ParentValues, StepPorts};
 use crate::pipeline::mini_batches::{self, MiniBatchTask, OUTPUTS, SETTINGS, SHARDS};
 use crate::pipeline::{entries_of, not_yet, present};
 use crate::tree::YamlNode;
@@ -27,7 +27,7 @@ impl PlanCompiler<'_> {
         step: &Fields<'_>,
         mut draft: StepDraft,
         pipeline: &PipelineDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         let is_job = draft.inherited.name.is_empty();
         let mut keys = [TASK, SETTINGS, DEFAULTS, OF_STEP].concat();
         let known = [&keys[..], STRUCTURE, if is_job { OF_JOB } else { &[] }].concat();
@@ -52,7 +52,7 @@ impl PlanCompiler<'_> {
         component: &Field<'_>,
         caller: Option<(&Field<'_>, &PipelineDraft)>,
         mut draft: StepDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         let keys = [TASK, SETTINGS, DEFAULTS].concat();
         if present(&Fields::of(component)?, "task").is_none() {
             let what = "a parallel component without a `task`, such as a prompt flow";
@@ -70,7 +70,7 @@ impl PlanCompiler<'_> {
         self.split(step, draft)
     }
 
-    fn split(&mut self, step: &Field<'_>, mut shards: StepDraft) -> Result<[InputValues; 2], SpecError> {
+    fn split(&mut self, step: &Field<'_>, mut shards: StepDraft) -> Result<StepPorts, SpecError> {
         shards.refuse_array(
             "a parallel step divides its input itself; set `resources.instance_count` instead",
         )?;
@@ -82,14 +82,13 @@ impl PlanCompiler<'_> {
             "" => ("shards".to_owned(), "merge".to_owned()),
             _ => (format!("{name}-shards"), name),
         };
-        shards.score(&task);
-        let [_, mut made] = self.finish(step, shards)?;
+        shards.turn_into_shard(&task);
+        let mut made = self.finish(step, shards)?.outputs;
         if let Some(planned) = self.steps.last_mut() {
             planned.job.tidegate.array = Some(ArrayElements::Indices(format!("0-{}", task.shards - 1)));
         }
         merge.inputs.extend(made.shift_remove_entry(SHARDS));
-        let [_, made] = self.finish(step, merge)?;
-        Ok([given, made])
+        Ok(StepPorts { inputs: given, outputs: self.finish(step, merge)?.outputs })
     }
 }
 
@@ -112,7 +111,9 @@ impl StepDraft {
         {
             self.origin.moved.push((of_job.to_owned(), self.origin.key_of(&format!("task.{of_task}"))));
             let value = self.job["task"][of_task].clone();
-            self.job.extend(Some((of_job.to_owned(), value)).filter(|(_, value)| !value.is_null()));
+            if !value.is_null() {
+                self.job.insert(of_job.to_owned(), value);
+            }
         }
         self.job.retain(|key, _| !SETTINGS.contains(&key.as_str()) && key != "task" && key != "input_data");
         if let Some(Value::Object(resources)) = self.job.get_mut("resources") {
@@ -142,7 +143,8 @@ impl StepDraft {
         merge
     }
 
-    fn score(&mut self, task: &MiniBatchTask) {
+    /// Turns the draft into the job of a shard, whose only output goes to the step that merges.
+    fn turn_into_shard(&mut self, task: &MiniBatchTask) {
         let mut variables = Map::new();
         for name in self.outputs.keys() {
             variables.insert(format!("AZURE_ML_OUTPUT_{name}"), format!("{OUTPUTS}/{name}").into());

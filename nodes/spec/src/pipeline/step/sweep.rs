@@ -10,7 +10,7 @@ use crate::fields::{Field, Fields, dotted};
 use crate::job::malformed;
 use crate::keys::JOB_KEYS;
 use crate::pipeline::compile::{PipelineDraft, PlanCompiler};
-use crate::pipeline::expression::{InputValue, InputValues, expressions};
+use crate::pipeline::expression::{InputValue, StepPorts, expressions};
 use crate::pipeline::keys::{SEARCH, SWEEP_KEYS};
 use crate::pipeline::sweep::SweepSettings;
 use crate::pipeline::{entries_of, instead, present};
@@ -27,7 +27,7 @@ impl PlanCompiler<'_> {
         sweep: &Fields<'_>,
         mut draft: StepDraft,
         pipeline: &PipelineDraft,
-    ) -> Result<[InputValues; 2], SpecError> {
+    ) -> Result<StepPorts, SpecError> {
         let own: Vec<&str> = [SHARED, OF_STEP].concat().into_iter().filter(|key| *key != "limits").collect();
         let mut known = [&own[..], STRUCTURE, &SWEEP_KEYS.names(), &OF_JOB, JOB_KEYS.read_only].concat();
         known.retain(|key| *key != "component");
@@ -47,7 +47,7 @@ impl PlanCompiler<'_> {
         refuse_fixed(sweep, &first)?;
         self.with_component(&sweep.required("trial")?, |this, trial, registered| {
             draft.component = registered;
-            this.trial(sweep, trial, (&mut draft, &first), pipeline)
+            this.trial(sweep, trial, &mut draft, &first, pipeline)
         })?;
         draft.take(sweep, &own, &pipeline.values)?;
         if let Some(seconds) = trial_timeout {
@@ -90,7 +90,8 @@ impl PlanCompiler<'_> {
         &mut self,
         sweep: &Fields<'_>,
         trial: &Field<'_>,
-        (draft, first): (&mut StepDraft, &Value),
+        draft: &mut StepDraft,
+        first: &Value,
         pipeline: &PipelineDraft,
     ) -> Result<(), SpecError> {
         if is_pipeline(trial, "a trial")? {

@@ -152,7 +152,7 @@ const CREDENTIALS: FieldTable = &[
 
 fn read_compute(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let advice = "no compute is attached; make an `AmlCompute`, or let the machines join a pool";
-    from.typed(("computeType", &[("AmlCompute", CLUSTER), ("ComputeInstance", INSTANCE)]), body, advice)
+    from.typed("computeType", &[("AmlCompute", CLUSTER), ("ComputeInstance", INSTANCE)], body, advice)
 }
 
 fn read_identities(_: &mut FieldReader<'_>, body: &Value) -> Value {
@@ -173,7 +173,8 @@ fn read_conda(from: &mut FieldReader<'_>, body: &Value) -> Value {
 
 fn read_store(from: &mut FieldReader<'_>, body: &Value) -> Value {
     from.typed(
-        ("datastoreType", STORES),
+        "datastoreType",
+        STORES,
         body,
         "copy the files to Blob Storage, or to another store that Tidegate has",
     )

@@ -208,7 +208,7 @@ const TRIGGER: FieldTable = &[
 ];
 
 fn read_job(from: &mut FieldReader<'_>, body: &Value) -> Value {
-    let mut job = from.typed(("jobType", TYPES), body, "write it as a command job");
+    let mut job = from.typed("jobType", TYPES, body, "write it as a command job");
     // Azure adds this output to every job. It is the run's own folders.
     if text_of(&job["outputs"]["default"]["path"]).contains("/workspaceartifactstore/") {
         take(&mut job["outputs"], "default");
@@ -349,7 +349,8 @@ fn write_parameter(keys: &Value) -> Value {
 fn read_task(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let types = ["classification", "regression", "forecasting"].map(|name| (name, TASK));
     from.typed(
-        ("taskType", &types),
+        "taskType",
+        &types,
         body,
         "AutoML learns from tables; sweep over a training program of your own",
     )
@@ -371,5 +372,5 @@ fn write_auto(field: &str, value: Value, written: &Value) -> Value {
 }
 
 fn read_action(from: &mut FieldReader<'_>, body: &Value) -> Value {
-    from.typed(("actionType", &[("CreateJob", ACTION)]), body, "write that work as a job, and schedule that")
+    from.typed("actionType", &[("CreateJob", ACTION)], body, "write that work as a job, and schedule that")
 }

@@ -91,7 +91,8 @@ impl FieldReader<'_> {
     /// Reads a map by the table of the type that one of its fields names.
     pub(super) fn typed(
         &mut self,
-        (field, types): (&str, &[(&str, FieldTable)]),
+        field: &str,
+        types: &[(&str, FieldTable)],
         body: &Value,
         advice: &'static str,
     ) -> Value {

@@ -150,7 +150,9 @@ fn read_collector(from: &mut FieldReader<'_>, body: &Value) -> Value {
     if rates.len() > 1 {
         return from.refuse("different sampling rates".to_owned(), "give all collections the same one");
     }
-    rates.into_iter().for_each(|rate| set(&mut keys, "sampling_rate", rate));
+    if let Some(rate) = rates.pop() {
+        set(&mut keys, "sampling_rate", rate);
+    }
     keys
 }
 
