@@ -195,8 +195,11 @@ fn render_optional(
 /// The offset of the `]]` that ends an optional part. A `]]` inside an expression does not count.
 fn optional_end(body: &str) -> Option<usize> {
     let mut at = 0;
+    let mut end = body.find("]]")?;
     loop {
-        let end = at + body[at..].find("]]")?;
+        if end < at {
+            end = at + body[at..].find("]]")?;
+        }
         match body[at..end].find("${{") {
             None => return Some(end),
             // `split_references` reports an expression that is not closed.
@@ -285,31 +288,23 @@ impl TemplateError {
 pub(crate) fn double_braces(command: &str) -> String {
     let mut result = String::with_capacity(command.len());
     let mut rest = command;
-    while let Some(found) = rest.find('{') {
-        let (before, tail) = rest.split_at(found);
-        result.push_str(before);
-        let single = !result.ends_with('{') && !tail.starts_with("{{");
-        let body = single.then(|| single_expression(tail)).flatten();
-        match body {
-            Some(body) => {
-                result.push_str(&format!("${{{{{body}}}}}"));
-                rest = &tail[body.len() + 2..];
-            }
-            None => {
-                result.push('{');
-                rest = &tail[1..];
-            }
+    while let Some((before, after)) = rest.split_once('}') {
+        match single_brace(before).filter(|_| !after.starts_with('}')) {
+            Some(open) => result.extend([&before[..open], "${{", &before[open + 1..], "}}"]),
+            None => result.extend([before, "}"]),
         }
+        rest = after;
     }
-    result.push_str(rest);
-    result
+    result + rest
 }
 
-/// The `inputs.x` of a text that starts with `{inputs.x}`.
-fn single_expression(text: &str) -> Option<&str> {
-    let is_reference = ["{inputs.", "{outputs.", "{search_space."].iter().any(|side| text.starts_with(side));
-    let end = is_reference.then(|| text.find('}'))??;
-    (!text[end + 1..].starts_with('}')).then_some(&text[1..end])
+/// The offset of the first single `{` that opens a reference.
+fn single_brace(text: &str) -> Option<usize> {
+    text.match_indices('{').map(|(at, _)| at).find(|at| {
+        let (before, rest) = text.split_at(*at);
+        !before.ends_with('{')
+            && ["{inputs.", "{outputs.", "{search_space."].iter().any(|side| rest.starts_with(side))
+    })
 }
 
 #[cfg(test)]

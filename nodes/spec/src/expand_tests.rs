@@ -97,3 +97,14 @@ fn deprecated_single_braces_are_converted() {
         assert_eq!(double_braces(written), read);
     }
 }
+
+/// A search to the end of the text from each brace would run into the time limit of tests.
+#[test]
+fn long_texts_full_of_braces_are_scanned_once() {
+    let unclosed = "{inputs.".repeat(500_000);
+    assert_eq!(double_braces(&unclosed).len(), unclosed.len());
+    let optional = "${{name}}".repeat(200_000) + "]]";
+    assert_eq!(optional_end(&optional), Some(optional.len() - 2));
+    let variable = "${{".repeat(500_000) + "secrets.last}}";
+    assert_eq!(Vec::from_iter(crate::secret::names(&variable)), ["last"]);
+}

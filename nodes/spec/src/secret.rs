@@ -18,12 +18,11 @@ fn references(text: &str) -> impl Iterator<Item = SecretReference<'_>> {
     std::iter::from_fn(move || {
         loop {
             let start = at + text[at..].find("${{")?;
-            let inside = start + "${{".len();
-            let end = inside + text[inside..].find("}}")?;
-            at = inside;
-            if let Some(name) = text[inside..end].trim().strip_prefix("secrets.") {
-                at = end + "}}".len();
-                return Some(SecretReference { range: start..at, name });
+            at = start + "${{".len();
+            if let Some(rest) = text[at..].trim_start().strip_prefix("secrets.") {
+                let (name, after) = rest.split_once("}}")?;
+                at = text.len() - after.len();
+                return Some(SecretReference { range: start..at, name: name.trim_end() });
             }
         }
     })
