@@ -1,7 +1,7 @@
-//! Parses dates such as `2027-03-31`, and RFC 3339 dates with a time.
+//! Parses dates such as `2027-03-31`, and dates with a time. A time without an offset is in UTC.
 
 use time::format_description::well_known::{Iso8601, Rfc3339};
-use time::{Date, OffsetDateTime};
+use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
 /// Parses a date, or a date with a time, into microseconds since 1970. A date alone means the end of that day in UTC.
 pub fn parse_moment(text: &str) -> Option<u64> {
@@ -14,8 +14,12 @@ pub fn parse_start(text: &str) -> Option<u64> {
 }
 
 fn parse(text: &str, midnight_of: impl Fn(Date) -> Option<Date>) -> Option<u64> {
-    let moment = match OffsetDateTime::parse(text, &Rfc3339) {
+    let moment = OffsetDateTime::parse(text, &Rfc3339)
+        .or_else(|_| OffsetDateTime::parse(text, &Iso8601::PARSING))
+        .or_else(|_| PrimitiveDateTime::parse(text, &Iso8601::PARSING).map(PrimitiveDateTime::assume_utc));
+    let moment = match moment {
         Ok(moment) => moment,
+        // This comes last, because `Date::parse` also accepts a time of day, and drops it.
         Err(_) => midnight_of(Date::parse(text, &Iso8601::DATE).ok()?)?.midnight().assume_utc(),
     };
     u64::try_from(moment.unix_timestamp_nanos() / 1000).ok()
@@ -35,6 +39,14 @@ mod tests {
         for wrong in ["", "tomorrow", "2027-02-30", "2027-13-01", "31.3.2027", "1969-01-01", "2027-03-31T12"]
         {
             assert_eq!(parse_moment(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_time_counts_without_seconds_or_offset_too() {
+        for text in ["1970-01-01T01:00:00", "1970-01-01T01:00", "1970-01-01T03:00+02:00"] {
+            assert_eq!(parse_start(text), Some(3_600_000_000), "{text}");
+            assert_eq!(parse_moment(text), Some(3_600_000_000), "{text}");
         }
     }
 }
