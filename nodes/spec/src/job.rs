@@ -206,6 +206,10 @@ impl CommandJob {
         let mut job = CommandJob::from_fields(&fields)?;
         job.experiment_name = job.experiment_name.or_else(|| folder.and_then(experiment_of));
         job.source_map = SourceMap::of(root);
+        // In a batch script, `{inputs.shape}` is the script's own text, and not Azure ML's deprecated form of an expression.
+        if job.tidegate.slurm.is_some() && job.inputs.is_empty() && job.outputs.is_empty() {
+            job.command = fields.required("command")?.text()?;
+        }
         // Like the Azure ML client, refuse unknown inputs while reading. `CommandJob::template` reports other errors in
         // expressions before the job runs.
         if let Ok(template) = expand::Template::parse_parts(&job.command) {

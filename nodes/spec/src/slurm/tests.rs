@@ -71,6 +71,14 @@ fn what_has_no_counterpart_is_named_with_its_line() {
 }
 
 #[test]
+fn single_braces_in_a_script_are_left_alone() {
+    let text = script("-c1") + "python3 - <<END\nprint(f'{inputs.shape} {outputs.loss}')\nEND\n";
+    let crate::Document::Command(job) = read_str(&text, "job.sh", ".").unwrap() else { panic!("a job") };
+    assert_eq!(job.command, text);
+    assert!(crate::unsupported(&job).is_empty());
+}
+
+#[test]
 fn mistakes_are_refused() {
     for (options, said) in [
         ("--partiton=a", "did you mean `--partition`"),
