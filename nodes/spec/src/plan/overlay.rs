@@ -38,7 +38,7 @@ fn overlay_key(base: &YamlEntry, changes: &YamlNode) -> YamlNode {
 fn by_tier(prices: &[YamlEntry]) -> Vec<YamlEntry> {
     let spelled_out = |price: &YamlEntry| {
         let mut entry = price.clone();
-        if matches!(price.node.value, Value::Int(_) | Value::Float(_)) {
+        if matches!(price.node.value, Value::Int(_) | Value::Float(_) | Value::Text(_)) {
             entry.node.value = Value::Map(vec![YamlEntry { key: "dedicated".to_owned(), ..price.clone() }]);
         }
         entry

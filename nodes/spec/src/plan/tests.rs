@@ -57,3 +57,11 @@ variations:
     assert!(price.dedicated > file.scenario.prices[0].1.dedicated);
     assert_eq!(price.low_priority, file.scenario.prices[0].1.low_priority);
 }
+
+#[test]
+fn a_price_with_a_dollar_sign_keeps_that_of_the_other_tier() {
+    let prices = "    prices: {s: $3}\nprices: {s: {dedicated: 2, low_priority: 1}}\n";
+    let file = read_plan_str(&format!("{FILE}{prices}"), "plan.yml").unwrap();
+    let price = &file.variations[0].1.prices[0].1;
+    assert_eq!((price.dedicated, price.low_priority), (Some(3_000_000), Some(1_000_000)));
+}
