@@ -63,8 +63,18 @@ impl ContainerOptions {
             if ALWAYS.contains(&word.as_str()) {
                 continue;
             }
-            let takes_value =
-                ["--shm-size", "--env", "-e", "--gpus", "--ipc", "--network", "--net", "--runtime"];
+            let takes_value = [
+                "--shm-size",
+                "--env",
+                "-e",
+                "--gpus",
+                "--ipc",
+                "--network",
+                "--net",
+                "--pid",
+                "--uts",
+                "--runtime",
+            ];
             let value =
                 value.or_else(|| takes_value.contains(&name.as_str()).then(|| words.next()).flatten());
             let unknown = || refuse(DOCKER_ARGS, format!("the argument `{word}` of `docker run`"));
@@ -126,6 +136,7 @@ mod tests {
             "--network",
             "host",
         ];
+        assert_eq!(read(&["--pid", "host", "--uts", "host"]), Ok(ContainerOptions::default()));
         let options = read(&all).unwrap();
         assert_eq!(options.shared_memory_bytes, Some(2 << 30));
         assert_eq!(options.variables, [("A", "b=c"), ("B", "1")].map(|(a, b)| (a.to_owned(), b.to_owned())));
