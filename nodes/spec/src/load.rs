@@ -20,7 +20,7 @@ pub(crate) fn read_source(path: &Path) -> Result<Arc<SourceText>, SpecError> {
     let unreadable = |error: std::io::Error| refuse(SpecProblem::Unreadable { error: error.to_string() });
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        let what = if metadata.is_dir() { "a directory" } else { "not a regular file" };
+        let what = if metadata.is_dir() { "a directory" } else { "a device, pipe or socket" };
         return Err(refuse(SpecProblem::NotAFile { what }));
     }
     if metadata.len() > FILE_LIMIT {
@@ -84,6 +84,8 @@ mod tests {
     fn folders_missing_files_and_other_encodings_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         assert!(matches!(read_source(folder.path()).unwrap_err().problem(), SpecProblem::NotAFile { .. }));
+        let device = read_source(Path::new("/dev/null")).unwrap_err();
+        assert_eq!(device.to_string(), "/dev/null: is a device, pipe or socket, not a file");
         let missing = read_source(&folder.path().join("no.yml")).unwrap_err();
         assert!(matches!(missing.problem(), SpecProblem::Unreadable { .. }));
         let latin = decode_source("latin.yml", b"name: caf\xe9".to_vec()).unwrap_err();
