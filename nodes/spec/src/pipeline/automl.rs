@@ -231,8 +231,8 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
             ));
         }
         // The trial evaluates the table itself.
-        if let Some(mode) =
-            data["mode"].as_str().filter(|mode| mode.starts_with("eval_") || *mode == "direct")
+        if let Some(mode) = data["mode"].as_str().map(str::to_lowercase)
+            && (mode.starts_with("eval_") || mode == "direct")
         {
             data["mode"] = json!(if mode == "eval_mount" { "ro_mount" } else { "download" });
         }

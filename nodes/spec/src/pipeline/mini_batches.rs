@@ -175,8 +175,9 @@ fn script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardOption
 
 /// As in Azure ML, a plain number counts files, but the bytes of a table.
 fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, SpecError> {
+    let is_evaluated = |mode: &String| mode.to_lowercase().starts_with("eval_");
     let is_table = matches!(input, InputValue::Data(data)
-        if data.kind == Some(DataKind::Mltable) && !data.mode.as_ref().is_some_and(|mode| mode.starts_with("eval_")));
+        if data.kind == Some(DataKind::Mltable) && !data.mode.as_ref().is_some_and(is_evaluated));
     let keys = present(step, "partition_keys").map_or(Ok(Vec::new()), |keys| keys.list())?;
     let (mut unit, mut size) = if is_table { ("bytes", 1 << 20) } else { ("files", 10) };
     if let Some(field) = present(step, "mini_batch_size") {

@@ -48,6 +48,19 @@ fn compile(text: &str) -> Result<CompiledPipeline, SpecError> {
 }
 
 #[test]
+fn the_case_of_a_mode_does_not_change_how_a_table_is_read() {
+    let parallel = "type: parallel\ninput_data: ${{inputs.rows}}\ntask: {code: ., entry_script: s.py}\n\
+                    inputs: {rows: {type: mltable, path: t, mode: MODE}}\n";
+    let automl = "type: automl\ntask: regression\ntarget_column_name: price\n\
+                  training_data: {type: mltable, path: t, mode: MODE}\n";
+    for text in [parallel, automl] {
+        let job = |mode: &str| compile(&text.replace("MODE", mode)).unwrap().plan.steps[0].job.clone();
+        assert_eq!(job("Direct"), job("direct"));
+        assert_eq!(job("EVAL_MOUNT"), job("eval_mount"));
+    }
+}
+
+#[test]
 fn steps_get_their_order_values_and_holes() {
     let compiled = compile(
         "type: pipeline

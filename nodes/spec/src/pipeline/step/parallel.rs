@@ -159,7 +159,7 @@ impl StepDraft {
         self.job.insert("command".to_owned(), task.shard_command.as_str().into());
         // The shards read the table themselves, so they need its folder.
         if let Some(InputValue::Data(data)) = self.inputs.get_mut(&task.input) {
-            data.mode = data.mode.take().map(|mode| match mode.as_str() {
+            data.mode = data.mode.take().map(|mode| match mode.to_lowercase().as_str() {
                 "direct" | "eval_mount" => "ro_mount".to_owned(),
                 "eval_download" => "download".to_owned(),
                 _ => mode,
