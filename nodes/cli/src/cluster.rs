@@ -199,8 +199,8 @@ mod tests {
 
     #[test]
     fn the_given_address_is_served_after_the_first_controller_was_removed() {
-        let (folder, address) =
-            (tempfile::tempdir().unwrap(), |port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let folder = tempfile::tempdir().unwrap();
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let mut file = ClusterFile::create(folder.path(), 3, address(0)).unwrap();
         file.seats[0].removed = true;
         with_http_address(file, Some(address(80)), folder.path()).unwrap();

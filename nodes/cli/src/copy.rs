@@ -130,7 +130,8 @@ mod tests {
     #[test]
     fn a_file_replaces_another_only_once_it_is_whole() {
         let temp = tempfile::tempdir().unwrap();
-        let (from, to) = (temp.path().join("from"), temp.path().join("to"));
+        let from = temp.path().join("from");
+        let to = temp.path().join("to");
         fs::write(&from, vec![7; 100_000]).unwrap();
         fs::write(&to, "old").unwrap();
         let mut stream = Vec::new();

@@ -55,7 +55,8 @@ pub(crate) fn exec(
     client.run_json(run.name)?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from)?;
     let CommandStreams { input, stdout, stderr, tells_end } = streams;
-    let ((stdout, out), (stderr, err)) = (writer(stdout), writer(stderr));
+    let (stdout, out) = writer(stdout);
+    let (stderr, err) = writer(stderr);
     let ended = runtime.block_on(async {
         let socket = client.open_exec(run.name, run.element).await?;
         let conversation = Conversation::new(run.name, stdout, stderr, tells_end);

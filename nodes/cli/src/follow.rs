@@ -28,7 +28,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
 
 /// Reports in the background why the results of a run are not stored yet, while its log is printed.
 pub(crate) fn report_pending_results(client: &Client, name: &str) {
-    let (client, name) = (client.clone().without_retries().notifying(drop), name.to_owned());
+    let client = client.clone().without_retries().notifying(drop);
+    let name = name.to_owned();
     std::thread::spawn(move || {
         std::thread::sleep(QUIET_PERIOD);
         // The thread that prints the log reports how the run ended and whether the server answers.

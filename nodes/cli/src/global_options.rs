@@ -77,8 +77,9 @@ impl GlobalOptions {
 
     /// A client for the cluster that the options name, otherwise for that of the current context.
     pub(crate) fn client(&self) -> Result<Client, CliError> {
-        let (server, context, token) =
-            (self.server.as_deref(), self.context.as_deref(), self.token.as_deref());
+        let server = self.server.as_deref();
+        let context = self.context.as_deref();
+        let token = self.token.as_deref();
         let client = Client::choose(ClusterChoice { server, context, token }, note)?
             .in_workspace(self.workspace.clone());
         Ok(match self.output {

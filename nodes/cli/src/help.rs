@@ -132,7 +132,8 @@ fn filled(label: &str, words: &[String]) -> String {
 
 /// The commands of the program, which clap would print as one long list.
 fn command_list(program: &Command, detail: HelpDetail) -> String {
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
     let described = |heading: &str, commands: &[&Command], width: usize| {
         let line = |command: &&Command| {
             format!("  {literal}{:width$}{literal:#}  {}\n", command.get_name(), about(command))

@@ -91,8 +91,8 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
         Err(failure) if failure.is_transient() => return Ok(()),
         run => run?,
     };
-    let (count, logs) =
-        (run.summary.count, format!("tidegate run logs {}{}", target.name, client.workspace_option()));
+    let count = run.summary.count;
+    let logs = format!("tidegate run logs {}{}", target.name, client.workspace_option());
     // A command that has just submitted the run explains the wait itself.
     if run.summary.state == tidegate_api::RunState::Queued
         && run.attempts.is_empty()

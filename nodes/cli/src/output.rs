@@ -73,7 +73,8 @@ pub(crate) fn try_deleting<'a, T, D>(
     client: Option<&Client>,
     mut delete: impl FnMut(&'a T) -> Result<D, CliError>,
 ) -> (Vec<D>, Result<(), CliError>) {
-    let (mut deleted, mut code) = (Vec::new(), None::<u8>);
+    let mut deleted = Vec::new();
+    let mut code = None::<u8>;
     for name in names {
         match delete(name) {
             Ok(name) => deleted.push(name),

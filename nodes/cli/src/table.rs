@@ -181,7 +181,8 @@ mod tests {
         );
         assert_eq!([512, 1536, 14_336, 1025].map(mib), ["512 MiB", "1.5 GiB", "14 GiB", "1025 MiB"]);
         let moment = |text: &str| Timestamp(text.to_owned());
-        let (from, to) = (moment("2030-01-01T00:00:00.000Z"), moment("2030-01-01T00:01:30.000Z"));
+        let from = moment("2030-01-01T00:00:00.000Z");
+        let to = moment("2030-01-01T00:01:30.000Z");
         assert_eq!(between(Some(&from), Some(&to)), "1m30s");
         assert_eq!(between(None, Some(&to)), "-");
     }

@@ -45,7 +45,8 @@ pub(crate) fn gather_files_as(
 
 /// [`tidegate_client::gather_pipeline`] with notes, and one line for the code of all steps.
 pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
-    let (sizes, ignored_paths) = (RefCell::new(BTreeSet::new()), RefCell::new(BTreeSet::new()));
+    let sizes = RefCell::new(BTreeSet::new());
+    let ignored_paths = RefCell::new(BTreeSet::new());
     let upload = tidegate_client::gather_pipeline(document, folder, &|event| match event {
         UploadEvent::Code { files, bytes } => drop(sizes.borrow_mut().insert((files, bytes))),
         UploadEvent::Ignored(ignored) => {

@@ -13,12 +13,15 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Prints the reasons in the background, until the run has ended.
 pub(crate) fn explain_wait(client: &Client, name: &str) {
     // The thread that waits for the run reports a server that does not answer.
-    let (client, name) = (client.clone().without_retries(), name.to_owned());
+    let client = client.clone().without_retries();
+    let name = name.to_owned();
     std::thread::spawn(move || {
         let submitted = Instant::now();
         let is_sweep = crate::follow::trials::is_sweep(&client, &name);
         let mut reported = ReportedReason::default();
-        let (mut state, mut pause, mut is_pipeline) = (RunState::Queued, QUIET_PERIOD, false);
+        let mut state = RunState::Queued;
+        let mut pause = QUIET_PERIOD;
+        let mut is_pipeline = false;
         while !state.is_over() {
             let is_busy = || is_sweep && has_running_trials(&client, &name);
             if (state == RunState::Queued || is_pipeline)

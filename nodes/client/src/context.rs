@@ -95,7 +95,8 @@ impl From<Context> for ContextFile {
     fn from(context: Context) -> ContextFile {
         let Context { servers, token, data, name, fingerprint } = context;
         let fingerprint = fingerprint.map(|bytes| Fingerprint(bytes).to_string());
-        let (server, data) = (servers.first().cloned().unwrap_or_default(), data.unwrap_or_default());
+        let server = servers.first().cloned().unwrap_or_default();
+        let data = data.unwrap_or_default();
         ContextFile { server, servers, token, data, name, fingerprint }
     }
 }
@@ -204,7 +205,8 @@ impl Contexts {
         servers: &[String],
         answers: impl Fn(&Context) -> bool,
     ) -> Result<(), ContextError> {
-        let is_current = || self.current().map(|current| current.is_some_and(|it| it.servers == servers));
+        let is_current =
+            || self.current().map(|current| current.is_some_and(|context| context.servers == servers));
         if !is_current()? {
             return Ok(());
         }

@@ -143,7 +143,8 @@ impl<'a> RunLogReader<'a> {
                 Ok(Ok(piece)) if piece.is_empty() => return Ok(Ok(())),
                 Ok(Ok(piece)) => {
                     let offset = self.offset;
-                    (self.offset, self.empty_connections) = (offset + piece.len() as u64, 0);
+                    self.offset = offset + piece.len() as u64;
+                    self.empty_connections = 0;
                     if let Err(error) = sink(offset, piece) {
                         return Ok(Err(error));
                     }

@@ -48,7 +48,8 @@ impl RetryState {
     /// If the servers `were_running` during this command, they are probably restarting, and it is worth waiting for them.
     pub(crate) fn new(servers: usize, retry_timeout: Duration, were_running: bool) -> RetryState {
         let refused_timeout = if were_running { retry_timeout } else { retry_timeout.min(REFUSED_TIMEOUT) };
-        let (servers, since) = (servers.max(1), Instant::now());
+        let servers = servers.max(1);
+        let since = Instant::now();
         RetryState {
             servers,
             retry_timeout,
@@ -85,7 +86,9 @@ impl RetryState {
         if bytes > self.sent_bytes {
             self.sent_bytes = bytes;
             if last.saturating_duration_since(self.since) >= NOTIFY_AFTER {
-                (self.since, self.failing_since, self.failures_since_progress) = (last, None, 0);
+                self.since = last;
+                self.failing_since = None;
+                self.failures_since_progress = 0;
             }
         }
     }

@@ -29,7 +29,8 @@ pub fn log_from_run(
     let config =
         Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(PATIENCE));
     let agent = config.build().new_agent();
-    let (begun, mut waiting) = (Instant::now(), Some(waiting));
+    let begun = Instant::now();
+    let mut waiting = Some(waiting);
     loop {
         let request = agent
             .post(format!("{url}/api/2.0/mlflow/runs/log-batch"))

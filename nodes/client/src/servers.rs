@@ -46,7 +46,8 @@ impl Servers {
     /// Begins with the server that has answered last, as the file says. If it `learns`, it also uses the cluster's other
     /// controllers.
     pub(crate) fn remembering(mut self, path: PathBuf, learns: bool) -> Servers {
-        let (known, named) = (KnownServers::load(&path), learns.then_some(self.all.len()));
+        let known = KnownServers::load(&path);
+        let named = learns.then_some(self.all.len());
         if learns {
             self.all = joined(&self.all, &known.learned);
         }
@@ -62,7 +63,8 @@ impl Servers {
     /// The restore that a server must have. One that the user names for a command needs none.
     pub(crate) fn restored(&self) -> Option<u64> {
         let memory = self.memory.as_ref().filter(|memory| memory.named.is_some())?;
-        Some(memory.known.lock().unwrap_or_else(PoisonError::into_inner).restored).filter(|it| *it > 0)
+        Some(memory.known.lock().unwrap_or_else(PoisonError::into_inner).restored)
+            .filter(|restore| *restore > 0)
     }
 
     /// Records that `server` has answered, with its restore and the other controllers if it has named them.

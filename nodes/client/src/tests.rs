@@ -107,7 +107,8 @@ fn with_https(plain: &str, ca: &ClusterCa) -> String {
     let serve = async move {
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         while let Ok((client, _)) = listener.accept().await {
-            let (acceptor, server) = (acceptor.clone(), server.clone());
+            let acceptor = acceptor.clone();
+            let server = server.clone();
             tokio::spawn(async move {
                 if let Ok(Accepted::Tls(mut client)) = acceptor.accept(client).await {
                     let mut server = tokio::net::TcpStream::connect(server).await.unwrap();

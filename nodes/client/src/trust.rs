@@ -35,7 +35,8 @@ impl Client {
             ServerTrust::Ca(pem) => WebTrust::Authority(CaCert::from_pem(&pem)?),
             ServerTrust::Fingerprint(bytes) => WebTrust::Fingerprint(Fingerprint(bytes)),
         };
-        (self.sender.agent, self.sender.trust) = (agent(trust.clone(), learn), trust);
+        self.sender.agent = agent(trust.clone(), learn);
+        self.sender.trust = trust;
         Ok(self)
     }
 }
@@ -44,7 +45,8 @@ impl Client {
 /// already. No token is sent.
 pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
     let uri: Uri = server.parse().map_err(|error: InvalidUri| ClientError::unreachable(server, error))?;
-    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+    let host = uri.host().unwrap_or_default();
+    let port = uri.port_u16().unwrap_or(443);
     let connect = || {
         let mut refused = std::io::Error::other("the name has no address");
         for address in (host.trim_matches(['[', ']']), port).to_socket_addrs()? {

@@ -84,7 +84,8 @@ pub fn gather_files_as(
     for (digest, text) in move_long_texts(job) {
         upload.contents.insert(digest, (text.len() as u64, UploadSource::Bytes(text)));
     }
-    let (mut addresses, mut code_times) = (Vec::new(), job.tidegate.code_times.clone());
+    let mut addresses = Vec::new();
+    let mut code_times = job.tidegate.code_times.clone();
     for local in job.local_paths(folder) {
         let found = match job.check_local_path(&local) {
             Err(missing) if local.role == LocalPathRole::Build => {

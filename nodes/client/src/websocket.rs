@@ -57,7 +57,8 @@ impl Client {
         let element = element.map(|element| ("element", element.to_string()));
         let head = self.request(Method::GET, &path, element.as_slice()).head(server, self.token()).body(());
         let head = head.map_err(|error| ClientError::unreachable(server, error))?;
-        let (uri, key) = (head.uri(), BASE64.encode(&rand::random::<[u8; 16]>()));
+        let uri = head.uri();
+        let key = BASE64.encode(&rand::random::<[u8; 16]>());
         let stream = connect(uri, &self.sender.trust);
         let mut stream = match timeout(CONNECT_TIMEOUT, stream).await {
             Ok(Ok(stream)) => stream,

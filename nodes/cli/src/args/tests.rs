@@ -274,21 +274,21 @@ fn the_same_thing_has_the_same_flag_everywhere() {
     for noun in program().get_subcommands() {
         for verb in noun.get_subcommands().chain([noun]) {
             let place = format!("{} {}", noun.get_name(), verb.get_name());
-            let option = |long| verb.get_arguments().find(|it| it.get_long() == Some(long));
+            let option = |long| verb.get_arguments().find(|arg| arg.get_long() == Some(long));
             if verb.get_name() == "apply" {
                 assert_eq!(option("file").and_then(clap::Arg::get_short), Some('f'), "{place}");
             }
             if verb.get_name() == "delete" {
                 assert!(noun.find_subcommand("list").is_some(), "{place}");
             }
-            assert!(option("pool").is_none_or(|it| it.get_short() == Some('p')), "{place}");
+            assert!(option("pool").is_none_or(|arg| arg.get_short() == Some('p')), "{place}");
             assert!(
-                verb.get_arguments().all(|it| it.get_short() != Some('d') || it.get_id() != "detach"),
+                verb.get_arguments().all(|arg| arg.get_short() != Some('d') || arg.get_id() != "detach"),
                 "{place}"
             );
             for (long, value) in [("pool", "NAME"), ("experiment", "NAME"), ("limit", "N")] {
                 assert!(
-                    option(long).is_none_or(|it| it.get_value_names().unwrap()[0] == value),
+                    option(long).is_none_or(|arg| arg.get_value_names().unwrap()[0] == value),
                     "{place} --{long}"
                 );
             }

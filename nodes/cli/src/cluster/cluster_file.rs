@@ -155,8 +155,8 @@ fn choose_slots(count: usize, http: SocketAddr) -> Result<Vec<ControllerSlot>, C
     for number in 1..=u32::try_from(count).unwrap_or(u32::MAX) {
         let doing = "cannot find free ports";
         let wanted = SocketAddr::new(http.ip(), 0);
-        let (quic, web) =
-            (UdpSocket::bind((LOOPBACK, 0)).context(doing)?, TcpListener::bind(wanted).context(doing)?);
+        let quic = UdpSocket::bind((LOOPBACK, 0)).context(doing)?;
+        let web = TcpListener::bind(wanted).context(doing)?;
         let listen = quic.local_addr().context(doing)?;
         let chosen = web.local_addr().context(doing)?;
         let http = if number == 1 && http.port() != 0 { http } else { chosen };

@@ -41,7 +41,8 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
             status = process::wait_for_exit(&mut child) => status?,
             () = supervisor.stopped() => return Ok(process::stop(child, number).await?),
         };
-        let (end, pause) = (ProcessEnd::of(status), restarts.pause_after(begun.elapsed(), &RESTARTS));
+        let end = ProcessEnd::of(status);
+        let pause = restarts.pause_after(begun.elapsed(), &RESTARTS);
         let last_line = process::last_log_line(&slot.log(supervisor.path()));
         supervisor.record_exit(number, restarts.exits(), last_line.clone());
         match end {
@@ -93,7 +94,8 @@ async fn was_removed(supervisor: &Supervisor, slot: &ControllerSlot) -> bool {
 /// Makes sure that the data folder belongs to a controller: the current one, or a new one that replaces it.
 async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError> {
     let slot = supervisor.slot(number)?;
-    let (data, bundle) = (slot.data(supervisor.path()), slot.bundle(supervisor.path()));
+    let data = slot.data(supervisor.path());
+    let bundle = slot.bundle(supervisor.path());
     let known = membership(&data).map_err(anyhow::Error::from)?;
     if known.is_none() && !bundle.exists() {
         // An incomplete data folder is of no use to a new controller.
@@ -134,7 +136,8 @@ async fn invite(supervisor: &Supervisor, number: u32) -> Result<(), CliError> {
     ));
     let path = slot.bundle(supervisor.path());
     loop {
-        let (key, wanted) = (key.clone(), Invite { voter: true, replaces: Some(slot.id) });
+        let key = key.clone();
+        let wanted = Invite { voter: true, replaces: Some(slot.id) };
         let asked =
             ask(supervisor.client(), move |client| client.add_controller::<JoinBundle>(&key, &wanted));
         match asked.await {

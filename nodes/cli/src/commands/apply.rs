@@ -43,7 +43,9 @@ struct Applied {
 
 impl ApplyArgs {
     pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let (mut items, mut skipped, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut skipped = Vec::new();
+        let mut errors = Vec::new();
         for found in files::find(self.paths.iter().chain(&self.file), self.recursive)? {
             match files::read(&found) {
                 Ok(Ok(item)) => items.push(item),
@@ -94,7 +96,8 @@ fn check(
     client: &Client,
     global: &GlobalOptions,
 ) -> Result<Vec<ItemReport>, CliError> {
-    let (mut previews, mut errors) = (Vec::new(), Vec::new());
+    let mut previews = Vec::new();
+    let mut errors = Vec::new();
     for item in items {
         match item.dry_run(&previews, is_dry_run, client) {
             Ok(preview) => previews.push(preview),

@@ -29,7 +29,8 @@ pub(super) fn store_needs(
         if coming.contains(&(AssetKind::DATASTORE, name.as_str())) {
             continue;
         }
-        if let Some(known) = client.assets(AssetKind::DATASTORE)?.items.into_iter().find(|it| it.name == name)
+        if let Some(known) =
+            client.assets(AssetKind::DATASTORE)?.items.into_iter().find(|datastore| datastore.name == name)
         {
             BatchAiNeeds::check_existing(&name, &definition, &known.definition.unwrap_or_default())?;
             note(format_args!("the datastore {name} exists, so the account's key is not used"));
@@ -48,7 +49,7 @@ pub(super) fn store_needs(
         note(format_args!("the datastore {name} {done}"));
     }
     match login {
-        Some((name, _)) if client.secrets()?.items.iter().any(|it| it.name == name) => {
+        Some((name, _)) if client.secrets()?.items.iter().any(|secret| secret.name == name) => {
             note(format_args!("the workspace's secret {name} takes the place of the registry's password"));
         }
         login => login.into_iter().try_for_each(store)?,

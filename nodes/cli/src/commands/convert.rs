@@ -35,8 +35,11 @@ impl ConvertArgs {
             }
         };
         notes.extend(found);
-        for it in &notes {
-            note(format_args!("{}: {it}", if it.is_unsupported() { "will be refused" } else { "warning" }));
+        for finding in &notes {
+            note(format_args!(
+                "{}: {finding}",
+                if finding.is_unsupported() { "will be refused" } else { "warning" }
+            ));
         }
         if format == OutputFormat::Json {
             return format.print(&keys, |_| String::new());

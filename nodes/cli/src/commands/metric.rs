@@ -43,7 +43,8 @@ impl MetricArgs {
 
     fn points(&self) -> Result<Vec<Value>, CliError> {
         let now = tidegate_controller::wall().0 / 1000;
-        let (mut words, mut points) = (self.metrics.iter(), Vec::new());
+        let mut words = self.metrics.iter();
+        let mut points = Vec::new();
         while let Some(word) = words.next() {
             let (key, text) =
                 word.split_once('=').unwrap_or_else(|| (word, words.next().map_or("", String::as_str)));

@@ -28,7 +28,8 @@ impl SpecArgs {
         super::convert::report_notes(Converted::from_file(&self.file)?)?;
         let document = read_file(&self.file).map_err(not_printed)?;
         // The settings of AutoML for images and text are not known here.
-        let is_automl = matches!(&document, Document::Pipeline(it) if PipelineDocument::is_automl(&it.json));
+        let is_automl =
+            matches!(&document, Document::Pipeline(pipeline) if PipelineDocument::is_automl(&pipeline.json));
         let findings = document.findings();
         // The reader of a command job refuses such errors itself.
         if matches!(document, Document::Pipeline(_) | Document::Component(_))

@@ -133,7 +133,8 @@ impl SshProxyArgs {
         {
             return Err(CliError::Command(1));
         }
-        let (run, client) = (entered(&self.host)?, &global.client()?);
+        let run = entered(&self.host)?;
+        let client = &global.client()?;
         if self.check {
             let host = one_line(&self.host);
             let no_run = |_: &_| {

@@ -191,14 +191,16 @@ impl SubmitArgs {
     ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
-        let job =
-            match source.map(|it| it.read_with(data_inputs::declared(&self.input, &self.set))).transpose()? {
-                Some(SourceJob::Pipeline(document)) => {
-                    return self.submit_pipeline(*document, folder, format, global);
-                }
-                Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
-                None => None,
-            };
+        let job = match source
+            .map(|source| source.read_with(data_inputs::declared(&self.input, &self.set)))
+            .transpose()?
+        {
+            Some(SourceJob::Pipeline(document)) => {
+                return self.submit_pipeline(*document, folder, format, global);
+            }
+            Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
+            None => None,
+        };
         let client = client_for(job.as_ref().map(|checked| &checked.job), global)?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),
@@ -293,7 +295,8 @@ impl SubmitArgs {
             run_warnings::warn_about_gang(client, &answer.name, job);
         }
         if job.tidegate.hold == Some(true) && !answer.known {
-            let (name, workspace) = (&answer.name, client.workspace_option());
+            let name = &answer.name;
+            let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
         if job.tidegate.slurm.is_some() && !self.stream {
@@ -319,7 +322,8 @@ impl SubmitArgs {
         answer: &SubmitAnswer,
         job: &CommandJob,
     ) -> Result<(), CliError> {
-        let (name, workspace_option) = (&answer.name, client.workspace_option());
+        let name = &answer.name;
+        let workspace_option = client.workspace_option();
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }

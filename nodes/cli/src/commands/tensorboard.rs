@@ -75,7 +75,8 @@ impl TensorBoardArgs {
         for mut writer in writers {
             let name = writer.name.clone();
             if writer.is_job {
-                let (mut events, name) = (OtherEvents::new(client, &name, folder), name.clone());
+                let mut events = OtherEvents::new(client, &name, folder);
+                let name = name.clone();
                 thread::spawn(move || {
                     repeat(&format!("images and histograms of {name}"), || events.update())
                 });
@@ -92,7 +93,8 @@ impl TensorBoardArgs {
         command.args(["--samples_per_plugin", "scalars=100000000", "--logdir"]).arg(folder);
         command.args(self.port.map(|port| format!("--port={port}"))).args(&self.options);
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+let mut interrupt = signal(SignalKind::interrupt())?;
+let mut terminate = signal(SignalKind::terminate())?;
             let mut hangup = signal(SignalKind::hangup())?;
             let mut board = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
             tokio::select! {

@@ -59,7 +59,8 @@ impl TopArgs {
         if self.once || format != OutputFormat::Table || !io::stdout().is_terminal() {
             return format.print(&first, |screen| screen.text(usize::MAX));
         }
-        let (client, mut fetched) = (client.clone().without_retries(), Ok(first));
+        let client = client.clone().without_retries();
+        let mut fetched = Ok(first);
         loop {
             let rows =
                 terminal_size::terminal_size_of(io::stdout()).map_or(24, |(_, rows)| usize::from(rows.0));
@@ -158,7 +159,8 @@ fn node_row(node: &NodeView) -> [String; 8] {
 fn run_row(item: &TopItem, indices: Option<&ArrayIndices>) -> [String; 8] {
     let index = item.element.zip(indices).map(|(element, indices)| indices.index(element));
     let name = index.map_or_else(|| item.run.clone(), |index| format!("{}[{index}]", item.run));
-    let (usage, reserved) = (item.usage.as_ref(), &item.reserved);
+    let usage = item.usage.as_ref();
+    let reserved = &item.reserved;
     let of_vcpu = if reserved.vcpu > 0 { format!("/{}", reserved.vcpu) } else { String::new() };
     let cpu = usage
         .and_then(|usage| usage.vcpu.now)

@@ -37,7 +37,8 @@ impl Conversation<'_> {
         stderr: mpsc::Sender<Vec<u8>>,
         tells_end: bool,
     ) -> Conversation<'_> {
-        let (was_started, room) = (Cell::new(false), Cell::new(0));
+        let was_started = Cell::new(false);
+        let room = Cell::new(0);
         Conversation { run, stdout, stderr, tells_end, was_started, room, has_room: Notify::new() }
     }
 
@@ -132,7 +133,8 @@ async fn speak(
     room: &Cell<u64>,
     has_room: &Notify,
 ) -> CliError {
-    let (mut has_input, mut was_interrupted) = (true, false);
+    let mut has_input = true;
+    let mut was_interrupted = false;
     let mut beat = interval(BEAT);
     loop {
         let sent = tokio::select! {

@@ -59,7 +59,8 @@ pub(crate) fn wait(
     logs: Option<StepLogPrinter<'_>>,
 ) -> Result<RunStatus, CliError> {
     // It is not joined, so that an error in printing ends the command.
-    let ((sender, ended), waiting) = (mpsc::channel(), (client.clone(), name.to_owned()));
+    let (sender, ended) = mpsc::channel();
+    let waiting = (client.clone(), name.to_owned());
     std::thread::spawn(move || sender.send(super::wait(&waiting.0, &waiting.1)));
     let quiet = client.clone().without_retries().notifying(drop);
     std::thread::scope(|scope| {
@@ -101,7 +102,8 @@ impl FollowedSteps<'_, '_> {
     fn report(&mut self, client: &Client, tree: &[ChildView]) -> Result<(), CliError> {
         for child in tree {
             let (Some(run), Some(state)) = (&child.name, child.state) else { continue };
-            let (kind, label) = (if child.depth == 1 { "step" } else { "run" }, label(child));
+            let kind = if child.depth == 1 { "step" } else { "run" };
+            let label = label(child);
             let logs = self.logs.filter(|_| child.pool.is_some() || child.reused_from.is_some());
             if state.is_over() && self.states.insert(run.clone(), state) != Some(state) {
                 match self.following.remove(run) {
@@ -116,14 +118,15 @@ impl FollowedSteps<'_, '_> {
                 let status = child.pool.as_ref().and_then(|_| client.run_status(run).ok());
                 status
                     .iter()
-                    .flat_map(|it| &it.notes)
+                    .flat_map(|status| &status.notes)
                     .for_each(|text| note(format_args!("{kind} {label}: {text}")));
             } else if !state.is_over() && state != RunState::Queued {
                 if self.states.insert(run.clone(), RunState::Running) != Some(RunState::Running) {
                     note(format_args!("{kind} {label} started"));
                 }
                 if let Some(print) = logs.filter(|_| self.following.len() < FOLLOWED) {
-                    let (child, label) = (child.clone(), label.to_owned());
+                    let child = child.clone();
+                    let label = label.to_owned();
                     let follow = || self.scope.spawn(move || print(&child, &label));
                     self.following.entry(run.clone()).or_insert_with(follow);
                 }

@@ -40,7 +40,8 @@ pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usi
 /// Waits until a sweep has ended. A terminal shows its table meanwhile; a log gets a line when more trials have ended.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     // It is not joined, so that an error in printing ends the command.
-    let ((sender, ended), waiting) = (mpsc::channel(), (client.clone(), name.to_owned()));
+    let (sender, ended) = mpsc::channel();
+    let waiting = (client.clone(), name.to_owned());
     let screen = ProgressBar::no_length()
         .with_style(ProgressStyle::with_template("{msg}").map_err(anyhow::Error::from)?);
     let notes = screen.clone();
@@ -49,7 +50,9 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
         sender.send(client.wait(&name, |text| notes.suspend(|| note(format_args!("run {name}: {text}")))))
     });
     let quiet = client.clone().without_retries().notifying(drop);
-    let (mut told, mut has_told_failure, mut status) = (0, false, None);
+    let mut told = 0;
+    let mut has_told_failure = false;
+    let mut status = None;
     let mut awaits_report = table_report::is_expected(&quiet, name);
     loop {
         let height =
@@ -68,9 +71,9 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 // Those that run are shown although they are not among the best.
                 let mut running = in_state(&quiet, name, TrialState::Running, rows / 2);
                 running.retain(|trial| {
-                    sweep.items.iter().take(rows - rows / 2).all(|it| it.number != trial.number)
+                    sweep.items.iter().take(rows - rows / 2).all(|shown| shown.number != trial.number)
                 });
-                sweep.items.retain(|it| running.iter().all(|trial| it.number != trial.number));
+                sweep.items.retain(|shown| running.iter().all(|trial| shown.number != trial.number));
                 sweep.items.truncate(rows - running.len());
                 sweep.items.extend(running);
                 screen.set_message(printable::lines(&table(&sweep)).into_owned());
@@ -92,10 +95,12 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
 /// Trials often fail for one reason, which the first of them shows.
 fn tell_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return Ok(()) };
-    let (name, workspace) = (&trial.name, client.workspace_option());
+    let name = &trial.name;
+    let workspace = client.workspace_option();
     let result = trial.result.as_ref().map(|result| format!(" ({result})")).unwrap_or_default();
     note(format_args!("trial {} failed{result}; see `tidegate run logs {name}{workspace}`", trial.number));
-    let (attempts, tail) = (LogAttempts::Latest, Some(LAST_LINES));
+    let attempts = LogAttempts::Latest;
+    let tail = Some(LAST_LINES);
     let target = LogTarget { name, element: None, rank: None, attempts, tail, label: Some(name) };
     match print_log(client, target, RunOutputStream::Stderr, false) {
         done @ (Ok(()) | Err(CliError::OutputClosed)) => done,

@@ -79,7 +79,8 @@ impl<'a> LogPrinter<'a> {
 
     /// Reads what is there, and keeps the lines that are wanted. With `asked`, the server sends only that many.
     fn read_present(&mut self, follow: bool, asked: Option<usize>) -> Result<LogEnd, CliError> {
-        let (mut end, mut most) = (LogEnd { offset: 0, bytes: Vec::new() }, TAIL_BUFFER);
+        let mut end = LogEnd { offset: 0, bytes: Vec::new() };
+        let mut most = TAIL_BUFFER;
         let tail = self.lines.target.tail;
         let cut = |end: &mut LogEnd| {
             let start = tail.map_or(0, |lines| tail_start(&end.bytes, lines));

@@ -36,7 +36,8 @@ pub(crate) async fn run_controller(
         started = RunningServer::member(&options, note) => started?,
         _ = signals.next() => return Ok(()),
     };
-    let (file, controller) = (&options.file, &server.running.controller);
+    let file = &options.file;
+    let controller = &server.running.controller;
     if let Some(url) = server.public_url.as_ref().filter(|_| !supervised) {
         let token = file.token.clone().unwrap_or_else(|| file.data.join(token::FILE));
         login(url, controller.authority().fingerprint(), &token);

@@ -43,7 +43,8 @@ async fn announce(
     saves_context: bool,
 ) -> Result<(), CliError> {
     let controller = &server.running.controller;
-    let (data, ca) = (controller.folder(), controller.authority().fingerprint());
+    let data = controller.folder();
+    let ca = controller.authority().fingerprint();
     let context = Context {
         servers: vec![server.url.clone()],
         token: server.token.clone(),

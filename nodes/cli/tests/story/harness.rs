@@ -72,7 +72,8 @@ impl StoryHome {
 
     /// Installs the program in this folder, or replaces the installed one. Later commands use it.
     pub(crate) fn install_program(&self) {
-        let (program, new) = (self.path().join(PROGRAM), self.path().join("bin/new"));
+        let program = self.path().join(PROGRAM);
+        let new = self.path().join("bin/new");
         fs::create_dir_all(program.parent().unwrap()).unwrap();
         // Folders on different file systems cannot share a file.
         if fs::hard_link(BINARY, &new).is_err() {

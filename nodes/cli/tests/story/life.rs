@@ -85,7 +85,8 @@ fn a_replaced_program_is_reported_when_it_starts_a_node() {
 fn local_agents_restart_with_the_replaced_program_and_keep_their_runs() {
     let home = StoryHome::new();
     home.install_program();
-    let (mut up, gate) = (home.up(""), home.path().join("gate"));
+    let mut up = home.up("");
+    let gate = home.path().join("gate");
     let wait =
         format!("echo once >> {0}.log; until test -e {0}; do sleep 0.05; done; cat {0}.log", gate.display());
     home.job("j.yml", &wait, "");
@@ -149,7 +150,8 @@ fn runs_continue_when_a_killed_server_is_restarted() {
     assert_eq!(home.run("status").code, 4);
     let _again = home.up(&format!("--http {address}"));
     fs::write(&gate, "").unwrap();
-    let (followed, waited) = (follow.wait_with_output().unwrap(), wait.wait_with_output().unwrap());
+    let followed = follow.wait_with_output().unwrap();
+    let waited = wait.wait_with_output().unwrap();
     assert_eq!(String::from_utf8_lossy(&followed.stdout), "one\ntwo\n", "{followed:?}");
     assert_eq!(waited.status.code(), Some(0), "{waited:?}");
     let run = home.run("run show j -o json").json();

@@ -299,7 +299,8 @@ fn a_controller_answers_503_while_it_reads_its_log() {
     let log = File::create(home.path().join("c1.log")).unwrap();
     let mut child = home.command(line).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
     let announced = BufReader::new(child.stdout.take().unwrap());
-    let (name, server) = ("c1".to_owned(), format!("http://{http}"));
+    let name = "c1".to_owned();
+    let server = format!("http://{http}");
     let mut member = MemberProcess { home: &home, name, child: Some(child), server };
     let since = Instant::now();
     while http_get(http, "/healthz").is_empty() {

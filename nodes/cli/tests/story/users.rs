@@ -13,7 +13,8 @@ fn two_people_share_a_server() {
     let home = StoryHome::new();
     let _up = home.up("");
     let token = |name: &str| home.run(&format!("user create {name}")).ok().trim().to_owned();
-    let (ann, ben) = (token("ann"), token("ben"));
+    let ann = token("ann");
+    let ben = token("ben");
     home.job("train.yml", "echo trained", "");
     assert_eq!(run_as(&home, &ann, "submit train.yml --name hers --stream").ok(), "trained\n");
     assert_eq!(run_as(&home, &ben, "submit train.yml --name other --stream").ok(), "trained\n");

@@ -78,7 +78,8 @@ impl Client {
 
     /// All runs and steps below a run, each before its children.
     pub fn run_tree(&self, name: &str) -> Result<Vec<ChildView>, ClientError> {
-        let (mut all, mut cursor) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut cursor = None;
         loop {
             let page: Page<ChildView> =
                 self.get(&format!("/runs/{}/tree", segment(name)), &present([("cursor", cursor)]))?;

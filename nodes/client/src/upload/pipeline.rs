@@ -50,7 +50,8 @@ impl Upload {
         if part.includes.is_empty() || matches!(part.job.code, Some(DataPath::Uri(_))) {
             return Ok(());
         }
-        let mut entries: BTreeMap<String, TreeKind> = code.into_iter().map(|it| (it.path, it.kind)).collect();
+        let mut entries: BTreeMap<String, TreeKind> =
+            code.into_iter().map(|entry| (entry.path, entry.kind)).collect();
         for (index, written) in part.includes.iter().enumerate() {
             let refuse = |problem| SpecError::at_key(&format!("additional_includes[{index}]"), problem);
             let path = DataPath::Local(written.clone());

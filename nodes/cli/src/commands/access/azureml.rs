@@ -29,7 +29,8 @@ pub(crate) enum AzuremlCommand {
 
 impl AzuremlCommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (authority, server) = (client.status()?.authority, client.current_server());
+        let authority = client.status()?.authority;
+        let server = client.current_server();
         if !server.starts_with("https:") {
             return Err(CliError::Usage(format!(
                 "Azure's SDK needs HTTPS, and {server} has plain HTTP; write `http.tls = true` into a file, and start the \

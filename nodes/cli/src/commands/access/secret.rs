@@ -89,7 +89,9 @@ impl SecretDeleteArgs {
         // A server of an earlier release has no datastores.
         for datastore in client.assets(AssetKind::DATASTORE).into_iter().flat_map(|page| page.items) {
             let spec = datastore.definition.and_then(|keys| DatastoreSpec::from_json(&keys).ok());
-            for name in spec.iter().flat_map(|it| it.store.secrets()).filter(|it| deleted.contains(it)) {
+            for name in
+                spec.iter().flat_map(|spec| spec.store.secrets()).filter(|secret| deleted.contains(secret))
+            {
                 note(format_args!(
                     "warning: datastore {} cannot be used until `tidegate secret set {name}`",
                     datastore.name

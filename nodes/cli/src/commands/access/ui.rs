@@ -75,7 +75,7 @@ fn browser() -> Option<PathBuf> {
     let named = var_os(env_vars::BROWSER).filter(|name| !name.is_empty()).map(PathBuf::from);
     let has_display = [env_vars::DISPLAY, env_vars::WAYLAND_DISPLAY]
         .into_iter()
-        .any(|name| var_os(name).is_some_and(|it| !it.is_empty()));
+        .any(|name| var_os(name).is_some_and(|value| !value.is_empty()));
     named.or_else(|| find_program(&["xdg-open"]).filter(|_| has_display))
 }
 
@@ -92,7 +92,8 @@ fn without_browser(server: &str) -> String {
 fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
     let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let (file, url) = (folder.join("open-portal.html"), url.replace('&', "&amp;").replace('"', "&quot;"));
+    let file = folder.join("open-portal.html");
+    let url = url.replace('&', "&amp;").replace('"', "&quot;");
     let page = format!(
         "<!doctype html><title>Tidegate</title><meta http-equiv=\"refresh\" content=\"0;url={url}\"><a href=\"{url}\">Open the portal</a>\n"
     );

@@ -189,7 +189,8 @@ impl UserCreateArgs {
             [] => "all workspaces and for the cluster itself".to_owned(),
             named => named.join(", "),
         };
-        let (role, ttl_s) = (role.into(), expires.map(|time| time.as_secs()));
+        let role = role.into();
+        let ttl_s = expires.map(|time| time.as_secs());
         let wanted = UserCreate { name, role, workspaces, requests_per_second, unix_user, ttl_s };
         let made = client.create_user(&wanted)?;
         note(format_args!("user {} is {} in {place}", made.name, AccessRole::from(role)));

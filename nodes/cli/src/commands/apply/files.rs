@@ -86,7 +86,7 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
         // Most JSON files are data. An error at a key is that of a file which another system would take for its own.
         let is_foreign = || {
             tidegate_spec::Converted::from_file(&path)
-                .map_or_else(|it| it.place().key.is_some(), |it| it.is_some())
+                .map_or_else(|error| error.place().key.is_some(), |converted| converted.is_some())
         };
         if !path.is_dir() && (ending == "yml" || ending == "yaml" || (ending == "json" && is_foreign())) {
             found.push(PathToApply { path, is_named: false, is_code: false, is_scheduled: false });

@@ -168,7 +168,8 @@ impl ApplyItem {
             // The server lacks only what an earlier item will bring.
             Err(error) if let Some(needed) = error.refusal().and_then(provider) => {
                 if is_dry_run {
-                    let (file, name) = (self.path.display(), needed.name.as_deref().unwrap_or_default());
+                    let file = self.path.display();
+                    let name = needed.name.as_deref().unwrap_or_default();
                     note(format_args!(
                         "{file} is checked only in part, until {} {name} is applied",
                         needed.kind
@@ -177,7 +178,9 @@ impl ApplyItem {
                 Ok(ItemResult::Submitted)
             }
             Err(CliError::Refused(mut problem)) if problem.word() == "name-conflict" => {
-                (problem.hint, problem.action, problem.detail) = (None, None, conflict("another job"));
+                problem.hint = None;
+                problem.action = None;
+                problem.detail = conflict("another job");
                 Err(CliError::Refused(problem))
             }
             checked => checked.map(|_| ItemResult::Submitted),

@@ -82,7 +82,8 @@ fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
         let key =
             if matches!(item.content, Content::Pool(..)) { name.to_lowercase() } else { name.to_owned() };
         if let Some(first) = seen.insert((kind, key, version), &item.path) {
-            let (first, second) = (first.display(), item.path.display());
+            let first = first.display();
+            let second = item.path.display();
             return Err(CliError::Usage(format!(
                 "{first} and {second} both define the {kind} {name}; rename or remove one"
             )));

@@ -36,7 +36,8 @@ pub(super) fn effect(wanted: &QuotaPut, client: &Client) -> Result<ItemResult, C
     let is_same = |quota: &QuotaView| match wanted.allowance {
         Some(_) => quota.allowance == wanted.allowance,
         None => quota.allowance.is_some_and(|has| {
-            let (own, lent) = (has.nominal, has.borrowing_limit);
+            let own = has.nominal;
+            let lent = has.borrowing_limit;
             let is_plain = has.budget.is_none() && has.lending_limit.is_none() && has.weight == 1;
             let limit = if wanted.workspace.is_some() { lent.filter(|_| own == 0) } else { Some(own) };
             is_plain && limit == wanted.limit

@@ -252,7 +252,11 @@ impl InvokeArgs {
             endpoint.scoring_path =
                 format!("/serve/{}/{}/{}", endpoint.workspace, endpoint.name, path.trim_start_matches('/'));
         }
-        if endpoint.deployments.iter().all(|it| it.instances.iter().all(|it| it.state != "Ready")) {
+        if endpoint
+            .deployments
+            .iter()
+            .all(|deployment| deployment.instances.iter().all(|instance| instance.state != "Ready"))
+        {
             note("no instance is ready, so the request waits for one");
         }
         let broke =
@@ -260,7 +264,8 @@ impl InvokeArgs {
         let (status, mut answer) = client
             .invoke(&endpoint, self.deployment.as_deref(), (&self.content_type, &body))
             .map_err(broke)?;
-        let (mut buffer, mut last) = (vec![0; 64 << 10], b'\n');
+        let mut buffer = vec![0; 64 << 10];
+        let mut last = b'\n';
         if status >= 400 {
             buffer.clear();
             answer.take(1 << 20).read_to_end(&mut buffer).map_err(broke)?;
@@ -285,16 +290,23 @@ impl EndpointLogsArgs {
     /// The instances that have begun. Where none has, or the last has failed, the one that ended.
     fn runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
         let mut deployments = online(client, &self.name)?.deployments;
-        deployments.retain(|it| self.deployment.as_ref().is_none_or(|name| *name == it.name));
+        deployments.retain(|deployment| self.deployment.as_ref().is_none_or(|name| *name == deployment.name));
         if let Some(name) = self.deployment.as_ref().filter(|_| deployments.is_empty()) {
             return Err(CliError::Usage(format!("endpoint {} has no deployment {name}", self.name)));
         }
         let mut runs = Vec::new();
-        for it in deployments {
-            let begun: Vec<String> =
-                it.instances.into_iter().filter(|it| it.state != "Queued").map(|it| it.run).collect();
+        for deployment in deployments {
+            let begun: Vec<String> = deployment
+                .instances
+                .into_iter()
+                .filter(|instance| instance.state != "Queued")
+                .map(|instance| instance.run)
+                .collect();
             runs.extend(
-                it.failure.and_then(|failure| failure.run).or(it.last_run.filter(|_| begun.is_empty())),
+                deployment
+                    .failure
+                    .and_then(|failure| failure.run)
+                    .or(deployment.last_run.filter(|_| begun.is_empty())),
             );
             runs.extend(begun);
         }
@@ -303,7 +315,9 @@ impl EndpointLogsArgs {
 
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         format.require_text("a log is printed as the instance has written it; leave this option out")?;
-        let (tail, follow, mut seen) = (self.tail, self.follow, Vec::new());
+        let tail = self.tail;
+        let follow = self.follow;
+        let mut seen = Vec::new();
         loop {
             for name in self.runs(client)? {
                 if seen.contains(&name) {

@@ -73,12 +73,12 @@ pub(crate) fn dollars(amount: f64) -> String {
 }
 
 /// What is spent an hour and this month, each with its limit.
-pub(super) fn spending(it: &SpendingView) -> [String; 2] {
+pub(super) fn spending(view: &SpendingView) -> [String; 2] {
     let of = |(spent, most): (f64, Option<f64>)| {
         dollars(spent) + &most.map(|most| format!(" of {}", dollars(most))).unwrap_or_default()
     };
-    let cap = if it.stop_at_limit { " (cap)" } else { "" };
-    [of((it.hourly_cost, it.max_hourly_cost)), of((it.monthly_cost, it.max_monthly_cost)) + cap]
+    let cap = if view.stop_at_limit { " (cap)" } else { "" };
+    [of((view.hourly_cost, view.max_hourly_cost)), of((view.monthly_cost, view.max_monthly_cost)) + cap]
 }
 
 /// The cost of a run.

@@ -51,7 +51,8 @@ pub(crate) struct NodeListArgs {
 
 impl NodeListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (pool, cursor) = (self.pool.clone(), self.cursor.clone());
+        let pool = self.pool.clone();
+        let cursor = self.cursor.clone();
         let page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
         if page.items.is_empty() {
             super::pool::note_if_unknown(self.pool.as_deref(), client)?;
@@ -114,7 +115,8 @@ impl NodeDrainArgs {
         let deadline_s = self.deadline.map(|time| time.as_secs());
         let why = NodeDrain { reason: self.reason.clone(), deadline_s };
         let node = client.drain_node_within(&self.name, &why)?;
-        let (name, named) = (&self.name, named(&node, &self.name));
+        let name = &self.name;
+        let named = named(&node, &self.name);
         let runs = match deadline_s {
             Some(seconds) => {
                 format!("; runs that are there in {} are stopped and queued again", span(seconds as f64))

@@ -187,7 +187,8 @@ impl PoolDrainArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let why = DrainReason { reason: self.reason.clone() };
         let pool = client.drain_pool(&self.name, &why)?;
-        let (name, workspace) = (&pool.name, client.workspace_option());
+        let name = &pool.name;
+        let workspace = client.workspace_option();
         note(format_args!(
             "no run starts in pool {name} until `tidegate pool resume {name}{workspace}`; its runs end by themselves"
         ));
@@ -223,7 +224,7 @@ impl PoolDeleteArgs {
 /// Explains an empty result of `--pool`. It is no error, since the runs of a deleted pool can still be listed.
 pub(crate) fn note_if_unknown(pool: Option<&str>, client: &Client) -> Result<(), CliError> {
     if let Some(pool) = pool
-        && client.pools()?.items.iter().all(|it| it.name != pool)
+        && client.pools()?.items.iter().all(|known| known.name != pool)
     {
         note(format_args!(
             "there is no pool {pool}; `tidegate pool list{}` shows them",
@@ -307,13 +308,14 @@ fn pool_table(pool: &PoolView) -> String {
         ),
         (
             "price",
-            rental
-                .map(|it| it.hourly_price.map_or("unknown".into(), |price| dollars(price) + " an hour a VM")),
+            rental.map(|rental| {
+                rental.hourly_price.map_or("unknown".into(), |price| dollars(price) + " an hour a VM")
+            }),
         ),
         (
             "spending",
             rental
-                .map(|it| spending(&it.spending))
+                .map(|rental| spending(&rental.spending))
                 .map(|[hour, month]| format!("{hour} an hour, {month} this month")),
         ),
         ("team", pool.team.clone()),

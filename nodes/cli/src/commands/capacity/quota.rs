@@ -132,14 +132,19 @@ impl QuotaSetArgs {
             limit: self.limit.and_then(|limit| limit.0),
             allowance: None,
         };
-        let granted =
-            client.quotas()?.items.iter().find(|quota| wanted.is_for(quota)).and_then(|it| it.allowance);
+        let granted = client
+            .quotas()?
+            .items
+            .iter()
+            .find(|quota| wanted.is_for(quota))
+            .and_then(|quota| quota.allowance);
         if self.limit.is_none() {
             wanted.allowance = self.changed(granted);
         }
         let quota = client.set_quota(&wanted)?;
         format.print(&quota, |quota| quota_table(std::slice::from_ref(quota)))?;
-        if let Some(options) = granted.filter(|_| wanted.limit.is_some()).and_then(|it| self.beyond_limit(it))
+        if let Some(options) =
+            granted.filter(|_| wanted.limit.is_some()).and_then(|granted| self.beyond_limit(granted))
         {
             note(format_args!("warning: the limit has replaced {options}"));
         }
@@ -172,7 +177,7 @@ impl QuotaSetArgs {
             (nominal > 0 && self.for_workspace.is_some()).then(|| format!("--nominal {nominal}")),
             lending_limit.map(|limit| format!("--lending-limit {limit}")),
             (weight != 1).then(|| format!("--weight {weight}")),
-            budget.map(|it| format!("--budget {}/{:?}", it.vcpu_hours, it.period).to_lowercase()),
+            budget.map(|budget| format!("--budget {}/{:?}", budget.vcpu_hours, budget.period).to_lowercase()),
         ];
         Some(options.into_iter().flatten().collect::<Vec<_>>().join(" ")).filter(|all| !all.is_empty())
     }

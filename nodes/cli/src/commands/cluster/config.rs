@@ -90,6 +90,9 @@ fn text(view: &ConfigView) -> String {
              the last change"
         )
     });
-    let differences = view.differences.iter().map(|it| format!("warning: {}\n  {}", it.text, it.remedy));
+    let differences = view
+        .differences
+        .iter()
+        .map(|difference| format!("warning: {}\n  {}", difference.text, difference.remedy));
     rows.into_iter().chain(lease).chain(differences).collect::<Vec<_>>().join("\n")
 }

@@ -30,7 +30,9 @@ fn ask_all(client: &Client, first: VitalsView) -> Vec<ControllerAnswer> {
         .iter()
         .filter(|other| other.id != first.controller && other.role != ControllerRole::Leaving);
     let asked = others.map(|other| {
-        let ((sender, answer), client, other) = (mpsc::channel(), client.clone(), other.clone());
+        let (sender, answer) = mpsc::channel();
+        let client = client.clone();
+        let other = other.clone();
         let id = other.id;
         // The receiver is gone if the answer comes too late.
         std::thread::spawn(move || drop(sender.send(ask(&client, &other, began))));

@@ -83,7 +83,8 @@ impl DownArgs {
 
 /// The process that a lock file names, if it has the file open: its number may belong to another program by now.
 fn holder(lock: &Path) -> Option<Pid> {
-    let (number, lock) = (fs::read_to_string(lock).ok()?.trim().parse().ok()?, lock.canonicalize().ok()?);
+    let number = fs::read_to_string(lock).ok()?.trim().parse().ok()?;
+    let lock = lock.canonicalize().ok()?;
     let mut open = fs::read_dir(format!("/proc/{number}/fd")).ok()?.flatten();
     open.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == lock))
         .then(|| Pid::from_raw(number))?

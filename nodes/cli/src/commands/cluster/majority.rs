@@ -15,7 +15,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The status, or an error that names the controllers that are missing for a majority.
 pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
-    let ((sender, answer), asking) = (mpsc::channel(), client.clone());
+    let (sender, answer) = mpsc::channel();
+    let asking = client.clone();
     // The receiver is gone if the majority is.
     thread::spawn(move || drop(sender.send(asking.status())));
     let mut wait = USUAL;
@@ -41,18 +42,23 @@ fn lost_majority(client: &Client) -> Option<String> {
     }
     let seen = answers.iter().max_by_key(|vitals| vitals.peers.len())?;
     // The link to a controller that has lost its power stays for some seconds, so its silence here counts too.
-    let is_silent = |it: &ControllerView| {
-        client.servers().contains(&it.http) && answers.iter().all(|vitals| vitals.controller != it.id)
+    let is_silent = |controller: &ControllerView| {
+        client.servers().contains(&controller.http)
+            && answers.iter().all(|vitals| vitals.controller != controller.id)
     };
-    let is_missing =
-        |it: &&ControllerView| it.id != seen.controller && (!seen.peers.contains(&it.id) || is_silent(it));
+    let is_missing = |controller: &&ControllerView| {
+        controller.id != seen.controller && (!seen.peers.contains(&controller.id) || is_silent(controller))
+    };
     let voters = seen
         .controllers
         .iter()
-        .filter(|it| matches!(it.role, ControllerRole::Voter | ControllerRole::Leaving));
+        .filter(|controller| matches!(controller.role, ControllerRole::Voter | ControllerRole::Leaving));
     let needed = voters.clone().count() / 2 + 1;
-    let missing: Vec<String> =
-        voters.clone().filter(is_missing).map(|it| format!("c{} ({})", it.id, it.address)).collect();
+    let missing: Vec<String> = voters
+        .clone()
+        .filter(is_missing)
+        .map(|controller| format!("c{} ({})", controller.id, controller.address))
+        .collect();
     (!missing.is_empty() && voters.clone().count() - missing.len() < needed).then(|| {
         format!(
             "the cluster has no majority: {needed} of {} controllers are needed, and c{} misses {}. Start them, or mend the \
@@ -66,7 +72,8 @@ fn lost_majority(client: &Client) -> Option<String> {
 
 /// The answers that come in time. All servers are asked at once, since each that is off costs seconds.
 fn ask_all(client: &Client) -> Vec<VitalsView> {
-    let ((sender, answers), began) = (mpsc::channel(), Instant::now());
+    let (sender, answers) = mpsc::channel();
+    let began = Instant::now();
     for one in client.servers().iter().filter_map(|url| client.at(url).ok()) {
         let sender = sender.clone();
         thread::spawn(move || drop(sender.send(one.vitals())));

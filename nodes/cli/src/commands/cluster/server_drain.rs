@@ -23,7 +23,8 @@ impl DrainArgs {
         let drain = client.drain(&Drain { force: self.force, until: self.until(client)? })?;
         let status = client.status()?;
         let runs = count(status.running_elements as usize, "run");
-        let (nodes, machines) = (count(drain.nodes as usize, "node"), status.idle_machines);
+        let nodes = count(drain.nodes as usize, "node");
+        let machines = status.idle_machines;
         let kept = if machines > 0 {
             format!("; machines that joined stay ({machines} idle)")
         } else {

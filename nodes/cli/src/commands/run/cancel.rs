@@ -114,7 +114,9 @@ impl RunCancelArgs {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),
             states => crate::args::run_states(states),
         };
-        let (pool, experiment, tag) = (self.pool.clone(), self.experiment.clone(), self.tag.clone());
+        let pool = self.pool.clone();
+        let experiment = self.experiment.clone();
+        let tag = self.tag.clone();
         let open = RunSelection {
             states,
             pool,

@@ -68,7 +68,9 @@ impl RunCompareArgs {
                 found.len()
             )));
         }
-        let (mut runs, mut settings, size) = (Vec::new(), BTreeMap::new(), found.len());
+        let mut runs = Vec::new();
+        let mut settings = BTreeMap::new();
+        let size = found.len();
         for (at, mut tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
             let job = tracked.run.job.as_ref().map(|job| client.run(job, None)).transpose()?;
             let mut own = settings_of(&tracked, job.as_ref());
@@ -83,14 +85,15 @@ impl RunCompareArgs {
         }
         let known = settings.len();
         settings.retain(|_, values| self.all || size == 1 || values.iter().any(|value| *value != values[0]));
-        let (equal, comparison) = (known - settings.len(), RunComparison { runs, settings });
+        let equal = known - settings.len();
+        let comparison = RunComparison { runs, settings };
         if self.csv {
-            let labels = comparison.runs.iter().map(|it| it.tracked.label.clone());
+            let labels = comparison.runs.iter().map(|run| run.tracked.label.clone());
             let headings = ["run".to_owned()].into_iter().chain(labels).collect();
             return print_csv(format, [headings].into_iter().chain(comparison.rows(true)));
         }
         format.print(&comparison, |all| {
-            let titles = all.runs.iter().map(|it| it.tracked.title());
+            let titles = all.runs.iter().map(|run| run.tracked.title());
             wide_table(["RUN".to_owned()].into_iter().chain(titles).collect(), all.rows(false))
         })?;
         if format == OutputFormat::Table && equal > 0 {
@@ -117,16 +120,19 @@ fn add_steps(
     Ok(())
 }
 
-fn settings_of(it: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
-    let mut all = BTreeMap::from([("experiment".to_owned(), it.run.experiment.clone())]);
+fn settings_of(tracked: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::from([("experiment".to_owned(), tracked.run.experiment.clone())]);
     if let Some(job) = job {
         flatten("", &job.job, &mut all);
         all.insert("pool".to_owned(), job.summary.pool.clone());
     }
-    all.extend(it.array_value.clone().map(|value| ("array value".to_owned(), value)));
-    all.extend(it.run.params.iter().map(|(key, value)| (format!("params.{key}"), value.clone())));
-    let tags =
-        it.run.tags.iter().filter(|(key, _)| !key.starts_with("mlflow.") && !key.starts_with("tidegate."));
+    all.extend(tracked.array_value.clone().map(|value| ("array value".to_owned(), value)));
+    all.extend(tracked.run.params.iter().map(|(key, value)| (format!("params.{key}"), value.clone())));
+    let tags = tracked
+        .run
+        .tags
+        .iter()
+        .filter(|(key, _)| !key.starts_with("mlflow.") && !key.starts_with("tidegate."));
     all.extend(tags.map(|(key, value)| (format!("tags.{key}"), value.clone())));
     all
 }
@@ -148,7 +154,8 @@ fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
 impl RunComparison {
     /// For CSV, numbers have all digits and no unit.
     fn rows(&self, is_csv: bool) -> Vec<Vec<String>> {
-        let (mut rows, absent) = (Vec::new(), if is_csv { "" } else { "-" });
+        let mut rows = Vec::new();
+        let absent = if is_csv { "" } else { "-" };
         let mut add = |name: &str, cells: Vec<Option<String>>| {
             let cells = cells.into_iter().map(|cell| cell.unwrap_or_else(|| absent.to_owned()));
             rows.push([name.to_owned()].into_iter().chain(cells).collect());
@@ -158,10 +165,10 @@ impl RunComparison {
         for (key, values) in &self.settings {
             add(key, if is_csv { values.clone() } else { from_difference(values) });
         }
-        let metrics = || self.runs.iter().map(|it| &it.tracked.run.metrics);
+        let metrics = || self.runs.iter().map(|run| &run.tracked.run.metrics);
         for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let row = |part: fn(&MetricSummary) -> MetricValue| {
-                told_apart(|is_exact| each(&|it| it.tracked.metric(key, part, is_exact || is_csv)))
+                told_apart(|is_exact| each(&|run| run.tracked.metric(key, part, is_exact || is_csv)))
             };
             add(&format!("metrics.{key}"), row(|all| all.last));
             if metrics().any(|all| all.get(key).is_some_and(|metric| metric.count > 1)) {
@@ -169,15 +176,17 @@ impl RunComparison {
                 add(&format!("max(metrics.{key})"), row(|all| all.max));
             }
         }
-        add("state", each(&|it| Some(state(&it.tracked.run))));
-        add("started", each(&|it| it.seconds.and(it.tracked.run.started.clone()).map(|at| at.0)));
+        add("state", each(&|run| Some(state(&run.tracked.run))));
+        add("started", each(&|run| run.seconds.and(run.tracked.run.started.clone()).map(|at| at.0)));
         let time = |seconds: f64| if is_csv { seconds.to_string() } else { span(seconds) };
-        add(if is_csv { "seconds" } else { "duration" }, each(&|it| it.seconds.map(time)));
+        add(if is_csv { "seconds" } else { "duration" }, each(&|run| run.seconds.map(time)));
         // A size without a price has no number.
         let cost =
             |cost: &CostView| if is_csv && cost.total > 0.0 { cost.total.to_string() } else { of_run(cost) };
         let of = |is_element: bool| {
-            each(&|it| it.cost.as_ref().filter(|_| it.tracked.run.element.is_some() == is_element).map(cost))
+            each(&|run| {
+                run.cost.as_ref().filter(|_| run.tracked.run.element.is_some() == is_element).map(cost)
+            })
         };
         add("cost", of(false));
         if of(true).iter().any(Option::is_some) {

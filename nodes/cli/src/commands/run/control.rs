@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn a_refusal_is_printed_even_if_another_error_follows() {
         let names = ["ended", "unreachable", "never-asked"].map(str::to_owned);
-        let (mut asked, mut printed) = (Vec::new(), Vec::new());
+        let mut asked = Vec::new();
+        let mut printed = Vec::new();
         let change = |name: &str| {
             asked.push(name.to_owned());
             match name {

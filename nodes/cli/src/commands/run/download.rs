@@ -64,7 +64,11 @@ impl RunDownloadArgs {
 
     /// Downloads all outputs of a run, and returns their folders.
     pub(super) fn fetch_all(client: &Client, name: &str, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
-        let (name, output_name, path, element, attempt) = (name.to_owned(), None, None, None, None);
+        let name = name.to_owned();
+        let output_name = None;
+        let path = None;
+        let element = None;
+        let attempt = None;
         let all = RunDownloadArgs { name, output_name, all: true, checkpoint: false, path, element, attempt };
         let found = all.find(client, &client.run(&all.name, None)?, folder)?;
         Self::write(client, &found, folder)?;
@@ -142,8 +146,11 @@ impl RunDownloadArgs {
         folder: &Path,
     ) -> Result<Vec<DownloadOutput>, CliError> {
         let wanted = self.selection();
-        let (mut found, mut names) = (Vec::new(), BTreeSet::new());
-        let (name, indices, mut told) = (&run.summary.name, ArrayIndices::of_job(&run.job), false);
+        let mut found = Vec::new();
+        let mut names = BTreeSet::new();
+        let name = &run.summary.name;
+        let indices = ArrayIndices::of_job(&run.job);
+        let mut told = false;
         // Attempts share what they log.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
@@ -191,7 +198,8 @@ impl RunDownloadArgs {
         }
         if !self.checkpoint && checkpoints > 0 {
             found.retain(|found| !found.is_checkpoint);
-            let (name, workspace) = (&run.summary.name, client.workspace_option());
+            let name = &run.summary.name;
+            let workspace = client.workspace_option();
             note(format_args!(
                 "run {name} has a checkpoint; `tidegate run download {name} --checkpoint{workspace}` fetches it"
             ));
@@ -215,7 +223,8 @@ impl RunDownloadArgs {
             return Ok(found);
         }
         for (step, run) in crate::follow::steps::begun(client, name)? {
-            let (details, folder) = (client.run(&run, None)?, folder.join("steps").join(step));
+            let details = client.run(&run, None)?;
+            let folder = folder.join("steps").join(step);
             let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
             found.extend(of_step.find(client, &details, &folder)?);
         }
@@ -244,7 +253,8 @@ impl RunDownloadArgs {
 
     /// Reports the downloaded outputs on standard error.
     fn report(&self, run: &RunDetails, found: &[DownloadOutput], remote: &BTreeMap<String, String>) {
-        let (name, count) = (&run.summary.name, run.summary.count);
+        let name = &run.summary.name;
+        let count = run.summary.count;
         if found.is_empty()
             && let Some(attempt) = self.attempt
         {
@@ -361,7 +371,8 @@ pub(super) fn remote_outputs(
     client: &Client,
     run: &RunDetails,
 ) -> Result<BTreeMap<String, String>, CliError> {
-    let (name, workspace) = (&run.summary.name, client.workspace_option());
+    let name = &run.summary.name;
+    let workspace = client.workspace_option();
     if PipelineDocument::is_sweep(&run.job) {
         let best = crate::follow::trials::best(client, name, 1)?.best;
         return match best.filter(|_| run.summary.state == tidegate_api::RunState::Completed) {

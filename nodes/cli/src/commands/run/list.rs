@@ -144,7 +144,8 @@ fn note_obstacles(runs: &[RunSummary], client: &Client) {
 
 /// How many runs follow after this position; `None` if they are more than `COUNTED`.
 fn count_after(client: &Client, filters: &RunSelection, cursor: String) -> Result<Option<usize>, CliError> {
-    let (mut count, mut next) = (0, Some(cursor));
+    let mut count = 0;
+    let mut next = Some(cursor);
     while let Some(cursor) = next {
         if count >= COUNTED {
             return Ok(None);

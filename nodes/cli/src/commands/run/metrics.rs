@@ -65,15 +65,16 @@ impl RunMetricsArgs {
             }
         }
         if let Some(key) =
-            self.key.iter().find(|key| runs.iter().all(|it| !it.run.metrics.contains_key(*key)))
+            self.key.iter().find(|key| runs.iter().all(|tracked| !tracked.run.metrics.contains_key(*key)))
         {
             return Err(CliError::Usage(format!(
                 "none of these runs has the metric `{key}`; without --key, all are shown"
             )));
         }
-        runs.iter_mut()
-            .for_each(|it| it.run.metrics.retain(|key, _| self.key.is_empty() || self.key.contains(key)));
-        runs.retain(|it| !it.run.metrics.is_empty());
+        runs.iter_mut().for_each(|tracked| {
+            tracked.run.metrics.retain(|key, _| self.key.is_empty() || self.key.contains(key))
+        });
+        runs.retain(|tracked| !tracked.run.metrics.is_empty());
         if runs.is_empty() {
             note("no metric was logged");
         }
@@ -81,17 +82,17 @@ impl RunMetricsArgs {
             return print_points(format, client, &runs, self.all_attempts);
         }
         let mut items = Vec::new();
-        for it in runs {
+        for tracked in runs {
             if format == OutputFormat::Table {
-                let charts = charts(client, &it.run, curves(&it.run))?;
-                output::line(&format!("{}\n{charts}\n", one_line(&it.title())))?;
+                let charts = charts(client, &tracked.run, curves(&tracked.run))?;
+                output::line(&format!("{}\n{charts}\n", one_line(&tracked.title())))?;
                 continue;
             }
             let mut histories = MetricHistories::default();
-            for key in it.run.metrics.into_keys() {
-                histories.metrics.insert(key.clone(), client.metric_points(&it.run.id, &key, None)?);
+            for key in tracked.run.metrics.into_keys() {
+                histories.metrics.insert(key.clone(), client.metric_points(&tracked.run.id, &key, None)?);
             }
-            items.push(HistoriesOfRun { label: it.label, name: it.run.name, histories });
+            items.push(HistoriesOfRun { label: tracked.label, name: tracked.run.name, histories });
         }
         format.print(&Page::whole(items), |_| String::new())
     }
@@ -152,8 +153,10 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
     }
     let folders = if run.tags.is_empty() { Vec::new() } else { client.artifact_folders(&run.id, false)? };
     if !folders.is_empty() {
-        let rows =
-            folders.iter().take(SHOWN).map(|it| [it.name.clone(), it.files.to_string(), size(it.bytes)]);
+        let rows = folders
+            .iter()
+            .take(SHOWN)
+            .map(|folder| [folder.name.clone(), folder.files.to_string(), size(folder.bytes)]);
         let fetch = format!("`tidegate run download {name}{}` fetches all", client.workspace_option());
         text += &format!("\n\n{}\n{fetch}", table(["LOGGED FOLDER", "FILES", "SIZE"], rows));
     }
@@ -257,7 +260,8 @@ fn charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>) -> Res
 fn chart(values: &[f64]) -> String {
     // The difference of two halves cannot overflow.
     let halves = || values.iter().filter(|value| value.is_finite()).map(|value| value / 2.0);
-    let (low, high) = (halves().fold(f64::MAX, f64::min), halves().fold(f64::MIN, f64::max));
+    let low = halves().fold(f64::MAX, f64::min);
+    let high = halves().fold(f64::MIN, f64::max);
     let sign = |&value: &f64| match value {
         f64::INFINITY => '↑',
         f64::NEG_INFINITY => '↓',

@@ -48,7 +48,8 @@ pub(crate) fn resolve_tracked_name(
 
 /// Instances of endpoints are runs of the user too, but come and go by themselves.
 fn newest_own(client: &Client) -> Result<Option<String>, CliError> {
-    let (own, mut cursor) = (RunSelection { mine: true, ..RunSelection::default() }, None);
+    let own = RunSelection { mine: true, ..RunSelection::default() };
+    let mut cursor = None;
     loop {
         let mut page = client.runs(&own, 1, cursor)?;
         let Some(run) = page.items.pop() else { return Ok(None) };
@@ -134,7 +135,8 @@ fn candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
         return Ok(newest_own(&client)?.into_iter().collect());
     }
     let containing = RunSelection { text: Some(short.to_owned()), ..RunSelection::default() };
-    let (mut found, mut cursor) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut cursor = None;
     // A job of Slurm is named by a number, and has its `--job-name` as its display name.
     let mut displayed = None;
     loop {

@@ -148,7 +148,8 @@ impl PortForward {
         output::line(&format!("http://{}/{path}", listener.local_addr().context("cannot listen")?))?;
         note("open this address in a browser; Ctrl-C closes it");
         for stream in listener.incoming() {
-            let (forward, stream) = (self.clone(), stream.context("cannot accept a connection")?);
+            let forward = self.clone();
+            let stream = stream.context("cannot accept a connection")?;
             thread::spawn(move || {
                 match forward.pass(port, &stream) {
                     // A browser closes connections whenever it likes.

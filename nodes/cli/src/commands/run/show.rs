@@ -47,16 +47,18 @@ impl RunShowArgs {
             }
             details => (details?, self.element.is_some()),
         };
-        let (name, is_table) = (details.summary.name.clone(), format == OutputFormat::Table);
+        let name = details.summary.name.clone();
+        let is_table = format == OutputFormat::Table;
         let children = details.summary.children;
         let is_sweep = PipelineDocument::is_sweep(&details.job);
         let trials = is_sweep.then(|| trials::best(client, &name, trials::ROWS)).transpose()?;
         let tree = children.filter(|_| !is_sweep).map(|_| client.run_tree(&name)).transpose()?;
-        let waits = if is_table && details.summary.elements.queued + children.map_or(0, |it| it.queued) > 0 {
-            why_it_waits(client, &name)?
-        } else {
-            String::new()
-        };
+        let waits =
+            if is_table && details.summary.elements.queued + children.map_or(0, |counts| counts.queued) > 0 {
+                why_it_waits(client, &name)?
+            } else {
+                String::new()
+            };
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
         // Programs get element 0, as for runs without failures.
@@ -89,7 +91,7 @@ impl RunShowArgs {
                 run.tree.as_ref().map(|tree| format!("\n\n{}", tree::table(&run.details.summary, tree)));
             page(&run.details)
                 + &tree
-                    .or(run.trials.as_ref().map(|it| format!("\n\n{}", trials::table(it))))
+                    .or(run.trials.as_ref().map(|sweep| format!("\n\n{}", trials::table(sweep))))
                     .unwrap_or_default()
                 + &measured
                 + &waits
@@ -182,7 +184,8 @@ fn services(details: &RunDetails) -> Option<String> {
     let services = CommandJob::from_json(&details.job).ok()?.services?;
     let names =
         services.iter().filter(|(_, service)| service.can_be_opened()).map(|(name, _)| one_line(name));
-    let (names, run) = (names.collect::<Vec<_>>().join(", "), &details.summary);
+    let names = names.collect::<Vec<_>>().join(", ");
+    let run = &details.summary;
     let line = format!("{names}; `tidegate run open {} SERVICE` opens one", run.name);
     (!names.is_empty()).then(|| in_workspace(&line, &run.workspace))
 }
@@ -513,7 +516,8 @@ mod tests {
     #[test]
     fn details_say_until_when_a_run_is_kept() {
         let kept_text = |settings| kept(&serde_json::from_value(settings).unwrap());
-        let (usual, later) = ("2030-01-31T00:00:00.000Z", "2031-01-01T00:00:00.000Z");
+        let usual = "2030-01-31T00:00:00.000Z";
+        let later = "2031-01-01T00:00:00.000Z";
         assert_eq!(kept_text(json!({})), None, "the run has not ended");
         assert_eq!(kept_text(json!({"keep_until": later})), Some(format!("until {later}")));
         assert_eq!(kept_text(json!({"removed_after": usual})), Some(format!("until {usual}")));

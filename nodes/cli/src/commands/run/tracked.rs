@@ -29,9 +29,11 @@ pub(super) struct LabelledRun {
 impl LabelledRun {
     /// Asks for each array once, since only its job knows the indices and values.
     pub(super) fn all(client: &Client, runs: Vec<TrackedRun>) -> Result<Vec<LabelledRun>, CliError> {
-        let (mut arrays, mut all) = (HashMap::new(), Vec::new());
+        let mut arrays = HashMap::new();
+        let mut all = Vec::new();
         for run in runs {
-            let (mut label, mut array_value) = (run.job.clone().unwrap_or_default(), None);
+            let mut label = run.job.clone().unwrap_or_default();
+            let mut array_value = None;
             if let Some(element) = run.element {
                 if !arrays.contains_key(&label) {
                     arrays.insert(label.clone(), client.run(&label, None)?.job);
@@ -83,7 +85,8 @@ pub(crate) fn is_unknown_run(error: &ClientError) -> bool {
 /// All tracked runs of the job with this name, by element; or the one with this id.
 pub(crate) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
     let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
-    let (mut runs, mut cursor) = (Vec::<TrackedRun>::new(), None);
+    let mut runs = Vec::<TrackedRun>::new();
+    let mut cursor = None;
     loop {
         let page = match client.tracked_runs(&of_job, PAGE, cursor) {
             Err(error) if is_unknown_run(&error) => return client.tracked_runs_named(&[name]),

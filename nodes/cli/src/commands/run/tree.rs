@@ -22,9 +22,9 @@ pub(super) fn progress(run: &RunSummary) -> Option<String> {
 /// One row for each child of `root`, indented by its depth.
 pub(super) fn table(root: &RunSummary, tree: &[ChildView]) -> String {
     let steps: HashMap<_, _> =
-        tree.iter().filter_map(|it| Some(((&it.parent, it.step.as_ref()?), it.state))).collect();
+        tree.iter().filter_map(|child| Some(((&child.parent, child.step.as_ref()?), child.state))).collect();
     let mut parents: HashMap<_, _> =
-        tree.iter().filter_map(|it| Some((it.name.as_ref()?, it.state?))).collect();
+        tree.iter().filter_map(|child| Some((child.name.as_ref()?, child.state?))).collect();
     parents.insert(&root.name, root.state);
     let row = |child: &ChildView| {
         let is_missing =

@@ -47,7 +47,8 @@ pub(crate) struct RunBestArgs {
 
 impl RunBestArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (sweep, name) = (best(client, &self.name, 1)?, &self.name);
+        let sweep = best(client, &self.name, 1)?;
+        let name = &self.name;
         let Some(metric) = &sweep.metric else {
             let advice = "submit it with an `objective`, or with --minimize or --maximize";
             return Err(CliError::Usage(format!(

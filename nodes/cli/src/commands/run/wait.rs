@@ -15,7 +15,8 @@ pub(crate) struct RunWaitArgs {
 
 impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (name, workspace) = (&self.name, client.workspace_option());
+        let name = &self.name;
+        let workspace = client.workspace_option();
         // Waiting reports an unknown run or a silent server.
         let run = client.clone().notifying(drop).run(name, None).ok();
         if run.as_ref().is_some_and(|run| run.summary.held && !run.summary.state.is_over()) {

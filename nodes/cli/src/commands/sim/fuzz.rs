@@ -82,7 +82,8 @@ impl SimFuzzArgs {
         let (results, simulated) = channel();
         let tally = std::thread::scope(|scope| {
             for _ in 0..threads {
-                let (sweep, results) = (&sweep, results.clone());
+                let sweep = &sweep;
+                let results = results.clone();
                 scope.spawn(move || {
                     while let Some(simulated) = sweep.simulate_next() {
                         // The receiver lives until all threads have ended.
@@ -140,7 +141,8 @@ fn elapsed_since(begun: Instant) -> String {
 /// The first Ctrl-C lets the current simulations finish. The second one ends the process.
 fn stop_on_interrupt(sweep: &Arc<Sweep>) -> Result<Arc<AtomicBool>, CliError> {
     let interrupted = Arc::new(AtomicBool::new(false));
-    let (sweep, seen) = (sweep.clone(), interrupted.clone());
+    let sweep = sweep.clone();
+    let seen = interrupted.clone();
     let stop = move || {
         sweep.stop();
         if seen.swap(true, Ordering::Relaxed) {

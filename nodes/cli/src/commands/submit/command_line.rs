@@ -33,7 +33,8 @@ pub(super) fn mistaken_for_file(file: &Path) -> Option<String> {
 
 /// How a shell starts a script of the current folder that lacks `./`, or the permission to be executed.
 fn script(word: &str) -> Option<String> {
-    let (path, is_bare) = (Path::new(word), !word.contains('/'));
+    let path = Path::new(word);
+    let is_bare = !word.contains('/');
     if path.is_absolute() || (is_bare && find_program(&[word]).is_some()) {
         return None;
     }

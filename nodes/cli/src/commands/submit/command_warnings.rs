@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_script_that_calls_slurm_gets_a_warning() {
-        assert!(slurm_client("next=$(sbatch job.sh)").is_some_and(|it| it.contains("`sbatch`")));
+        assert!(slurm_client("next=$(sbatch job.sh)").is_some_and(|warning| warning.contains("`sbatch`")));
         assert_eq!(slurm_client("# start it by sbatch\nsrun cat job.sbatch"), None);
     }
 }

@@ -78,7 +78,8 @@ impl BatchInvokeOptions {
         }
         let mut map =
             |key| given.shift_remove(key).and_then(|map| map.as_object().cloned()).unwrap_or_default();
-        let (mut inputs, outputs) = (map("inputs"), map("outputs"));
+        let mut inputs = map("inputs");
+        let outputs = map("outputs");
         self.add_inputs(&job, &mut inputs)?;
         if inputs.is_empty() && PipelineDocument::is_parallel(&job.json) {
             return Err(CliError::Usage("give the file or directory to score by --input PATH".to_owned()));
@@ -88,8 +89,11 @@ impl BatchInvokeOptions {
         let mut set = self.set;
         set.extend(self.mini_batch_size.map(|size| format!("mini_batch_size={size}")));
         set.extend(self.instance_count.map(|count| format!("resources.instance_count={count}")));
-        let (name, wait, stream, dry_run) = (self.run_name, self.wait, self.stream, self.dry_run);
-        let folder = self.file.as_deref().and_then(Path::parent).filter(|it| *it != Path::new(""));
+        let name = self.run_name;
+        let wait = self.wait;
+        let stream = self.stream;
+        let dry_run = self.dry_run;
+        let folder = self.file.as_deref().and_then(Path::parent).filter(|folder| *folder != Path::new(""));
         let submit = SubmitArgs { name, set, wait, stream, dry_run, ..SubmitArgs::default() };
         submit.submit_pipeline(job, folder.unwrap_or(Path::new(".")), format, global)
     }
@@ -131,7 +135,8 @@ impl BatchInvokeOptions {
         let local =
             DataPath::parse(path).resolve(&here).filter(|local| local.exists() || !path.contains('@'));
         let mut input = json!({"path": local.as_ref().map_or(path.into(), |local| local.to_string_lossy())});
-        if let Some(kind) = self.input_type.as_deref().or(local.filter(|it| it.is_file()).map(|_| "uri_file"))
+        if let Some(kind) =
+            self.input_type.as_deref().or(local.filter(|local| local.is_file()).map(|_| "uri_file"))
         {
             input["type"] = kind.into();
         }

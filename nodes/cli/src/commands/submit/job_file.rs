@@ -46,7 +46,8 @@ impl JobFile {
             SourceJob::Command(job) => SubmitArgs::default().with_options(*job)?,
             SourceJob::Pipeline(mut document) => {
                 let upload = super::pipeline::gather(&mut document, folder)?;
-                let (job, pipeline) = (document.head()?, Some(*document));
+                let job = document.head()?;
+                let pipeline = Some(*document);
                 return Ok(JobFile { job, pipeline, without_effect: Vec::new(), upload, earlier_job: None });
             }
         };
@@ -82,7 +83,7 @@ impl JobFile {
             warn_about_steps(client, &plan);
             let text = document.json.to_string();
             let can_change =
-                ["${{name}}", "${{creation_context.", "models:/"].iter().any(|it| text.contains(it));
+                ["${{name}}", "${{creation_context.", "models:/"].iter().any(|marker| text.contains(marker));
             if !plan.force_rerun && !can_change && plan.steps.iter().all(|step| step.is_deterministic) {
                 note(
                     "warning: steps run only once, and are then reused until their code, environment or inputs change; if they \
@@ -104,7 +105,9 @@ impl JobFile {
         let answer = answer.map_err(|error| self.located(error))?;
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         run_warnings::warn(client, &self.job);
-        if let Some(Ok(compiled)) = self.pipeline.as_ref().map(|it| super::pipeline::compile(it, client)) {
+        if let Some(Ok(compiled)) =
+            self.pipeline.as_ref().map(|document| super::pipeline::compile(document, client))
+        {
             warn_about_steps(client, &compiled.plan);
         }
         Ok(answer)

@@ -41,10 +41,10 @@ impl SubmitArgs {
             }
         }
         let is_changed =
-            |key: &str| changed.iter().any(|it| format!("{it}.").starts_with(&format!("{key}.")));
+            |key: &str| changed.iter().any(|path| format!("{path}.").starts_with(&format!("{key}.")));
         let mut idle = warnings.iter().filter(|warning| warning.has_no_effect());
-        if let Some((key, idle)) =
-            idle.find_map(|it| Some((it.place().key.as_ref().filter(|key| is_changed(key))?, it)))
+        if let Some((key, idle)) = idle
+            .find_map(|warning| Some((warning.place().key.as_ref().filter(|key| is_changed(key))?, warning)))
         {
             return Err(CliError::Usage(format!("--set {key}: {}", idle.problem())));
         }
@@ -127,7 +127,7 @@ impl SubmitArgs {
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
         }
         let names = |json: &Value| {
-            Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()))
+            Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|inputs| inputs.keys().cloned()))
         };
         let known = names(&document.json);
         let mut changed = super::data_inputs::set_inputs(&mut document.json, &self.input)?;
@@ -139,7 +139,7 @@ impl SubmitArgs {
         // The inputs of a component are checked against those that it declares.
         let steps = document.json.get("jobs").map(Value::to_string);
         let is_used =
-            |name: &str| steps.as_ref().is_none_or(|it| it.contains(&format!("parent.inputs.{name}}}")));
+            |name: &str| steps.as_ref().is_none_or(|text| text.contains(&format!("parent.inputs.{name}}}")));
         if let Some(name) = names(&document.json).iter().find(|name| !known.contains(name) && !is_used(name))
         {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
@@ -178,12 +178,12 @@ impl SubmitArgs {
         let variables = given
             .environment_variables
             .iter()
-            .map(|(name, it)| ("--env", format!("environment_variables.{name}"), json!(it)));
+            .map(|(name, value)| ("--env", format!("environment_variables.{name}"), json!(value)));
         let labels = given
             .tidegate
             .require
             .iter()
-            .map(|(name, it)| ("--require", format!("tidegate.require.{name}"), json!(it)));
+            .map(|(name, value)| ("--require", format!("tidegate.require.{name}"), json!(value)));
         let changes = changes.into_iter().map(|(option, key, value)| {
             (option, if option == "--time" { "limits.trial_timeout" } else { key }.to_owned(), value)
         });
@@ -230,7 +230,9 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
             Vec::from_iter(map.as_object().into_iter().flat_map(|map| map.keys().map(String::as_str)));
         nearest(name, known).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
     };
-    let (mut place, mut way, mut key) = (pipeline, String::new(), whole);
+    let mut place = pipeline;
+    let mut way = String::new();
+    let mut key = whole;
     while let Some((name, rest)) = key.strip_prefix("jobs.").and_then(|rest| rest.split_once('.')) {
         if let Some(registered) = place["component"].as_str() {
             return refuse(format!(
@@ -238,7 +240,8 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
             ));
         }
         if let Some(component) = place.get("component") {
-            (place, way) = (component, way + "component.");
+            place = component;
+            way = way + "component.";
         }
         let Some(step) = place["jobs"].get(name) else {
             let adds = |key| all.iter().any(|other| other.contains(&format!("jobs.{name}.{key}=")));
@@ -247,15 +250,20 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
             }
             return refuse(format!("the pipeline has no step `{name}`{}", instead(name, &place["jobs"])));
         };
-        (place, way, key) = (step, format!("{way}jobs.{name}."), rest);
+        place = step;
+        way = format!("{way}jobs.{name}.");
+        key = rest;
     }
     // The inputs of a component are checked against those that it declares.
     if let Some(name) = key.strip_prefix("inputs.").and_then(|rest| rest.split('.').next())
         && place.get("command").is_some()
         && place["inputs"].get(name).is_none()
         && !mentions(
-            &json!([place, all.iter().filter_map(|it| Some(it.split_once('=')?.1)).collect::<Vec<_>>()])
-                .to_string(),
+            &json!([
+                place,
+                all.iter().filter_map(|other| Some(other.split_once('=')?.1)).collect::<Vec<_>>()
+            ])
+            .to_string(),
             "input",
             name,
         )
@@ -282,7 +290,8 @@ pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<U
 
 /// Compiles with the components that the server has, so that errors come before the upload and with their lines.
 pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<CompiledPipeline, CliError> {
-    let (mut known, mut failure) = (BTreeMap::new(), None);
+    let mut known = BTreeMap::new();
+    let mut failure = None;
     let compiled = document.compile(&mut |name, version| {
         let fetch = || match client.asset(AssetKind::COMPONENT, name, version) {
             Ok(found) => Some((found.version, found.definition?)),

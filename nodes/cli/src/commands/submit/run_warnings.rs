@@ -46,10 +46,14 @@ pub(super) fn note_imitated_nodes(client: &Client, name: &str, job: &CommandJob)
 
 /// Warns about a gang that is larger than its pool or a limit allows. It is accepted, since those can be raised.
 pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
-    if job.resources.as_ref().and_then(|it| it.instance_count).is_some_and(|count| count > 1)
+    if job.resources.as_ref().and_then(|resources| resources.instance_count).is_some_and(|count| count > 1)
         && job.tidegate.hold != Some(true)
         && let Ok(explanation) = client.clone().without_retries().explain_run(name)
-        && explanation.advice.estimate.and_then(|it| it.unsure).is_some_and(|unsure| unsure["why"] == "never")
+        && explanation
+            .advice
+            .estimate
+            .and_then(|estimate| estimate.unsure)
+            .is_some_and(|unsure| unsure["why"] == "never")
     {
         for reason in explanation.advice.reasons {
             note(format_args!("warning: run {name} cannot start unless something changes: {}", reason.text));

@@ -71,7 +71,8 @@ impl<'a> JobSource<'a> {
                 (read_file(file).inspect_err(warn)?, name)
             }
             JobSource::StandardInput => {
-                let (name, text) = ("standard input", standard_input()?);
+                let name = "standard input";
+                let text = standard_input()?;
                 report_notes(Converted::from_text(&text, name)?)?;
                 (read_str(&text, name, ".")?, name.to_owned())
             }

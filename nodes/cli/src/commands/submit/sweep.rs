@@ -218,7 +218,8 @@ impl SweepArgs {
         space.meanings.iter().for_each(note);
         let mut policy = self.stop;
         if let Some(policy) = &mut policy {
-            (policy["evaluation_interval"], policy["delay_evaluation"]) = (json!(1), json!(self.stop_after));
+            policy["evaluation_interval"] = json!(1);
+            policy["delay_evaluation"] = json!(self.stop_after);
         }
         let job = json!({
             "type": "sweep",

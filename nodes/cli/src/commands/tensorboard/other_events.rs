@@ -49,7 +49,9 @@ pub(super) struct OtherEvents {
 
 impl OtherEvents {
     pub(super) fn new(client: &Client, name: &str, folder: &Path) -> Self {
-        let (client, name, folder) = (client.clone(), name.to_owned(), folder.to_owned());
+        let client = client.clone();
+        let name = name.to_owned();
+        let folder = folder.to_owned();
         Self { client, name, folder, copied: HashMap::new(), may_enter: true }
     }
 
@@ -76,7 +78,8 @@ impl OtherEvents {
 
     fn copy_live(&mut self) -> Result<(), CliError> {
         let (reader, writer) = io::pipe().map_err(anyhow::Error::from)?;
-        let (client, name) = (self.client.clone(), self.name.clone());
+        let client = self.client.clone();
+        let name = self.name.clone();
         let sending = thread::spawn(move || {
             let start = ExecStart {
                 command: vec!["inside".to_owned(), "events".to_owned()],
@@ -92,7 +95,8 @@ impl OtherEvents {
             };
             exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Usual)
         });
-        let (mut reader, mut line) = (BufReader::new(reader), String::new());
+        let mut reader = BufReader::new(reader);
+        let mut line = String::new();
         while reader.by_ref().take(LINE_BYTES).read_line(&mut line).map_err(anyhow::Error::from)? > 0 {
             let (path, offset): (PathBuf, u64) =
                 serde_json::from_str(&std::mem::take(&mut line)).context("the run sends no events")?;
@@ -106,7 +110,8 @@ impl OtherEvents {
 
     fn copy_outputs(&mut self) -> Result<(), CliError> {
         for output in self.client.outputs(&self.name, None)?.items {
-            let (client, mut bytes) = (self.client.clone(), Vec::new());
+            let client = self.client.clone();
+            let mut bytes = Vec::new();
             let list = BlobDownload::open(&client, &output.tree.parse().map_err(anyhow::Error::from)?, 0)?;
             list.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).map_err(anyhow::Error::from)?;
             let tree = FolderTree::decode(&bytes).with_context(|| format!("output {}", output.name))?;

@@ -52,7 +52,9 @@ impl ScalarWriter {
             Err(error) if is_unknown_run(&error) => false,
             status => status.map(|_| true)?,
         };
-        let (client, name, folder) = (client.clone(), name.to_owned(), folder.to_owned());
+        let client = client.clone();
+        let name = name.to_owned();
+        let folder = folder.to_owned();
         Ok(Self { client, name, is_job, folder, written: HashMap::new() })
     }
 

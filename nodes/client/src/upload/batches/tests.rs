@@ -23,7 +23,8 @@ fn server(store: Option<BlobStore>) -> (Client, Receiver<String>) {
 /// Answers one request. Its first line is noted before the answer, so that a test can count all answered requests.
 fn answer(mut stream: &TcpStream, store: Option<&BlobStore>, seen: &Sender<String>) {
     let mut reader = BufReader::new(stream);
-    let (mut first, mut length) = (String::new(), 0);
+    let mut first = String::new();
+    let mut length = 0;
     reader.read_line(&mut first).unwrap();
     loop {
         let mut line = String::new();

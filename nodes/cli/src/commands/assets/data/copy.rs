@@ -62,7 +62,8 @@ fn upload(from: &Path, to: &str, client: &Client) -> Result<DataCopied, CliError
 /// No local file is replaced, and a second call goes on where the first one ended.
 fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliError> {
     let listing = client.data_files(from, true, usize::MAX)?;
-    let (path, first) = (Path::new(to), listing.items.first().filter(|_| listing.is_file));
+    let path = Path::new(to);
+    let first = listing.items.first().filter(|_| listing.is_file);
     // A single file gets the name that `to` has.
     let (folder, name) = match (first, path.parent().zip(path.file_name())) {
         (Some(_), Some((parent, name))) if !to.ends_with('/') && !path.is_dir() => {
@@ -133,7 +134,7 @@ fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client
         let threads: Vec<_> = (0..AT_ONCE).map(work).collect();
         threads
             .into_iter()
-            .try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
     bar.finish_and_clear();
     fetched
@@ -141,8 +142,8 @@ fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client
 
 /// A file gets its name when it is whole.
 fn fetch(from: &str, below: &str, target: &Path, bar: &ProgressBar, client: &Client) -> Result<(), CliError> {
-    let (mut content, folder) =
-        (bar.wrap_read(client.data_file(from, below)?), target.parent().unwrap_or(target));
+    let mut content = bar.wrap_read(client.data_file(from, below)?);
+    let folder = target.parent().unwrap_or(target);
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let written =
         atomic_file::write_with(target, 0o644, Durability::Unsynced, |file| io::copy(&mut content, file));

@@ -229,28 +229,39 @@ pub(super) fn give_all_traffic(
 
 /// Tells what the instances do, until the deployment serves or has failed.
 pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<EndpointStatus, CliError> {
-    let (began, mut told, mut explained) = (Instant::now(), String::new(), Instant::now());
+    let began = Instant::now();
+    let mut told = String::new();
+    let mut explained = Instant::now();
     loop {
         let status = client.endpoint(endpoint)?;
         let gone = || CliError::Usage(format!("endpoint {endpoint} has no deployment {name}"));
-        let it = status.deployments.iter().find(|it| it.name == name).ok_or_else(gone)?;
-        let text = match it.state {
+        let deployment =
+            status.deployments.iter().find(|deployment| deployment.name == name).ok_or_else(gone)?;
+        let text = match deployment.state {
             DeploymentState::Ready | DeploymentState::Idle => return Ok(status),
-            DeploymentState::Failed => return Err(failed(client, it)),
+            DeploymentState::Failed => return Err(failed(client, deployment)),
             DeploymentState::Deleting => return Err(gone()),
-            _ => it.instances.iter().find(|it| it.latest && it.state == "Starting").map(|it| {
-                format!("instance {0} is starting; `tidegate run logs -f {0}` shows how far it is", it.run)
-            }),
+            _ => deployment
+                .instances
+                .iter()
+                .find(|instance| instance.latest && instance.state == "Starting")
+                .map(|instance| {
+                    format!(
+                        "instance {0} is starting; `tidegate run logs -f {0}` shows how far it is",
+                        instance.run
+                    )
+                }),
         };
         let is_due = explained.elapsed() > Duration::from_secs(2).max(began.elapsed() / 2);
         if is_due {
             explained = Instant::now();
-            for warning in &it.warnings {
+            for warning in &deployment.warnings {
                 note(format_args!("warning: {warning}"));
             }
         }
-        if let Some(text) =
-            text.or_else(|| view::waiting(&status, is_due.then_some(it)?, client)).filter(|it| *it != told)
+        if let Some(text) = text
+            .or_else(|| view::waiting(&status, is_due.then_some(deployment)?, client))
+            .filter(|text| *text != told)
         {
             note(&text);
             told = text;
@@ -260,8 +271,8 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
 }
 
 /// Prints the end of the instance's errors, which has the traceback.
-fn failed(client: &Client, it: &DeploymentStatus) -> CliError {
-    if let Some(name) = it.failure.as_ref().and_then(|failure| failure.run.as_deref()) {
+fn failed(client: &Client, deployment: &DeploymentStatus) -> CliError {
+    if let Some(name) = deployment.failure.as_ref().and_then(|failure| failure.run.as_deref()) {
         let target = LogTarget {
             name,
             element: None,
@@ -274,12 +285,12 @@ fn failed(client: &Client, it: &DeploymentStatus) -> CliError {
             note(format_args!("`tidegate run logs {name}` has its log"));
         }
     }
-    let reason = it.failure.as_ref().map_or("", |failure| &failure.reason);
-    let earlier = if it.instances.iter().any(|it| !it.latest) {
+    let reason = deployment.failure.as_ref().map_or("", |failure| &failure.reason);
+    let earlier = if deployment.instances.iter().any(|instance| !instance.latest) {
         "; the earlier version serves on, and `tidegate endpoint rollback` restores its settings"
     } else {
         ""
     };
-    note(format_args!("error: deployment {} does not start: {reason}{earlier}", it.name));
+    note(format_args!("error: deployment {} does not start: {reason}{earlier}", deployment.name));
     CliError::RunFailed
 }

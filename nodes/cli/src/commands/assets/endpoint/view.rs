@@ -12,7 +12,7 @@ pub(super) fn list(all: &[EndpointStatus]) -> String {
         if endpoint.deployments.is_empty() {
             rows.push(std::array::from_fn(|at| if at == 0 { endpoint.name.clone() } else { String::new() }));
         }
-        rows.extend(endpoint.deployments.iter().map(|it| row(endpoint, it)));
+        rows.extend(endpoint.deployments.iter().map(|deployment| row(endpoint, deployment)));
     }
     let mut text =
         table(["ENDPOINT", "DEPLOYMENT", "STATE", "TRAFFIC", "READY", "SCALE", "MODEL", "OWNER"], rows);
@@ -25,17 +25,18 @@ pub(super) fn list(all: &[EndpointStatus]) -> String {
     text
 }
 
-fn row(endpoint: &EndpointStatus, it: &DeploymentStatus) -> [String; 8] {
-    let mirror = endpoint.mirror_traffic.get(&it.name).map(|share| format!(", {share}% mirrored"));
-    let (min, max) = (it.min_instances, it.max_instances);
+fn row(endpoint: &EndpointStatus, deployment: &DeploymentStatus) -> [String; 8] {
+    let mirror = endpoint.mirror_traffic.get(&deployment.name).map(|share| format!(", {share}% mirrored"));
+    let min = deployment.min_instances;
+    let max = deployment.max_instances;
     [
         endpoint.name.clone(),
-        it.name.clone(),
-        format!("{:?}", it.state),
-        format!("{}%{}", endpoint.traffic.get(&it.name).unwrap_or(&0), mirror.unwrap_or_default()),
-        it.instances.iter().filter(|it| it.state == "Ready").count().to_string(),
+        deployment.name.clone(),
+        format!("{:?}", deployment.state),
+        format!("{}%{}", endpoint.traffic.get(&deployment.name).unwrap_or(&0), mirror.unwrap_or_default()),
+        deployment.instances.iter().filter(|instance| instance.state == "Ready").count().to_string(),
         if min == max { min.to_string() } else { format!("{min}-{max}") },
-        it.model.clone().unwrap_or_default(),
+        deployment.model.clone().unwrap_or_default(),
         endpoint.owner.clone(),
     ]
 }
@@ -63,46 +64,61 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
             endpoint.workspace, endpoint.name
         );
         parts.push(list(std::slice::from_ref(endpoint)));
-        let instances = endpoint.deployments.iter().flat_map(|it| &it.instances);
-        let rows = instances.map(|it| {
-            let remark = match it.state.as_str() {
+        let instances = endpoint.deployments.iter().flat_map(|deployment| &deployment.instances);
+        let rows = instances.map(|instance| {
+            let remark = match instance.state.as_str() {
                 "NotResponding" => "it fails its readiness probe, or cannot be reached",
-                _ if !it.latest => "earlier version",
+                _ if !instance.latest => "earlier version",
                 _ => "",
             };
-            [it.run.clone(), it.state.clone(), it.open_requests.to_string(), remark.to_owned()]
+            [
+                instance.run.clone(),
+                instance.state.clone(),
+                instance.open_requests.to_string(),
+                remark.to_owned(),
+            ]
         });
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             parts.push(table(["INSTANCE", "STATE", "REQUESTS", "NOTE"], rows));
         }
-        for it in &endpoint.deployments {
-            let failure = it.failure.as_ref().map(|failure| {
+        for deployment in &endpoint.deployments {
+            let failure = deployment.failure.as_ref().map(|failure| {
                 let log = failure.run.as_ref().map(|run| format!("; see `tidegate run logs {run}`"));
                 let when = failure.at.as_ref().map(|at| format!("{} ago, ", between(Some(at), None)));
                 format!("{}{}{}", when.unwrap_or_default(), failure.reason, log.unwrap_or_default())
             });
-            let data =
-                it.collected_data.as_ref().map(|data| format!("collects into `azureml:{data}@latest`"));
-            let notes = failure.into_iter().chain(waiting(endpoint, it, client)).chain(data);
-            parts.extend(notes.map(|text| format!("{}: {text}", it.name)));
+            let data = deployment
+                .collected_data
+                .as_ref()
+                .map(|data| format!("collects into `azureml:{data}@latest`"));
+            let notes = failure.into_iter().chain(waiting(endpoint, deployment, client)).chain(data);
+            parts.extend(notes.map(|text| format!("{}: {text}", deployment.name)));
         }
         parts.join("\n\n")
     })
 }
 
 /// Why an instance has no node, and which instances hold room that it may need.
-pub(super) fn waiting(endpoint: &EndpointStatus, it: &DeploymentStatus, client: &Client) -> Option<String> {
-    let queued = it.instances.iter().find(|it| it.state == "Queued")?;
+pub(super) fn waiting(
+    endpoint: &EndpointStatus,
+    deployment: &DeploymentStatus,
+    client: &Client,
+) -> Option<String> {
+    let queued = deployment.instances.iter().find(|instance| instance.state == "Queued")?;
     let reasons: Vec<String> =
-        client.explain_run(&queued.run).ok()?.advice.reasons.into_iter().map(|it| it.text).collect();
-    let mut text = format!("an instance waits: {}", Some(reasons.join("; ")).filter(|it| !it.is_empty())?);
-    let holders = endpoint.deployments.iter().filter(|it| it.instances.iter().any(|it| it.state == "Ready"));
-    let holders: Vec<&str> = holders.map(|it| it.name.as_str()).collect();
+        client.explain_run(&queued.run).ok()?.advice.reasons.into_iter().map(|reason| reason.text).collect();
+    let mut text =
+        format!("an instance waits: {}", Some(reasons.join("; ")).filter(|text| !text.is_empty())?);
+    let holders = endpoint
+        .deployments
+        .iter()
+        .filter(|other| other.instances.iter().any(|instance| instance.state == "Ready"));
+    let holders: Vec<&str> = holders.map(|holder| holder.name.as_str()).collect();
     if !holders.is_empty() {
         text += &format!(". Instances of {} hold room meanwhile", holders.join(" and "));
     }
-    if it.instances.iter().any(|it| !it.latest) {
+    if deployment.instances.iter().any(|instance| !instance.latest) {
         text += "; `deploy --in-place`, or `tidegate: {max_surge: 0}` in a file, replaces them in place, with a gap";
     }
     Some(text)

@@ -137,7 +137,8 @@ impl QuotaImportArgs {
 
 /// The quotas to set, and the names of the skipped entries.
 fn limits(usages: &[CloudUsage], families: &BTreeSet<String>, region: &str) -> (Vec<QuotaPut>, Vec<String>) {
-    let (mut wanted, mut left_out) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut left_out = Vec::new();
     for usage in usages {
         let name = usage.name.value.as_str();
         let known = families.iter().find(|family| family.eq_ignore_ascii_case(name));
@@ -169,7 +170,8 @@ fn limits(usages: &[CloudUsage], families: &BTreeSet<String>, region: &str) -> (
 
 fn describe(put: &QuotaPut) -> String {
     let family = put.family.as_deref().unwrap_or("all");
-    let (tier, limit) = (put.tier.as_deref().unwrap_or_default(), put.limit.unwrap_or(0));
+    let tier = put.tier.as_deref().unwrap_or_default();
+    let limit = put.limit.unwrap_or(0);
     format!("{family} ({tier}): {limit}\n")
 }
 

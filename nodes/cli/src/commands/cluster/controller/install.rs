@@ -122,7 +122,8 @@ impl ControllerInstallArgs {
 
 /// Lets this user's commands use the cluster. A login that exists stays as it is.
 fn log_in(servers: &[String], installed: &InstalledController) -> Result<(), CliError> {
-    let (contexts, fingerprint) = (Contexts::of_user()?, Some(installed.fingerprint.0));
+    let contexts = Contexts::of_user()?;
+    let fingerprint = Some(installed.fingerprint.0);
     if contexts.find(servers)?.is_none_or(|known| known.fingerprint != fingerprint) {
         let context = Context {
             servers: servers.to_vec(),

@@ -108,8 +108,11 @@ impl ControllerJoinArgs {
         let member = &installed.member;
         installed.check_same(self.listen, self.http)?;
         let cluster = cluster_client(&token, &installed.token)?;
-        let is_listed =
-            || Ok::<_, CliError>(cluster.controllers()?.items.iter().any(|it| it.id == member.id));
+        let is_listed = || {
+            Ok::<_, CliError>(
+                cluster.controllers()?.items.iter().any(|controller| controller.id == member.id),
+            )
+        };
         if installed.fingerprint.0 != token.authority || !is_listed()? {
             let advice = format!(
                 "that is no member of the token's cluster. To give it up, run `systemctl stop tidegate-controller`, move {DATA} \
@@ -184,11 +187,12 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
     let mut told = false;
     loop {
         let all = client.controllers()?.items;
-        let Some(former) = all.iter().find(|it| it.id == old) else {
+        let Some(former) = all.iter().find(|controller| controller.id == old) else {
             note(format_args!("c{old} is no longer a member of the cluster"));
             return Ok(());
         };
-        let is_joining = all.iter().any(|it| it.id == new && it.role == ControllerRole::Joining);
+        let is_joining =
+            all.iter().any(|controller| controller.id == new && controller.role == ControllerRole::Joining);
         if former.heard != Some(true) || !is_joining {
             // The token may have begun the removal, which could end before this request.
             if former.role != ControllerRole::Leaving {

@@ -121,10 +121,10 @@ impl ControllerRemoveArgs {
 
 /// The leaving controller that waits for this one alone.
 fn left_without_successor(all: &[ControllerView], id: u64) -> Option<u64> {
-    let stays = |it: &&ControllerView| it.role != ControllerRole::Leaving;
-    let old = all.iter().filter(stays).find(|it| it.id == id)?.replaces?;
-    let successors = all.iter().filter(stays).filter(|it| it.replaces == Some(old));
-    (successors.count() == 1 && all.iter().any(|it| it.id == old)).then_some(old)
+    let stays = |controller: &&ControllerView| controller.role != ControllerRole::Leaving;
+    let old = all.iter().filter(stays).find(|controller| controller.id == id)?.replaces?;
+    let successors = all.iter().filter(stays).filter(|controller| controller.replaces == Some(old));
+    (successors.count() == 1 && all.iter().any(|controller| controller.id == old)).then_some(old)
 }
 
 impl ControllerLeadArgs {
@@ -147,7 +147,9 @@ pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError
 
 /// Warns of a cluster that is more likely to stop than one with a single controller.
 pub(crate) fn warn_of_two(controllers: &[ControllerView]) {
-    let votes = |it: &&ControllerView| matches!(it.role, ControllerRole::Voter | ControllerRole::Joining);
+    let votes = |controller: &&ControllerView| {
+        matches!(controller.role, ControllerRole::Voter | ControllerRole::Joining)
+    };
     if controllers.iter().filter(votes).count() == 2 {
         note(
             "warning: with two controllers, the loss of either stops the cluster; add a third with `tidegate token create --for \

@@ -123,7 +123,8 @@ impl ControllerService {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         self.as_user(|data| {
             // Inside, since the folder may be a disk of its own.
-            let (files, aside) = (entries(data)?, data.join(format!("{REPLACED}{now}")));
+            let files = entries(data)?;
+            let aside = data.join(format!("{REPLACED}{now}"));
             fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
             for name in files {
                 let moved = fs::rename(data.join(&name), aside.join(&name));
@@ -140,11 +141,17 @@ impl ControllerService {
     /// Starts the unit, and waits until the cluster knows the controller's addresses.
     pub(super) fn start(&self, installed: &InstalledController) -> Result<Client, CliError> {
         UNIT.enable()?;
-        let (InstalledController { member, file, .. }, client) = (installed, installed.client()?);
-        let (once, began) = (client.clone().without_retries(), Instant::now());
+        let InstalledController { member, file, .. } = installed;
+        let client = installed.client()?;
+        let once = client.clone().without_retries();
+        let began = Instant::now();
         loop {
             let why = match once.controllers() {
-                Ok(all) if all.items.iter().any(|it| it.id == member.id && !it.http.is_empty()) => break,
+                Ok(all)
+                    if all.items.iter().any(|listed| listed.id == member.id && !listed.http.is_empty()) =>
+                {
+                    break;
+                }
                 Ok(_) => "the cluster does not list its address".to_owned(),
                 Err(error) => error.with_advice(ConnectAdvice::None).to_string(),
             };
@@ -211,8 +218,8 @@ pub(super) fn write_folder(
 ) -> anyhow::Result<PathBuf> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(data);
     made.with_context(|| format!("cannot create {}", data.display()))?;
-    let (config, file) =
-        (data.join(CONFIG), ControllerFile::new(data.to_owned(), listen, http, ServerConfig::default()));
+    let config = data.join(CONFIG);
+    let file = ControllerFile::new(data.to_owned(), listen, http, ServerConfig::default());
     write_private(&config, file.to_toml()?.as_bytes())?;
     // Last, because it makes the folder valid.
     tidegate_server::install_bundle(data, bundle, Some(token))?;

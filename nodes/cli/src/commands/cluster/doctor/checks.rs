@@ -79,7 +79,9 @@ struct Examination<'a> {
 }
 
 pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
-    let (mut answers, mut missing, mut older) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut missing = BTreeMap::new();
+    let mut older = Vec::new();
     for answer in all {
         match answer {
             ControllerAnswer::Given(vitals) => answers.push(&**vitals),
@@ -87,37 +89,40 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
             ControllerAnswer::Older(id) => older.push(*id),
         }
     }
-    answers.compact_sort_by_key(|it| it.controller);
-    let Some(cluster) =
-        answers.iter().copied().max_by_key(|it| (it.leader == Some(it.controller), it.applied))
+    answers.compact_sort_by_key(|vitals| vitals.controller);
+    let Some(cluster) = answers
+        .iter()
+        .copied()
+        .max_by_key(|vitals| (vitals.leader == Some(vitals.controller), vitals.applied))
     else {
         return DoctorReport::default();
     };
-    let mut clocks: Vec<i64> = answers.iter().map(|it| it.clock).collect();
+    let mut clocks: Vec<i64> = answers.iter().map(|vitals| vitals.clock).collect();
     clocks.sort_unstable();
     // Of two that differ, nothing tells which is right.
     let clock = if clocks.len() < 3 { cluster.clock } else { clocks[clocks.len() / 2] };
-    let has_leader = answers.iter().any(|it| it.leader.is_some());
-    let mut it = Examination { clock, has_leader, answers, cluster, findings: Vec::new() };
-    it.majority();
-    it.links(&missing);
-    it.controllers();
+    let has_leader = answers.iter().any(|vitals| vitals.leader.is_some());
+    let mut examination = Examination { clock, has_leader, answers, cluster, findings: Vec::new() };
+    examination.majority();
+    examination.links(&missing);
+    examination.controllers();
     for id in older {
-        it.add(
+        examination.add(
             "versions",
             Warning,
             format!("c{id} runs an older release, so it is not checked"),
             SAME_RELEASE,
         );
     }
-    it.nodes();
-    it.capacity();
-    it.configuration();
-    it.findings.extend(it.answers.iter().copied().flat_map(super::reconcilers::findings));
-    it.findings.compact_sort_by_key(|finding| finding.result);
-    let rest = CHECKS.into_iter().filter(|check| it.findings.iter().all(|finding| finding.check != *check));
+    examination.nodes();
+    examination.capacity();
+    examination.configuration();
+    examination.findings.extend(examination.answers.iter().copied().flat_map(super::reconcilers::findings));
+    examination.findings.compact_sort_by_key(|finding| finding.result);
+    let rest =
+        CHECKS.into_iter().filter(|check| examination.findings.iter().all(|finding| finding.check != *check));
     let (passed, unknown) = rest.partition(|_| has_leader);
-    DoctorReport { items: it.findings, passed, unknown }
+    DoctorReport { items: examination.findings, passed, unknown }
 }
 
 impl Examination<'_> {
@@ -150,8 +155,8 @@ impl Examination<'_> {
         let voters: Vec<u64> = cluster
             .controllers
             .iter()
-            .filter(|it| it.role == ControllerRole::Voter)
-            .map(|it| it.id)
+            .filter(|controller| controller.role == ControllerRole::Voter)
+            .map(|controller| controller.id)
             .collect();
         if !self.has_leader {
             let away = voters.iter().filter(|id| **id != cluster.controller && !cluster.peers.contains(id));
@@ -170,7 +175,7 @@ impl Examination<'_> {
             let remedy = "start the missing controllers, or repair the network. If their directories are lost: see docs/reference/failures.md";
             self.add("majority", Failed, format!("no controller leads: {why}"), remedy);
         } else if voters.len().is_multiple_of(2)
-            && cluster.controllers.iter().all(|it| it.role != ControllerRole::Joining)
+            && cluster.controllers.iter().all(|controller| controller.role != ControllerRole::Joining)
         {
             let text = format!(
                 "there are {} voters, and the loss of {} stops the cluster",
@@ -192,12 +197,15 @@ impl Examination<'_> {
     }
 
     fn links(&mut self, missing: &BTreeMap<u64, &str>) {
-        for other in self.cluster.controllers.iter().filter(|it| it.role != ControllerRole::Leaving) {
-            let (id, others) = (other.id, || self.answers.iter().filter(|it| it.controller != other.id));
-            let is_linked = others().any(|it| it.peers.contains(&id));
+        for other in
+            self.cluster.controllers.iter().filter(|controller| controller.role != ControllerRole::Leaving)
+        {
+            let id = other.id;
+            let others = || self.answers.iter().filter(|vitals| vitals.controller != other.id);
+            let is_linked = others().any(|vitals| vitals.peers.contains(&id));
             let cut: Vec<String> = others()
-                .filter(|it| !it.peers.contains(&id) && it.controller < id)
-                .map(|it| format!("c{}", it.controller))
+                .filter(|vitals| !vitals.peers.contains(&id) && vitals.controller < id)
+                .map(|vitals| format!("c{}", vitals.controller))
                 .collect();
             match missing.get(&id) {
                 Some(_) if other.address.is_empty() => {
@@ -239,23 +247,23 @@ impl Examination<'_> {
 
     fn controllers(&mut self) {
         let cluster = self.cluster;
-        for it in self.answers.clone() {
-            let name = format!("c{}", it.controller);
-            if it.version != cluster.version {
+        for vitals in self.answers.clone() {
+            let name = format!("c{}", vitals.controller);
+            if vitals.version != cluster.version {
                 let text = format!(
                     "{name} runs {}, and c{} runs {}",
-                    it.version, cluster.controller, cluster.version
+                    vitals.version, cluster.controller, cluster.version
                 );
                 self.add("versions", Warning, text, SAME_RELEASE);
             }
-            if let Some(off) = offset(it.clock - self.clock) {
+            if let Some(off) = offset(vitals.clock - self.clock) {
                 let text = format!("the clock of {name} is {off} the other controllers");
                 // Machines refuse runs from a leader with another time.
                 match self
                     .answers
                     .iter()
                     .find(|other| offset(other.clock - self.clock).is_none())
-                    .filter(|_| it.leader == Some(it.controller))
+                    .filter(|_| vitals.leader == Some(vitals.controller))
                 {
                     Some(other) => {
                         let remedy = format!(
@@ -267,11 +275,11 @@ impl Examination<'_> {
                     None => self.add("clocks", Warning, text, SET_CLOCK),
                 }
             }
-            self.certificates(it, &name);
-            if let Some(free) = shortage(it.disk) {
+            self.certificates(vitals, &name);
+            if let Some(free) = shortage(vitals.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
-                self.add("disks", Warning, format!("{name} has {free} for {}", it.data), remedy);
+                self.add("disks", Warning, format!("{name} has {free} for {}", vitals.data), remedy);
             }
         }
         if let Some(why) = &cluster.refusing {
@@ -284,24 +292,24 @@ impl Examination<'_> {
         }
     }
 
-    fn certificates(&mut self, it: &VitalsView, name: &str) {
-        if let Some(problem) = &it.https_problem {
+    fn certificates(&mut self, vitals: &VitalsView, name: &str) {
+        if let Some(problem) = &vitals.https_problem {
             let text =
                 format!("{name} cannot use its `http.certificate`, and serves the former one: {problem}");
             self.add("certificates", Failed, text, "replace both files; the next start fails otherwise");
         }
         let own = (
-            it.certificate_expires,
+            vitals.certificate_expires,
             "certificate",
             "it is renewed by itself: check the clock and the log there, and restart it",
         );
         let https = (
-            it.https_certificate_expires,
+            vitals.https_certificate_expires,
             "`http.certificate`",
             "replace its files; they are read again within 15 seconds",
         );
         for (expires, what, remedy) in [own, https] {
-            if let Some((result, when)) = expiry(expires, it.clock) {
+            if let Some((result, when)) = expiry(expires, vitals.clock) {
                 self.add("certificates", result, format!("the {what} of {name} {when}"), remedy);
             }
         }
@@ -426,8 +434,9 @@ impl Examination<'_> {
             "default" => Default::default(),
             other => (format!(" --workspace {other}"), format!(" of workspace {other}")),
         };
-        let (name, subject, found) =
-            (pool.name.clone() + &option, format!("pool {}{of}", pool.name), self.findings.len());
+        let name = pool.name.clone() + &option;
+        let subject = format!("pool {}{of}", pool.name);
+        let found = self.findings.len();
         let explain = format!("`tidegate run explain RUN{option}` says what would start a run of it");
         if let Some(why) =
             pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0 && pool.queued_elements > 0)
@@ -514,7 +523,8 @@ mod tests {
                 ..VitalsView::default()
             };
             let mut own = json!(own);
-            (own["controllers"], own["nodes"]) = (json!(controllers), (1..8).map(node).collect());
+            own["controllers"] = json!(controllers);
+            own["nodes"] = (1..8).map(node).collect();
             own
         });
         change(&mut all);

@@ -97,8 +97,10 @@ mod tests {
     #[test]
     fn the_same_seed_evicts_the_same_nodes() {
         let rate: DrillRate = "50%/h".parse().unwrap();
-        let (mut one, mut other) = (NodeLifetimes::new(1, rate), NodeLifetimes::new(1, rate));
-        let (early, late) = (Duration::ZERO, Duration::from_secs(3600));
+        let mut one = NodeLifetimes::new(1, rate);
+        let mut other = NodeLifetimes::new(1, rate);
+        let early = Duration::ZERO;
+        let late = Duration::from_secs(3600);
         let nodes: Vec<String> = (0..100).map(|n| format!("n{n}")).collect();
         assert!(!nodes.iter().any(|node| one.is_due(node, early) || other.is_due(node, early)));
         let due =

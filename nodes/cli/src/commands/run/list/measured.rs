@@ -59,8 +59,8 @@ impl MeasuredArgs {
             }
         };
         let order = |keys: &[String]| SearchOrder::parse(&[&keys.join(",")], &RUN_SCHEMA);
-        let (sort, column) =
-            (order(&self.sort).map_err(wrong("--sort"))?, order(&self.column).map_err(wrong("--column"))?);
+        let sort = order(&self.sort).map_err(wrong("--sort"))?;
+        let column = order(&self.column).map_err(wrong("--column"))?;
         let filter = SearchFilter::parse(self.condition.as_deref().unwrap_or_default(), &RUN_SCHEMA);
         let filter = filter.map_err(wrong("--where"))?;
         let all = sort.keys().into_iter().chain(filter.keys().into_iter().rev()).chain(column.keys());
@@ -71,7 +71,8 @@ impl MeasuredArgs {
 
 impl RunListArgs {
     pub(super) fn run_measured(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (mut keys, is_csv) = (self.measured.keys()?, self.measured.csv);
+        let mut keys = self.measured.keys()?;
+        let is_csv = self.measured.csv;
         let Page { items, next_cursor } = self.find(client)?;
         let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
         let runs = &page.items;
@@ -132,8 +133,10 @@ impl RunListArgs {
             order_by: Some(sort.join(",")),
         };
         let limit = self.limit.unwrap_or(if *csv { usize::MAX } else { super::LIMIT }).max(1);
-        let (is_wanted, mut size) = (self.other_conditions(client)?, limit.min(PAGE));
-        let (mut items, mut cursor) = (Vec::new(), self.cursor.clone());
+        let is_wanted = self.other_conditions(client)?;
+        let mut size = limit.min(PAGE);
+        let mut items = Vec::new();
+        let mut cursor = self.cursor.clone();
         loop {
             let page = client.tracked_runs(&which, size, cursor.clone())?;
             let sent = page.items.len();
@@ -172,7 +175,8 @@ impl RunListArgs {
                 ))
             })
         });
-        let (since, text) = (since.transpose()?, self.name.as_deref().unwrap_or_default().to_lowercase());
+        let since = since.transpose()?;
+        let text = self.name.as_deref().unwrap_or_default().to_lowercase();
         let owner = if self.mine { Some(client.whoami()?.name) } else { self.owner.clone() };
         let in_pool = self.pool.as_ref().map(|pool| jobs_in(client, pool)).transpose()?;
         Ok(move |run: &TrackedRun| {
@@ -188,7 +192,8 @@ impl RunListArgs {
 fn jobs_in(client: &Client, pool: &str) -> Result<HashSet<String>, CliError> {
     let client = crate::commands::run::names::in_one_workspace(client);
     let which = RunSelection { pool: Some(pool.to_owned()), ..RunSelection::default() };
-    let (mut names, mut cursor) = (HashSet::new(), None);
+    let mut names = HashSet::new();
+    let mut cursor = None;
     loop {
         let page = client.runs(&which, PAGE, cursor)?;
         names.extend(page.items.into_iter().map(|run| run.name));
@@ -202,19 +207,23 @@ fn jobs_in(client: &Client, pool: &str) -> Result<HashSet<String>, CliError> {
 /// For CSV all parameters and metrics. For a table a few short parameters that differ, and the most common metrics unless one
 /// is `asked` for.
 fn unasked(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
-    let (mut params, mut metrics) = (BTreeSet::new(), BTreeSet::new());
-    for it in runs {
-        params.extend(it.run.params.keys());
-        metrics.extend(it.run.metrics.keys());
+    let mut params = BTreeSet::new();
+    let mut metrics = BTreeSet::new();
+    for listed in runs {
+        params.extend(listed.run.params.keys());
+        metrics.extend(listed.run.metrics.keys());
     }
-    let (mut params, mut metrics) = (Vec::from_iter(params), Vec::from_iter(metrics));
+    let mut params = Vec::from_iter(params);
+    let mut metrics = Vec::from_iter(metrics);
     if !is_csv {
         params.retain(|key| {
-            let values: HashSet<_> = runs.iter().filter_map(|it| it.run.params.get(*key)).collect();
+            let values: HashSet<_> = runs.iter().filter_map(|listed| listed.run.params.get(*key)).collect();
             values.len() > 1 && values.iter().all(|value| value.len() <= MIN_CELL)
         });
         metrics.retain(|_| asked.iter().all(|key| matches!(key.kind, KeyKind::Param | KeyKind::Tag)));
-        metrics.sort_by_cached_key(|key| runs.iter().filter(|it| !it.run.metrics.contains_key(*key)).count());
+        metrics.sort_by_cached_key(|key| {
+            runs.iter().filter(|listed| !listed.run.metrics.contains_key(*key)).count()
+        });
     }
     let most = if is_csv { usize::MAX } else { UNASKED };
     let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics)].into_iter();
@@ -235,13 +244,13 @@ fn heading(SearchKey { kind, name }: &SearchKey) -> String {
     }
 }
 
-fn value(it: &LabelledRun, SearchKey { kind, name }: &SearchKey, is_exact: bool) -> Option<String> {
+fn value(listed: &LabelledRun, SearchKey { kind, name }: &SearchKey, is_exact: bool) -> Option<String> {
     match kind {
-        KeyKind::Metric => it.metric(name, |all| all.last, is_exact),
-        KeyKind::MetricMin => it.metric(name, |all| all.min, is_exact),
-        KeyKind::MetricMax => it.metric(name, |all| all.max, is_exact),
-        KeyKind::Param => it.run.params.get(name).cloned(),
-        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => it.run.tags.get(name).cloned(),
+        KeyKind::Metric => listed.metric(name, |all| all.last, is_exact),
+        KeyKind::MetricMin => listed.metric(name, |all| all.min, is_exact),
+        KeyKind::MetricMax => listed.metric(name, |all| all.max, is_exact),
+        KeyKind::Param => listed.run.params.get(name).cloned(),
+        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => listed.run.tags.get(name).cloned(),
     }
 }
 
@@ -253,22 +262,24 @@ fn table(runs: &[LabelledRun], keys: &[SearchKey]) -> String {
             columns.push((heading.to_owned(), cells));
         }
     };
-    add("NAME", false, each(&|it| Some(it.title())));
-    add("VALUE", true, each(&|it| it.array_value.clone()));
+    add("NAME", false, each(&|listed| Some(listed.title())));
+    add("VALUE", true, each(&|listed| listed.array_value.clone()));
     keys.iter().for_each(|key| {
-        add(&heading(key), false, told_apart(|is_exact| each(&|it| value(it, key, is_exact))))
+        add(&heading(key), false, told_apart(|is_exact| each(&|listed| value(listed, key, is_exact))))
     });
-    add("STATE", false, each(&|it| Some(state(&it.run))));
-    add("EXPERIMENT", false, each(&|it| Some(it.run.experiment.clone())));
-    add("AGE", false, each(&|it| Some(between(it.run.started.as_ref(), None))));
-    add("DURATION", false, each(&|it| seconds(&it.run).map(span)));
-    let job = |it: &LabelledRun| it.run.job.clone().filter(|_| !is_own(&it.run));
+    add("STATE", false, each(&|listed| Some(state(&listed.run))));
+    add("EXPERIMENT", false, each(&|listed| Some(listed.run.experiment.clone())));
+    add("AGE", false, each(&|listed| Some(between(listed.run.started.as_ref(), None))));
+    add("DURATION", false, each(&|listed| seconds(&listed.run).map(span)));
+    let job = |listed: &LabelledRun| listed.run.job.clone().filter(|_| !is_own(&listed.run));
     add("JOB", true, each(&job));
-    if runs.iter().any(|it| it.run.tags.contains_key(ATTEMPT_TAG)) {
+    if runs.iter().any(|listed| listed.run.tags.contains_key(ATTEMPT_TAG)) {
         add(
             "ATTEMPT",
             true,
-            each(&|it| job(it).map(|_| it.run.tags.get(ATTEMPT_TAG).map_or("1", String::as_str).to_owned())),
+            each(&|listed| {
+                job(listed).map(|_| listed.run.tags.get(ATTEMPT_TAG).map_or("1", String::as_str).to_owned())
+            }),
         );
     }
     let row =
@@ -278,18 +289,19 @@ fn table(runs: &[LabelledRun], keys: &[SearchKey]) -> String {
 
 fn csv_rows(runs: &[LabelledRun], keys: &[SearchKey]) -> Vec<Vec<String>> {
     let first = "run id name job array_value parent experiment user state started seconds".split(' ');
-    let row = |it: &LabelledRun| {
-        let TrackedRun { id, name, job, parent, experiment, user, started, .. } = &it.run;
-        let (state, seconds) = (state(&it.run), seconds(&it.run).map(|seconds| seconds.to_string()));
-        let names = [&it.label, id, name]
+    let row = |listed: &LabelledRun| {
+        let TrackedRun { id, name, job, parent, experiment, user, started, .. } = &listed.run;
+        let state = state(&listed.run);
+        let seconds = seconds(&listed.run).map(|seconds| seconds.to_string());
+        let names = [&listed.label, id, name]
             .map(Some)
             .into_iter()
-            .chain([job, &it.array_value, parent].map(Option::as_ref));
+            .chain([job, &listed.array_value, parent].map(Option::as_ref));
         let rest = [experiment, user, &state]
             .map(Some)
             .into_iter()
             .chain([started.as_ref().map(|at| &at.0), seconds.as_ref()]);
-        let values = keys.iter().map(|key| value(it, key, true));
+        let values = keys.iter().map(|key| value(listed, key, true));
         names.chain(rest).map(|cell| cell.cloned()).chain(values).map(Option::unwrap_or_default).collect()
     };
     [first.map(str::to_owned).chain(keys.iter().map(heading)).collect()]

@@ -19,9 +19,12 @@ pub(super) struct TypedSpace {
 impl TypedSpace {
     /// Also returns the words with an expression in place of each parameter.
     pub(super) fn find(words: &[String]) -> Result<(TypedSpace, Vec<String>), CliError> {
-        let (mut space, mut before, mut new_words) = (TypedSpace::default(), String::new(), Vec::new());
+        let mut space = TypedSpace::default();
+        let mut before = String::new();
+        let mut new_words = Vec::new();
         for word in words {
-            let (mut new, mut rest) = (String::new(), word.as_str());
+            let mut new = String::new();
+            let mut rest = word.as_str();
             while let Some(end) = rest.find('}') {
                 // `${NAME}` and `${{inputs.x}}` are for the shell and for the run.
                 let start =
@@ -168,7 +171,8 @@ fn range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
             let mut distribution =
                 json!({"type": "loguniform", "min_value": low.ln(), "max_value": high.ln()});
             if is_whole {
-                (distribution["type"], distribution["q"]) = (json!("qloguniform"), json!(1));
+                distribution["type"] = json!("qloguniform");
+                distribution["q"] = json!(1);
             }
             let kind = if is_whole { "whole numbers" } else { "numbers" };
             Ok((distribution, None, format!("{kind} {between}, on a log scale")))

@@ -30,6 +30,7 @@ pub(super) fn example(client: &Client, job: &Value) -> Option<Value> {
         Some("integer" | "long") => json!(0),
         _ => json!(0.0),
     };
-    let (columns, row): (Vec<_>, Vec<_>) = inputs.iter().map(|it| (it["name"].clone(), value(it))).unzip();
+    let (columns, row): (Vec<_>, Vec<_>) =
+        inputs.iter().map(|column| (column["name"].clone(), value(column))).unzip();
     Some(json!({"dataframe_split": {"columns": columns, "data": [row]}}))
 }
