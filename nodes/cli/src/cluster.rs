@@ -23,7 +23,7 @@ use self::supervisor::{Supervisor, ask};
 use crate::error::CliError;
 use crate::other_servers;
 use crate::output::{OutputFormat, note};
-use crate::server::{self, Retention, Signals, StopOptions};
+use crate::server::{self, RetentionPeriods, Signals, StopOptions};
 use anyhow::anyhow;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
         None => ClusterFile::create(&data, count, http.unwrap_or(DEFAULT_HTTP))?,
     };
     refuse_all_removed(&cluster_file, &data)?;
-    let retention = (config.limits().retention, config.outputs_retention());
+    let retention = RetentionPeriods { runs: config.limits().retention, outputs: config.outputs_retention() };
     let supervisor = Rc::new(Supervisor::new(data, config, cluster_file, token.clone())?);
     supervisor.refuse_lost_majority()?;
     let tasks: Vec<_> = supervisor
@@ -78,7 +78,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
         .into_iter()
         .map(|slot| actix_rt::spawn(supervise(supervisor.clone(), slot.number)))
         .collect();
-    let outcome = serve(&supervisor, token, format, (retention, &stop), saves_context, &mut signals).await;
+    let outcome = serve(&supervisor, token, format, retention, &stop, saves_context, &mut signals).await;
     supervisor.stop();
     for task in tasks {
         task.await.map_err(|error| anyhow!("the task that supervises a controller failed: {error}"))?;
@@ -123,7 +123,8 @@ async fn serve(
     supervisor: &Supervisor,
     token: String,
     format: OutputFormat,
-    (retention, stop): (Retention, &StopOptions),
+    retention: RetentionPeriods,
+    stop: &StopOptions,
     saves_context: bool,
     signals: &mut Signals,
 ) -> Result<(), CliError> {

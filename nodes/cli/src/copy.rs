@@ -77,7 +77,7 @@ pub(crate) fn unpack(mut from: impl Read, target: &Path, name: &Path) -> io::Res
         FILE => {
             let mut file = archive.entries()?.next().ok_or(ErrorKind::UnexpectedEof)??;
             if !file.header().entry_type().is_file() {
-                return Err(io::Error::new(ErrorKind::InvalidData, "the copy is no file"));
+                return Err(io::Error::new(ErrorKind::InvalidData, "the copy is not a regular file"));
             }
             // A copy that breaks off leaves no half file in the place of a whole one.
             let draft = DraftFile::beside(&target);

@@ -58,9 +58,9 @@ pub(crate) fn exec(
     let (stdout, out) = writer(stdout);
     let (stderr, err) = writer(stderr);
     let ended = runtime.block_on(async {
-        let socket = client.open_exec(run.name, run.element).await?;
+        let (from, to) = client.open_exec(run.name, run.element).await?;
         let conversation = Conversation::new(run.name, stdout, stderr, tells_end);
-        conversation.hold(socket, start, reader(input), signals).await
+        conversation.run(from, to, start, reader(input), signals).await
     });
     // Its threads may be waiting for input.
     runtime.shutdown_background();

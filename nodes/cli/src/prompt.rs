@@ -42,7 +42,7 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<Option<bool>> {
         return Ok(None);
     }
     let mut stderr = io::stderr();
-    // Without the question, the answer is not given either.
+    // A failed write is harmless: nobody answers yes to a question that was not shown.
     drop(write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush()));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;

@@ -37,7 +37,10 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
             let status = client.wait_for_change(&name, state, pause).ok();
             is_pipeline |= status.as_ref().is_some_and(|status| status.is_pipeline);
             match status.map(|status| status.state) {
-                Some(now) if now != state => (state, pause) = (now, QUIET_PERIOD),
+                Some(now) if now != state => {
+                    state = now;
+                    pause = QUIET_PERIOD;
+                }
                 Some(_) => pause = (pause * 2).min(MAX_PAUSE),
                 None => std::thread::sleep(pause),
             }

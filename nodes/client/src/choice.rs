@@ -59,7 +59,7 @@ struct ChosenCluster {
 /// Uses the named context, otherwise the servers from the options, otherwise the current context.
 fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
     let is_variable = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
-    let (server, context) = stronger(choice.server, choice.context, is_variable)?;
+    let (server, context) = by_precedence(choice.server, choice.context, is_variable)?;
     // Without a home folder there are no contexts.
     let contexts = Contexts::of_user().ok();
     if let Some(name) = context {
@@ -119,8 +119,8 @@ fn remembering(
     Ok(servers.remembering(Contexts::of_user()?.known_file(login)?, may_learn && login.fingerprint.is_some()))
 }
 
-/// `--server` and `--context` each name a cluster. A typed option is stronger than the variable of the other.
-fn stronger<'a>(
+/// `--server` and `--context` each name a cluster. A typed option overrides the environment variable of the other.
+fn by_precedence<'a>(
     server: Option<&'a str>,
     context: Option<&'a str>,
     is_variable: impl Fn(&str, &str) -> bool,
@@ -141,11 +141,11 @@ mod tests {
     fn an_option_is_stronger_than_the_variable_of_the_other() {
         let choose = |variables: &[&str]| {
             let is_variable = |name: &str, _: &str| variables.contains(&name);
-            stronger(Some("http://h:1"), Some("lab"), is_variable).ok()
+            by_precedence(Some("http://h:1"), Some("lab"), is_variable).ok()
         };
         assert_eq!(choose(&["TIDEGATE_SERVER"]), Some((None, Some("lab"))));
         assert_eq!(choose(&["TIDEGATE_CONTEXT"]), Some((Some("http://h:1"), None)));
         assert_eq!([choose(&[]), choose(&["TIDEGATE_SERVER", "TIDEGATE_CONTEXT"])], [None, None]);
-        assert_eq!(stronger(None, Some("lab"), |_, _| true).unwrap(), (None, Some("lab")));
+        assert_eq!(by_precedence(None, Some("lab"), |_, _| true).unwrap(), (None, Some("lab")));
     }
 }

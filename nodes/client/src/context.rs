@@ -160,9 +160,9 @@ impl Contexts {
 
     /// The context with this name, or with a server of this URL.
     pub fn named(&self, name: &str) -> Result<Option<Context>, ContextError> {
-        let is_it =
+        let has_name =
             |context: &Context| context.label() == name || context.servers.iter().any(|url| url == name);
-        Ok(self.all()?.into_iter().find(is_it))
+        Ok(self.all()?.into_iter().find(has_name))
     }
 
     /// Lets commands use this cluster.

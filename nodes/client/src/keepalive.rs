@@ -11,7 +11,7 @@ use ureq::unversioned::transport::{
 };
 
 /// The kernel probes a quiet connection this often.
-const PROBE: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// A connection ends when neither data nor probes were acknowledged for this long.
 const DEAD_MS: u32 = 15_000;
 /// The same during an upload. The kernel also counts the time in which a busy server reads nothing.
@@ -62,8 +62,8 @@ impl Connector for KeepaliveConnector {
 
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, PROBE)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE)?;
+    sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
     sockopt::set_tcp_user_timeout(stream, DEAD_MS)?;
     stream.set_nodelay(true)
 }

@@ -125,7 +125,7 @@ impl Read for BodyUpload<'_> {
     }
 }
 
-/// A query of the keys that have a value.
+/// The query parameters that have a value.
 pub(crate) fn present<const N: usize>(pairs: [(&str, Option<String>); N]) -> Vec<(&str, String)> {
     pairs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

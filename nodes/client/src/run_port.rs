@@ -7,7 +7,7 @@ use tidegate_api::Problem;
 use ureq::Agent;
 
 /// How long an agent may take to restart.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why a run could not log.
@@ -27,7 +27,7 @@ pub fn log_from_run(
     waiting: impl FnOnce(),
 ) -> Result<(), RunPortError> {
     let config =
-        Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(PATIENCE));
+        Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(RESTART_TIMEOUT));
     let agent = config.build().new_agent();
     let begun = Instant::now();
     let mut waiting = Some(waiting);
@@ -45,10 +45,14 @@ pub fn log_from_run(
                 let problem = Problem::new(status.as_u16(), "not-logged", "Nothing was logged", detail);
                 return Err(RunPortError::Refused(Box::new(problem)));
             }
-            Err(source) if begun.elapsed() >= PATIENCE => {
+            Err(source) if begun.elapsed() >= RESTART_TIMEOUT => {
                 return Err(RunPortError::Unreachable { url: url.to_owned(), source });
             }
-            Err(_) => waiting.take().into_iter().for_each(|tell| tell()),
+            Err(_) => {
+                if let Some(notify) = waiting.take() {
+                    notify();
+                }
+            }
         }
         std::thread::sleep(PAUSE);
     }

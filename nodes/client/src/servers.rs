@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// No cluster has more controllers.
+/// Limits how many URLs are learned from a server. No cluster has more controllers.
 const MAX_LEARNED: usize = 32;
 
 /// The URLs of the controllers of one cluster.
@@ -55,12 +55,12 @@ impl Servers {
         Servers { memory: Some(ServerMemory { path, known: Mutex::new(known), named }), ..self }
     }
 
-    /// Whether a server is still to name the others.
+    /// Whether the next request should ask for the URLs of the other controllers.
     pub(crate) fn wants_others(&self) -> bool {
         self.memory.as_ref().is_some_and(|memory| memory.named.is_some()) && self.extended.get().is_none()
     }
 
-    /// The restore that a server must have. One that the user names for a command needs none.
+    /// The latest restore from a backup that this login has seen; a server from before it is stale. `None` with `--server`.
     pub(crate) fn restored(&self) -> Option<u64> {
         let memory = self.memory.as_ref().filter(|memory| memory.named.is_some())?;
         Some(memory.known.lock().unwrap_or_else(PoisonError::into_inner).restored)

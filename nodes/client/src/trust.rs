@@ -1,4 +1,4 @@
-//! Which HTTPS servers a client accepts. Without more, they are those whose certificate this machine trusts.
+//! Which HTTPS servers a client accepts. By default, they are those whose certificate this machine trusts.
 
 use crate::client::Client;
 use crate::error::ClientError;

@@ -95,7 +95,7 @@ impl Client {
             });
         }
         if answer.header("sec-websocket-accept") != std::str::from_utf8(&hash_key(key.as_bytes())).ok() {
-            return Err(ClientError::unreachable(server, "it is no WebSocket server"));
+            return Err(ClientError::unreachable(server, "it is not a WebSocket server"));
         }
         let codec = Codec::new().client_mode().max_size(MESSAGE_MAX_BYTES);
         let (from, to) = split(stream);
@@ -142,7 +142,7 @@ async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeAnswer> 
             break end;
         }
         if bytes.len() > HEAD_MAX_BYTES {
-            return Err(io::Error::new(ErrorKind::InvalidData, "its answer is no HTTP"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "its answer is not HTTP"));
         }
         if stream.read_buf(&mut bytes).await? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -188,7 +188,7 @@ impl SocketWriter {
         self.send(Message::Text(serde_json::to_string(value)?.into())).await
     }
 
-    /// Tells the server that this client is there, without a question. So it is heard even while it reads nothing.
+    /// Sends a heartbeat. It is an unsolicited pong, so it works even while this client reads no pings.
     pub async fn beat(&mut self) -> io::Result<()> {
         self.send(Message::Pong(Bytes::new())).await
     }

@@ -108,7 +108,10 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
 }
 
 fn for_skypilot_task(line: &TypedLine<'_>, file: &str) -> Option<String> {
-    let task = serde_json::Value::from(read_keys(Path::new(is_document(file).then_some(file)?)).ok()?);
+    if !is_document(file) {
+        return None;
+    }
+    let task = serde_json::Value::from(read_keys(Path::new(file)).ok()?);
     let run = task["run"].as_str().filter(|_| task["service"].is_null())?;
     let nodes = task["num_nodes"].as_u64().map(|nodes| nodes.to_string());
     let mut words = vec!["submit"];

@@ -106,7 +106,10 @@ async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError
     }
     let member = tidegate_server::join(&data, bundle.exists().then_some(bundle.as_path()), note)?;
     if member.id != slot.id {
-        supervisor.change(number, |slot| (slot.id, slot.replacing) = (member.id, None))?;
+        supervisor.change(number, |slot| {
+            slot.id = member.id;
+            slot.replacing = None;
+        })?;
         note(format_args!("c{number} has a new controller: c{} in place of c{}", member.id, slot.id));
     }
     Ok(())

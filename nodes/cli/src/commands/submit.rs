@@ -277,7 +277,9 @@ impl SubmitArgs {
         let job = data_inputs::with_inputs(job, &self.input)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
         job.tidegate.after.extend(self.after.iter().map(|after| after.0.clone()));
-        job.tidegate.array.take_if(|_| self.count.is_some());
+        if self.count.is_some() {
+            job.tidegate.array = None;
+        }
         job.tidegate.team = self.team.clone().or(job.tidegate.team);
         job.tidegate.max_concurrent = self.max_concurrent.or(job.tidegate.max_concurrent);
         let wrong = unsupported(&job);
@@ -359,12 +361,7 @@ impl SubmitArgs {
             return self.follow_sweep(format, client, name);
         }
         if self.stream && !is_pipeline {
-            let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
-            if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
-                log::note_other_logs(client, target)?;
-            }
-            follow::report_pending_results(client, name);
-            log::print_both(client, target, true)?;
+            self.stream_log(client, target, job)?;
         }
         let print = |step: &ChildView, label: &str| {
             let mut run = step.name.iter().filter(|_| step.reused_from.is_none());
@@ -384,6 +381,16 @@ impl SubmitArgs {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
         self.conclude(client, answer, &status)
+    }
+
+    /// Prints the output of a command job until it ends.
+    fn stream_log(&self, client: &Client, target: LogTarget<'_>, job: &CommandJob) -> Result<(), CliError> {
+        let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
+        if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
+            log::note_other_logs(client, target)?;
+        }
+        follow::report_pending_results(client, target.name);
+        log::print_both(client, target, true)
     }
 
     fn conclude(

@@ -1,6 +1,7 @@
 //! `tidegate top` shows what runs and nodes use, again and again.
 
 use crate::array_index::indices_of;
+use crate::commands::run::list::all_pages;
 use crate::commands::run::names::{NameUse, resolve_name};
 use crate::duration::duration;
 use crate::error::CliError;
@@ -13,7 +14,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
-use tidegate_api::{GaugeView, NodeView, Page, TopItem};
+use tidegate_api::{GaugeView, NodeView, TopItem};
 use tidegate_client::{Client, ClientError, NodeSelection};
 use tidegate_spec::ArrayIndices;
 
@@ -52,9 +53,11 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 
 impl TopArgs {
     pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        self.name.as_mut().map(|name| resolve_name(client, name, NameUse::Read)).transpose()?;
-        // A name that does not exist is an error, not an empty table.
-        self.name.as_ref().map(|name| client.run_status(name)).transpose()?;
+        if let Some(name) = &mut self.name {
+            resolve_name(client, name, NameUse::Read)?;
+            // A name that does not exist is an error, not an empty table.
+            client.run_status(name)?;
+        }
         let first = self.fetch(client)?;
         if self.once || format != OutputFormat::Table || !io::stdout().is_terminal() {
             return format.print(&first, |screen| screen.text(usize::MAX));
@@ -79,8 +82,8 @@ impl TopArgs {
 
     fn fetch(&self, client: &Client) -> Result<TopScreen, ClientError> {
         let pool = || self.pool.clone();
-        let runs = all_pages(|cursor| client.top(self.name.clone(), pool(), PAGE, cursor))?;
-        let mut nodes = all_pages(|cursor| {
+        let runs = all_pages(&|cursor| client.top(self.name.clone(), pool(), PAGE, cursor))?;
+        let mut nodes = all_pages(&|cursor| {
             client.nodes(NodeSelection { pool: pool(), machine: None, limit: Some(PAGE), cursor })
         })?;
         if self.name.is_some() {
@@ -95,18 +98,6 @@ impl TopArgs {
         }
         Ok(TopScreen { nodes, runs, indices })
     }
-}
-
-fn all_pages<T>(
-    page: impl Fn(Option<String>) -> Result<Page<T>, ClientError>,
-) -> Result<Vec<T>, ClientError> {
-    let mut all = page(None)?;
-    while let Some(cursor) = all.next_cursor.take() {
-        let next = page(Some(cursor))?;
-        all.items.extend(next.items);
-        all.next_cursor = next.next_cursor;
-    }
-    Ok(all.items)
 }
 
 impl TopScreen {

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{interval, timeout};
 
 /// The server ends the command of a client that is silent for much longer.
-const BEAT: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The server says something at least every few seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
@@ -43,9 +43,10 @@ impl Conversation<'_> {
     }
 
     /// Starts the command, and returns its exit code.
-    pub(super) async fn hold(
+    pub(super) async fn run(
         self,
-        (mut from, mut to): (ClientSocketReader, SocketWriter),
+        mut from: ClientSocketReader,
+        mut to: SocketWriter,
         start: ExecStart,
         input: mpsc::Receiver<Vec<u8>>,
         signals: LocalSignals,
@@ -56,8 +57,8 @@ impl Conversation<'_> {
         }
         let signals = ExecSignals::listen(signals, has_terminal).map_err(anyhow::Error::from)?;
         tokio::select! {
-            ended = self.hear(&mut from) => ended,
-            interrupted = speak(to, input, signals, &self.room, &self.has_room) => Err(interrupted),
+            ended = self.receive_output(&mut from) => ended,
+            interrupted = send_input(to, input, signals, &self.room, &self.has_room) => Err(interrupted),
         }
     }
 
@@ -72,7 +73,7 @@ impl Conversation<'_> {
         }
     }
 
-    async fn hear(&self, from: &mut ClientSocketReader) -> Result<i32, CliError> {
+    async fn receive_output(&self, from: &mut ClientSocketReader) -> Result<i32, CliError> {
         loop {
             let message = timeout(MAX_SILENCE, from.next()).await;
             let message = message.unwrap_or_else(|_| Err(io::Error::other("the server is silent")));
@@ -82,7 +83,7 @@ impl Conversation<'_> {
                 Some(ServerMessage::Binary(bytes)) => {
                     let Some((stream, text)) = bytes.split_first() else { continue };
                     let to = if *stream == STDERR_BYTE { &self.stderr } else { &self.stdout };
-                    // Its thread knows why.
+                    // Writing has failed. `exec` returns that error when it joins the writer thread.
                     if to.send(text.to_vec()).await.is_err() {
                         return Ok(0);
                     }
@@ -125,8 +126,8 @@ impl Conversation<'_> {
     }
 }
 
-/// Sends input, signals and signs of life. Returns only if a person insists on the end.
-async fn speak(
+/// Sends input, signals and heartbeats. Returns only after a second Ctrl-C.
+async fn send_input(
     mut to: SocketWriter,
     mut input: mpsc::Receiver<Vec<u8>>,
     mut signals: ExecSignals,
@@ -135,7 +136,7 @@ async fn speak(
 ) -> CliError {
     let mut has_input = true;
     let mut was_interrupted = false;
-    let mut beat = interval(BEAT);
+    let mut beat = interval(HEARTBEAT_INTERVAL);
     loop {
         let sent = tokio::select! {
             piece = input.recv(), if has_input && room.get() >= PIECE_BYTES as u64 => match piece {
@@ -160,7 +161,7 @@ async fn speak(
             _ = beat.tick() => to.beat().await,
         };
         if sent.is_err() {
-            // What the server has sent before says why.
+            // `receive_output` reports why the connection has ended.
             std::future::pending::<()>().await;
         }
     }

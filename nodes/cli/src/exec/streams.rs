@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::thread::{self, JoinHandle};
 use tokio::sync::mpsc;
 
-/// Below the smallest limit on the way.
+/// The size of one message of input, which is below the limits of the gateway and the agent.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
 /// Pieces that wait on the way through this process.
 const WAITING: usize = 4;

@@ -12,13 +12,13 @@ use tidegate_client::Client;
 
 /// The pause between two looks at the steps. Each step adds a millisecond.
 const PAUSE: Duration = Duration::from_millis(250);
-/// So many logs are followed at once. The others are printed when there is room, or when their steps end.
+/// At most this many logs are followed at once. The others are printed when there is room, or when their steps end.
 const FOLLOWED: usize = 32;
 
 /// Prints the log of a step, with a label, and follows it until the step ends.
 pub(crate) type StepLogPrinter<'a> = &'a (dyn Fn(&ChildView, &str) -> Result<(), CliError> + Sync);
 
-/// The commands that ask go on with a request that reports an unknown run or a silent server.
+/// `false` if the request fails. The caller's next request then reports the unknown run or the silent server.
 pub(crate) fn is_pipeline(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run_status(name).is_ok_and(|status| status.is_pipeline)
 }
@@ -58,10 +58,11 @@ pub(crate) fn wait(
     name: &str,
     logs: Option<StepLogPrinter<'_>>,
 ) -> Result<RunStatus, CliError> {
-    // It is not joined, so that an error in printing ends the command.
+    // The waiting thread is not joined, so that an error in printing ends the command.
     let (sender, ended) = mpsc::channel();
-    let waiting = (client.clone(), name.to_owned());
-    std::thread::spawn(move || sender.send(super::wait(&waiting.0, &waiting.1)));
+    let waiter = client.clone();
+    let run = name.to_owned();
+    std::thread::spawn(move || sender.send(super::wait(&waiter, &run)));
     let quiet = client.clone().without_retries().notifying(drop);
     std::thread::scope(|scope| {
         let mut steps = FollowedSteps { logs, scope, states: HashMap::new(), following: HashMap::new() };

@@ -5,7 +5,7 @@ use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputS
 
 /// `tidegate_automl_report.py` begins the report with this line, and ends it with an empty one.
 const HEADING: &str = "AutoML has read the table:\n";
-/// So much of a log is searched.
+/// At most this much of a log is searched.
 const LOG_BYTES: usize = 1 << 20;
 
 /// The run of an AutoML job is a sweep that has kept the keys of its task.

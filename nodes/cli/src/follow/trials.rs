@@ -19,10 +19,10 @@ use tidegate_spec::{PipelineDocument, TRIAL_LIMIT, short_number};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The rows of a table that is printed once.
 pub(crate) const ROWS: usize = 20;
-/// So much is shown of the errors of the first trial that fails.
+/// At most this much is shown of the errors of the first trial that fails.
 const LAST_LINES: usize = 10;
 
-/// The commands that ask go on with a request that reports an unknown run or a silent server.
+/// `false` if the request fails. The caller's next request then reports the unknown run or the silent server.
 pub(crate) fn is_sweep(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run(name, None).is_ok_and(|run| PipelineDocument::is_sweep(&run.job))
 }
@@ -39,15 +39,15 @@ pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usi
 
 /// Waits until a sweep has ended. A terminal shows its table meanwhile; a log gets a line when more trials have ended.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
-    // It is not joined, so that an error in printing ends the command.
+    // The waiting thread is not joined, so that an error in printing ends the command.
     let (sender, ended) = mpsc::channel();
-    let waiting = (client.clone(), name.to_owned());
+    let waiter = client.clone();
+    let run = name.to_owned();
     let screen = ProgressBar::no_length()
         .with_style(ProgressStyle::with_template("{msg}").map_err(anyhow::Error::from)?);
     let notes = screen.clone();
     std::thread::spawn(move || {
-        let (client, name) = waiting;
-        sender.send(client.wait(&name, |text| notes.suspend(|| note(format_args!("run {name}: {text}")))))
+        sender.send(waiter.wait(&run, |text| notes.suspend(|| note(format_args!("run {run}: {text}")))))
     });
     let quiet = client.clone().without_retries().notifying(drop);
     let mut told = 0;
@@ -64,7 +64,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 awaits_report = false;
                 screen.suspend(|| note(report));
             }
-            if sweep.counts.failed > 0 && !std::mem::replace(&mut has_told_failure, true) {
+            if sweep.counts.failed > 0 && !has_told_failure {
+                has_told_failure = true;
                 screen.suspend(|| tell_failure(&quiet, name))?;
             }
             if !screen.is_hidden() {
@@ -77,7 +78,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
                 sweep.items.truncate(rows - running.len());
                 sweep.items.extend(running);
                 screen.set_message(printable::lines(&table(&sweep)).into_owned());
-            } else if status.is_none() && std::mem::replace(&mut told, ended_trials(&sweep)) != told {
+            } else if status.is_none() && ended_trials(&sweep) != told {
+                told = ended_trials(&sweep);
                 note(summary(&sweep));
             }
         }

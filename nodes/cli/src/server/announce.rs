@@ -25,7 +25,7 @@ pub(crate) fn up(
     servers: &[String],
     data: &Path,
     pool: &str,
-    retention: Retention,
+    retention: RetentionPeriods,
     is_standby: bool,
 ) -> Result<(), CliError> {
     let next = if is_standby {
@@ -66,9 +66,13 @@ pub(crate) fn login(url: &str, fingerprint: Fingerprint, token: &Path) {
 }
 
 /// How long ended runs are kept, and their outputs if that is shorter.
-pub(crate) type Retention = (Millis, Option<Millis>);
+#[derive(Clone, Copy)]
+pub(crate) struct RetentionPeriods {
+    pub(crate) runs: Millis,
+    pub(crate) outputs: Option<Millis>,
+}
 
-fn kept((runs, outputs): Retention) -> String {
+fn kept(RetentionPeriods { runs, outputs }: RetentionPeriods) -> String {
     let days = |span: Millis| count(usize::try_from(span.0 / 86_400_000).unwrap_or(usize::MAX), "day");
     let runs = days(runs);
     let kept = match outputs {
@@ -87,9 +91,9 @@ mod tests {
     #[test]
     fn the_retention_is_given_in_days() {
         let days = |days: u64| Millis::seconds(days * 86_400);
-        let same = kept((days(30), None));
+        let same = kept(RetentionPeriods { runs: days(30), outputs: None });
         assert!(same.contains("logs and outputs for 30 days;"), "{same}");
-        let shorter = kept((days(30), Some(days(1))));
+        let shorter = kept(RetentionPeriods { runs: days(30), outputs: Some(days(1)) });
         assert!(shorter.contains("logs for 30 days, and their outputs for 1 day;"), "{shorter}");
     }
 }

@@ -62,7 +62,7 @@ async fn announce(
         &context.servers,
         data,
         pools,
-        (retention, controller.outputs_retention()),
+        announce::RetentionPeriods { runs: retention, outputs: controller.outputs_retention() },
         is_standby,
     )?;
     if let Some(url) = &server.public_url {

@@ -50,7 +50,7 @@ impl Client {
         self.get(&format!("{}/status", path(AssetKind::WEBHOOK, name)), &[])
     }
 
-    /// Has a test message sent, and waits for the result.
+    /// Asks the server to send a test message, and waits for the result.
     pub fn test_webhook(&self, name: &str) -> Result<WebhookTest, ClientError> {
         self.post_with_wait(&format!("{}/test", path(AssetKind::WEBHOOK, name)), Duration::from_secs(45))
     }

@@ -11,7 +11,7 @@ use ureq::http::Method;
 
 /// How long a controller may take to copy its history and to list its blobs.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
-/// A controller that sends nothing for so long afterwards is given up.
+/// The download fails if the controller sends nothing for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Client {

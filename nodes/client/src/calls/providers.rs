@@ -10,7 +10,7 @@ use tidegate_api::{
 };
 
 /// How long the server may take if it reads a cloud's price list.
-const CLOUD: Duration = Duration::from_secs(300);
+const CLOUD_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Client {
     pub fn providers(&self) -> Result<Page<ProviderView>, ClientError> {
@@ -19,7 +19,7 @@ impl Client {
 
     /// Tries an account, and creates nothing.
     pub fn check_provider(&self, name: &str) -> Result<Page<ProviderFinding>, ClientError> {
-        self.get_with_wait(&format!("/providers/{}/check", segment(name)), &[], CLOUD)
+        self.get_with_wait(&format!("/providers/{}/check", segment(name)), &[], CLOUD_TIMEOUT)
     }
 
     /// The console of a node's VM that did not join.
@@ -37,7 +37,7 @@ impl Client {
         self.get_with_wait(
             &format!("/providers/{}/sizes", segment(name)),
             &present([("family", family), ("tier", tier)]),
-            CLOUD,
+            CLOUD_TIMEOUT,
         )
     }
 

@@ -28,17 +28,20 @@ pub(super) fn send_small<'a>(
     mut progress: impl FnMut(u64),
 ) -> Result<Vec<&'a Digest>, ClientError> {
     let length = |digest: &Digest| contents.get(digest).map_or(u64::MAX, |(length, _)| *length);
-    let (small, mut others): (Vec<_>, Vec<_>) =
+    let (small, mut others): (Vec<&Digest>, Vec<&Digest>) =
         missing.into_iter().partition(|digest| length(digest) <= SMALL_BYTES);
     let mut rest = small.as_slice();
     while rest.len() > 1 {
-        let mut left = BATCH_BYTES;
-        let fits = |digest: &&&Digest| {
-            let after = left.checked_sub(length(digest));
-            left = after.unwrap_or(0);
-            after.is_some()
-        };
-        let (batch, after) = rest.split_at(rest.iter().take(BATCH_FILES).take_while(fits).count());
+        let mut files = 0;
+        let mut bytes = 0;
+        for digest in rest.iter().take(BATCH_FILES) {
+            bytes += length(digest);
+            if bytes > BATCH_BYTES {
+                break;
+            }
+            files += 1;
+        }
+        let (batch, after) = rest.split_at(files);
         match send_batch(client, contents, batch) {
             Ok(true) => progress(batch.iter().map(|digest| length(digest)).sum()),
             Ok(false) => others.extend(batch),

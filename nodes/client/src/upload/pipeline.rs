@@ -14,7 +14,8 @@ pub fn gather_pipeline(
     folder: &Path,
     report: UploadReporter<'_>,
 ) -> Result<Upload, ClientError> {
-    let (mut upload, mut gathered) = (Upload::default(), HashMap::<String, CommandJob>::new());
+    let mut upload = Upload::default();
+    let mut gathered: HashMap<String, CommandJob> = HashMap::new();
     for mut part in document.parts() {
         // Many steps may have the same component.
         let same = json!([part.job, part.includes]).to_string();

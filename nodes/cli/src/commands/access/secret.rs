@@ -12,7 +12,7 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::DatastoreSpec;
 
-/// A shorter value occurs in most logs by chance.
+/// A secret shorter than this gets a warning: it occurs in most logs by chance, and is masked there.
 const SHORT_BYTES: usize = 4;
 
 #[derive(Debug, Subcommand)]

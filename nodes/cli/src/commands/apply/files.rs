@@ -63,7 +63,8 @@ pub(super) fn find<'a>(
 
 /// The folder that a file names as its `code`, unless the file lies in it. What is wrong with a file is reported when it is read.
 fn code_folder(file: &Path) -> Option<PathBuf> {
-    let (file, keys) = (file.canonicalize().ok()?, read_keys(file).ok()?);
+    let keys = read_keys(file).ok()?;
+    let file = file.canonicalize().ok()?;
     let code = keys.get("code")?.as_str()?;
     let folder = file.parent()?.join(code.strip_prefix("file:").unwrap_or(code)).canonicalize().ok()?;
     (!file.starts_with(&folder)).then_some(folder)

@@ -160,7 +160,7 @@ impl AssetAction for BatchEndpointSubcommand {
                     client,
                 )
             }
-            Self::Invoke { name, deployment, options } => options.run((&name, deployment), format, global),
+            Self::Invoke { name, deployment, options } => options.run(&name, deployment, format, global),
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
             Self::List => list_endpoints(format, client),
             Self::Show { name } => show(AssetKind::BATCH_ENDPOINT, &name, format, client),

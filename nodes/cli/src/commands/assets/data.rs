@@ -170,7 +170,7 @@ impl AssetAction for DataSubcommand {
             }
             DataSubcommand::Rm { path } => {
                 let address = in_datastore(&path);
-                // The server takes a path without files for removed.
+                // Removing a missing path succeeds on the server, so it is listed first to report a typo.
                 if DataAddress::own_path(&address).is_some() {
                     client.data_files(&address, false, 0)?;
                 }

@@ -164,7 +164,7 @@ impl AssetAction for EndpointSubcommand {
             EndpointSubcommand::List => format.print(&client.endpoints()?, |page| view::list(&page.items)),
             EndpointSubcommand::Show { name } => view::show(&online(client, &name)?, format, client),
             EndpointSubcommand::Invoke(invoke) if invoke.data.is_none() && invoke.request_file.is_none() => {
-                invoke.batch.run((&invoke.name, invoke.deployment), format, global)
+                invoke.batch.run(&invoke.name, invoke.deployment, format, global)
             }
             EndpointSubcommand::Invoke(invoke) if *invoke.batch != BatchInvokeOptions::default() => Err(CliError::Usage(
                 "--body and --request-file are for an online endpoint, and the other options for a batch endpoint".to_owned(),

@@ -129,7 +129,7 @@ fn text(all: &[WebhookStatus]) -> String {
 
 /// The latest version goes last, so that no earlier one is used meanwhile.
 fn delete_all_versions(name: &str, client: &Client) -> Result<(), CliError> {
-    // It says so if there is no such webhook.
+    // This fails if there is no such webhook.
     client.webhook_status(name)?;
     for webhook in client.assets(AssetKind::WEBHOOK)?.items.iter().filter(|webhook| webhook.name == name) {
         client.delete_asset(AssetKind::WEBHOOK, name, &webhook.version)?;

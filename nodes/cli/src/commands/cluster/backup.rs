@@ -164,7 +164,9 @@ impl BackupRestoreArgs {
             None => Some(StoredBackup::open(source)?),
             Some(_) => None,
         };
-        backup.as_ref().map(check).transpose()?;
+        if let Some(backup) = &backup {
+            check(backup)?;
+        }
         let cluster =
             backup.map_or_else(|| RestorableCluster::of_folder(source), RestorableCluster::of_backup);
         let cluster = cluster.map_err(anyhow::Error::from)?;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, VitalsView};
 use tidegate_client::{Client, ClientError};
 
-/// A controller waits for its leader for one second.
-const PATIENCE: Duration = Duration::from_secs(8);
+/// How long the other controllers get to answer. One without a leader needs at least a second.
+const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
@@ -39,7 +39,7 @@ fn ask_all(client: &Client, first: VitalsView) -> Vec<ControllerAnswer> {
         (id, answer)
     });
     let answers = asked.collect::<Vec<_>>().into_iter().map(|(id, answer)| {
-        let answer = answer.recv_timeout(PATIENCE.saturating_sub(began.elapsed()));
+        let answer = answer.recv_timeout(VITALS_TIMEOUT.saturating_sub(began.elapsed()));
         answer.unwrap_or_else(|_| ControllerAnswer::Missing(id, "no answer".to_owned()))
     });
     [ControllerAnswer::Given(Box::new(first))].into_iter().chain(answers).collect()

@@ -49,7 +49,8 @@ impl DownArgs {
                 kill_process(process, Signal::INT).context("cannot send the server a signal")?;
                 break;
             }
-            if !std::mem::replace(&mut told, true) {
+            if !told {
+                told = true;
                 let runs = count(active as usize, "run");
                 note(format_args!("waiting for {runs} to end; `tidegate down --force` stops runs"));
             }

@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, StatusView, VitalsView};
 use tidegate_client::Client;
 
-/// An election takes less.
-const USUAL: Duration = Duration::from_secs(1);
+/// The majority is checked only after this time, which is longer than an election takes.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
 /// A controller without a leader takes one second for its vitals.
-const PATIENCE: Duration = Duration::from_secs(2);
+const VITALS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The status, or an error that names the controllers that are missing for a majority.
 pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
     let (sender, answer) = mpsc::channel();
     let asking = client.clone();
-    // The receiver is gone if the majority is.
+    // Nobody receives the answer if a lost majority was reported first.
     thread::spawn(move || drop(sender.send(asking.status())));
-    let mut wait = USUAL;
+    let mut wait = ELECTION_TIME;
     let mut lost = None;
     loop {
         match answer.recv_timeout(wait) {
@@ -27,10 +27,14 @@ pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(anyhow!("the request for the status has failed").into());
             }
-            Err(RecvTimeoutError::Timeout) => lost.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))?,
+            Err(RecvTimeoutError::Timeout) => {
+                if let Some(text) = lost {
+                    return Err(CliError::Unreachable(text));
+                }
+            }
         }
         lost = lost_majority(client);
-        wait = if lost.is_some() { Duration::ZERO } else { USUAL };
+        wait = if lost.is_some() { Duration::ZERO } else { ELECTION_TIME };
     }
 }
 
@@ -79,7 +83,7 @@ fn ask_all(client: &Client) -> Vec<VitalsView> {
         thread::spawn(move || drop(sender.send(one.vitals())));
     }
     drop(sender);
-    std::iter::from_fn(|| answers.recv_timeout(PATIENCE.saturating_sub(began.elapsed())).ok())
+    std::iter::from_fn(|| answers.recv_timeout(VITALS_TIMEOUT.saturating_sub(began.elapsed())).ok())
         .flatten()
         .collect()
 }

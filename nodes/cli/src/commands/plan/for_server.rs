@@ -11,7 +11,7 @@ use tidegate_client::{Client, ServerTrust, Servers};
 use tidegate_planner::question::{CurvePoint, Question};
 use tidegate_study::{ReportDepth, Sizes, Study};
 
-/// Lower than that of controllers and runs.
+/// Gives the planner a lower CPU priority than controllers and runs have.
 const NICENESS: i32 = 10;
 
 pub(crate) fn run() -> Result<(), CliError> {

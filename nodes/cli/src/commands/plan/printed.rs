@@ -65,7 +65,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
         ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "SIMULATED BY"],
         report.plans.iter().map(row),
     ));
-    parts.extend(binds(report));
+    parts.extend(bottlenecks(report));
     parts.push(costs(report));
     parts.extend(teams(report));
     let charts: Vec<String> =
@@ -78,7 +78,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
 }
 
 /// Which plans are overloaded, and what the jobs of each wait for.
-fn binds(report: &PlanReport) -> Option<String> {
+fn bottlenecks(report: &PlanReport) -> Option<String> {
     let mut lines = Vec::new();
     for (plan, verdict) in report.plans.iter().filter_map(|plan| Some((plan, plan.verdict.as_ref()?))) {
         let line = |text: &String| crate::printable::one_line(&format!("{}: {text}", plan.name)).into_owned();

@@ -12,7 +12,7 @@ use tidegate_study::StudyProgress;
 
 /// The bar has this many steps.
 const STEPS: u64 = 1000;
-/// Without a terminal, a line tells the progress after each so many seconds.
+/// Without a terminal, the progress is printed at this interval, in seconds.
 const LINE_AFTER: u64 = 20;
 
 pub(super) struct PlanProgressBar {

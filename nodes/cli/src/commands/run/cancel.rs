@@ -1,6 +1,8 @@
 //! `tidegate run cancel` cancels runs by name or by filter.
 
 use super::control::for_each;
+use super::list::all_pages;
+use super::names::in_one_workspace;
 use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
@@ -126,19 +128,9 @@ impl RunCancelArgs {
             mine: self.mine,
             ..RunSelection::default()
         };
-        // A list covers all workspaces unless one is named, and a cancellation only one.
-        let client = client.in_workspace(client.workspace().or_else(|| Some("default".to_owned())));
-        let mut names = Vec::new();
-        let mut cursor: Option<String> = None;
-        loop {
-            let page = client.runs(&open, PAGE, cursor)?;
-            let open = page.items.into_iter().filter(|run| !run.state.is_over());
-            names.extend(open.map(|run| run.name));
-            match page.next_cursor {
-                Some(next) => cursor = Some(next),
-                None => return Ok(names),
-            }
-        }
+        let client = in_one_workspace(client);
+        let runs = all_pages(&|cursor| client.runs(&open, PAGE, cursor))?;
+        Ok(runs.into_iter().filter(|run| !run.state.is_over()).map(|run| run.name).collect())
     }
 }
 

@@ -21,7 +21,7 @@ const MAX_RUNS: usize = 100;
 static LEFT_OUT: LazyLock<Vec<String>> = LazyLock::new(|| JOB_KEYS.paths(|key| !key.is_compared));
 /// The digests that the server adds to the job of a pipeline.
 const DIGESTS: [&str; 3] = ["plan", "submitted", "document"];
-/// Of a beginning that all values share, a table shows only the last characters.
+/// A table shows this many characters from the end of a prefix that all values share.
 const SHARED: usize = 16;
 
 #[derive(Debug, Args)]

@@ -19,7 +19,7 @@ pub(crate) struct RunCopyArgs {
     source: String,
     /// Where to copy it; in a run: NAME:PATH
     target: String,
-    /// For hands that are used to `cp -r`: folders are always copied with what is in them
+    /// Ignored, for users of `cp -r`: directories are always copied recursively
     #[arg(short, long, hide = true)]
     recursive: bool,
     #[command(flatten)]

@@ -64,12 +64,15 @@ impl RunDownloadArgs {
 
     /// Downloads all outputs of a run, and returns their folders.
     pub(super) fn fetch_all(client: &Client, name: &str, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
-        let name = name.to_owned();
-        let output_name = None;
-        let path = None;
-        let element = None;
-        let attempt = None;
-        let all = RunDownloadArgs { name, output_name, all: true, checkpoint: false, path, element, attempt };
+        let all = RunDownloadArgs {
+            name: name.to_owned(),
+            output_name: None,
+            all: true,
+            checkpoint: false,
+            path: None,
+            element: None,
+            attempt: None,
+        };
         let found = all.find(client, &client.run(&all.name, None)?, folder)?;
         Self::write(client, &found, folder)?;
         client.run_status(&all.name)?.notes.iter().for_each(note);
@@ -157,12 +160,8 @@ impl RunDownloadArgs {
         let own = if with_logged { own_logged_runs(client, name)? } else { BTreeMap::new() };
         let mut of_each = wanted;
         if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
-            found.extend(wanted.of_element(
-                OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? },
-                None,
-                folder,
-                &mut names,
-            ));
+            let combined = OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? };
+            found.extend(wanted.of_element(combined, None, folder, &mut names));
             of_each = OutputSelection::Nothing;
         }
         for (element, place) in self.places(client, run, folder)? {
@@ -198,7 +197,6 @@ impl RunDownloadArgs {
         }
         if !self.checkpoint && checkpoints > 0 {
             found.retain(|found| !found.is_checkpoint);
-            let name = &run.summary.name;
             let workspace = client.workspace_option();
             note(format_args!(
                 "run {name} has a checkpoint; `tidegate run download {name} --checkpoint{workspace}` fetches it"
@@ -275,7 +273,9 @@ impl RunDownloadArgs {
                 note(format_args!("its script works in place, so its files are in {directory}"));
             }
         }
-        remote.values().filter(|_| self.output_name.is_none()).for_each(note);
+        if self.output_name.is_none() {
+            remote.values().for_each(note);
+        }
         let mut sums: BTreeMap<&str, (u32, u64, u64)> = BTreeMap::new();
         for DownloadOutput { output, element, .. } in found {
             let has_all = element.is_none() && run.summary.parent.is_some();

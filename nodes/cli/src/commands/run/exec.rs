@@ -17,7 +17,7 @@ pub(crate) struct RunExecArgs {
     /// Allocate a terminal for the command
     #[arg(short, long)]
     tty: bool,
-    /// For hands that are used to `-it`: input is always passed on
+    /// Ignored, for users of `docker exec -it`: input is always passed on
     #[arg(short, hide = true)]
     interactive: bool,
     /// Program and arguments; put `--` before them if the first one begins with `-` [default: a shell]
@@ -45,7 +45,7 @@ impl RunExecArgs {
 }
 
 impl CommandStreams {
-    /// Those of this process.
+    /// The standard streams of this process.
     pub(crate) fn own() -> CommandStreams {
         CommandStreams {
             input: Box::new(io::stdin()),

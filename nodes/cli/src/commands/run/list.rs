@@ -7,8 +7,8 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, elements, table_without_empty};
 use clap::Args;
-use tidegate_api::RunSummary;
-use tidegate_client::{Client, RunSelection};
+use tidegate_api::{Page, RunSummary};
+use tidegate_client::{Client, ClientError, RunSelection};
 
 /// Runs that are listed without `--limit`.
 const LIMIT: usize = 50;
@@ -155,6 +155,19 @@ fn count_after(client: &Client, filters: &RunSelection, cursor: String) -> Resul
         next = page.next_cursor;
     }
     Ok(Some(count))
+}
+
+/// The items of all pages. `get` fetches the page at a cursor.
+pub(crate) fn all_pages<T>(
+    get: &dyn Fn(Option<String>) -> Result<Page<T>, ClientError>,
+) -> Result<Vec<T>, ClientError> {
+    let Page { mut items, mut next_cursor } = get(None)?;
+    while next_cursor.is_some() {
+        let page = get(next_cursor)?;
+        items.extend(page.items);
+        next_cursor = page.next_cursor;
+    }
+    Ok(items)
 }
 
 /// Notes how to get the next page.

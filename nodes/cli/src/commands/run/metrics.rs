@@ -138,7 +138,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
     };
     let mut text = String::new();
     if !run.params.is_empty() {
-        let rows = telling_parameters(client, run)?;
+        let rows = most_relevant_parameters(client, run)?;
         text += &format!(
             "\n\n{}{}",
             table(["PARAMETER", "VALUE"], rows),
@@ -164,7 +164,7 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
 }
 
 /// If not all parameters fit, those come first in which other runs of the experiment differ, and then the usual ones.
-fn telling_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
+fn most_relevant_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
     let mut rows: Vec<_> = run.params.iter().map(|(key, value)| [key.clone(), value.clone()]).collect();
     if rows.len() > SHOWN {
         let experiment =

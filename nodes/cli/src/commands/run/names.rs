@@ -46,7 +46,7 @@ pub(crate) fn resolve_tracked_name(
     Ok(())
 }
 
-/// Instances of endpoints are runs of the user too, but come and go by themselves.
+/// The user's newest run. Instances of endpoints are skipped, because they start by themselves.
 fn newest_own(client: &Client) -> Result<Option<String>, CliError> {
     let own = RunSelection { mine: true, ..RunSelection::default() };
     let mut cursor = None;
@@ -123,7 +123,7 @@ fn tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<
     }
 }
 
-/// A list covers all workspaces unless one is named, and a name only one.
+/// A client whose lists cover only the workspace in which it looks up names. Otherwise they cover all unless one is named.
 pub(crate) fn in_one_workspace(client: &Client) -> Client {
     client.in_workspace(client.workspace().or_else(|| Some(DEFAULT_WORKSPACE.to_owned())))
 }

@@ -31,7 +31,9 @@ impl RunRetryArgs {
                 self.checkpoint.as_deref(),
             )?;
             match touched.elements {
-                _ if let Some(words) = kind_and_parts(client, name) => note_parent(client, name, words)?,
+                _ if let Some((kind, parts)) = kind_and_parts(client, name) => {
+                    note_parent(client, name, kind, parts)?
+                }
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
             }
@@ -50,7 +52,7 @@ impl RunRetryArgs {
     }
 }
 
-fn note_parent(client: &Client, name: &str, (kind, parts): (&str, &str)) -> Result<(), CliError> {
+fn note_parent(client: &Client, name: &str, kind: &str, parts: &str) -> Result<(), CliError> {
     let held = client.run(name, None)?.summary.held.then(|| {
         format!("is still held; after `tidegate run release {name}{}` it ", client.workspace_option())
     });

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use tidegate_sim::{RecordError, replay, replay_record};
 
 /// The exit code if the core does not repeat what is in the record.
-const WRONG: i32 = 129;
+const DIVERGED: i32 = 129;
 
 #[derive(Debug, Args)]
 pub(crate) struct SimReplayArgs {
@@ -92,7 +92,7 @@ fn compare(record: &Path, format: OutputFormat) -> Result<(), CliError> {
         Ok(parity) => parity,
         Err(RecordError::Diverged(diverged)) => {
             output::line(&format!("WRONG: the replay differs from the record: {diverged}"))?;
-            return Err(exit_with(WRONG));
+            return Err(exit_with(DIVERGED));
         }
         Err(error) => return Err(anyhow::Error::from(error).context(record.display().to_string()).into()),
     };

@@ -1,4 +1,4 @@
-//! SimulationOptions that change a simulation. A failure report contains them, so that the simulation can be repeated.
+//! Options that change a simulation. A failure report contains them, so that the simulation can be repeated.
 
 use crate::error::CliError;
 use clap::Args;

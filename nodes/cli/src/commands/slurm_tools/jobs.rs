@@ -1,10 +1,11 @@
 //! Finds runs, and describes them as Slurm's jobs. Each element of an array is a job.
 
+use crate::commands::run::list::all_pages;
 use crate::error::CliError;
 use clap::Args;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use tidegate_api::{ElementView, Page, RunDetails, RunState, RunSummary, Timestamp};
+use tidegate_api::{ElementView, RunDetails, RunState, RunSummary, Timestamp};
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_os::env_vars::USER;
 use tidegate_scheduler::message::End;
@@ -201,14 +202,4 @@ pub(super) fn keep_states(jobs: &mut Vec<SlurmJob>, wanted: &[String]) -> Result
     }
     jobs.retain(|job| wanted.is_empty() || wanted.iter().any(|word| means(word, job.state())));
     Ok(())
-}
-
-fn all_pages<T>(get: &dyn Fn(Option<String>) -> Result<Page<T>, ClientError>) -> Result<Vec<T>, ClientError> {
-    let Page { mut items, mut next_cursor } = get(None)?;
-    while next_cursor.is_some() {
-        let page = get(next_cursor)?;
-        items.extend(page.items);
-        next_cursor = page.next_cursor;
-    }
-    Ok(items)
 }

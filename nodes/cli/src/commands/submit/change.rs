@@ -156,9 +156,9 @@ pub(in crate::commands) fn set(value: &mut Value, key: &str, new: Value) -> Resu
         if parts.peek().is_none() {
             // Null removes the key.
             if new.is_null() {
-                drop(map.remove(part))
+                map.remove(part);
             } else {
-                drop(map.insert(part.to_owned(), new))
+                map.insert(part.to_owned(), new);
             }
             return Ok(());
         }

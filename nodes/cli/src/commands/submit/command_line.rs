@@ -55,12 +55,11 @@ fn script(word: &str) -> Option<String> {
 
 /// The beginning of a regular file; `None` if there is none, or it cannot be read.
 pub(super) fn file_head(path: &Path) -> Option<String> {
+    if !path.is_file() {
+        return None;
+    }
     let mut head = Vec::new();
-    std::fs::File::open(path.is_file().then_some(path)?)
-        .ok()?
-        .take(HEAD_BYTES)
-        .read_to_end(&mut head)
-        .ok()?;
+    std::fs::File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
     Some(String::from_utf8_lossy(&head).into_owned())
 }
 

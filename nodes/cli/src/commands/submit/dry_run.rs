@@ -18,23 +18,30 @@ pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest
     format.print(&preview, text)
 }
 
+/// The command line of this dry run, quoted for a shell.
+struct TypedSubmission {
+    options: String,
+    /// `--` and what follows it, or nothing.
+    words: String,
+}
+
 /// A suggestion with the typed command in it. New options come before the words after `--`.
-fn repeated(suggestion: &str, (options, words): &(String, String)) -> String {
+fn repeated(suggestion: &str, TypedSubmission { options, words }: &TypedSubmission) -> String {
     match suggestion.strip_prefix(SUBMIT) {
         Some(more) => format!("{options}{more}{words}"),
         None => suggestion.to_owned(),
     }
 }
 
-/// The typed command without `--dry-run`, output format and token, to be used in suggestions; `--` and what follows it are
-/// the second part.
-fn typed_command(words: impl Iterator<Item = String>) -> (String, String) {
+/// The typed command without `--dry-run`, output format and token, to be used in suggestions.
+fn typed_command(words: impl Iterator<Item = String>) -> TypedSubmission {
     let mut options = "tidegate".to_owned();
     let mut words = words.skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
             "--" => {
-                return (options, words.fold(" --".to_owned(), |line, word| line + " " + &shell_word(&word)));
+                let words = words.fold(" --".to_owned(), |line, word| line + " " + &shell_word(&word));
+                return TypedSubmission { options, words };
             }
             "--token" | "-o" | "--output" => drop(words.next()),
             "--dry-run" => {}
@@ -42,7 +49,7 @@ fn typed_command(words: impl Iterator<Item = String>) -> (String, String) {
             word => options.extend([" ", &*quoted(word)]),
         }
     }
-    (options, String::new())
+    TypedSubmission { options, words: String::new() }
 }
 
 fn shell_word(word: &str) -> String {
@@ -145,7 +152,7 @@ mod tests {
             "inputs.rate=0.1",
         ];
         let typed_command = typed_command(words.into_iter().map(str::to_owned));
-        assert_eq!(typed_command.0, "tidegate submit 'my job.yml' --set inputs.rate=0.1");
+        assert_eq!(typed_command.options, "tidegate submit 'my job.yml' --set inputs.rate=0.1");
         let suggestion = format!("{SUBMIT} --set compute=big");
         let repeated = repeated(&suggestion, &typed_command);
         assert_eq!(repeated, "tidegate submit 'my job.yml' --set inputs.rate=0.1 --set compute=big");

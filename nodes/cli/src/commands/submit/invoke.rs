@@ -54,7 +54,8 @@ pub(crate) struct BatchInvokeOptions {
 impl BatchInvokeOptions {
     pub(crate) fn run(
         self,
-        (endpoint, deployment): (&str, Option<String>),
+        endpoint: &str,
+        deployment: Option<String>,
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
@@ -89,12 +90,15 @@ impl BatchInvokeOptions {
         let mut set = self.set;
         set.extend(self.mini_batch_size.map(|size| format!("mini_batch_size={size}")));
         set.extend(self.instance_count.map(|count| format!("resources.instance_count={count}")));
-        let name = self.run_name;
-        let wait = self.wait;
-        let stream = self.stream;
-        let dry_run = self.dry_run;
         let folder = self.file.as_deref().and_then(Path::parent).filter(|folder| *folder != Path::new(""));
-        let submit = SubmitArgs { name, set, wait, stream, dry_run, ..SubmitArgs::default() };
+        let submit = SubmitArgs {
+            name: self.run_name,
+            set,
+            wait: self.wait,
+            stream: self.stream,
+            dry_run: self.dry_run,
+            ..SubmitArgs::default()
+        };
         submit.submit_pipeline(job, folder.unwrap_or(Path::new(".")), format, global)
     }
 

@@ -16,7 +16,7 @@ use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest};
 
-/// So many different environments of steps are compared with what the server can make.
+/// At most this many different environments of steps are compared with what the server can make.
 const CHECKED_ENVIRONMENTS: usize = 10;
 
 impl SubmitArgs {
@@ -74,7 +74,7 @@ impl SubmitArgs {
         }
         send_files(&upload, &client)?;
         let answer = send(&client, request, None).map_err(|error| located(&document, error))?;
-        // The server knows no lines.
+        // Our own copy of a warning is preferred, because it has the file and line.
         let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
         for warning in &answer.warnings {
             note(format_args!(
@@ -296,11 +296,16 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
         let fetch = || match client.asset(AssetKind::COMPONENT, name, version) {
             Ok(found) => Some((found.version, found.definition?)),
             Err(ClientError::Refused(problem)) if problem.status == 404 => None,
-            Err(error) => failure.replace(error).and(None),
+            Err(error) => {
+                failure = Some(error);
+                None
+            }
         };
         known.entry((name.to_owned(), version.to_owned())).or_insert_with(fetch).clone()
     });
-    failure.map_or(Ok(()), Err)?;
+    if let Some(error) = failure {
+        return Err(CliError::from(error));
+    }
     Ok(compiled?)
 }
 

@@ -63,7 +63,10 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
 
 /// The warning for an environment that the server neither knows nor makes.
 pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
-    let status = (!job.environment.is_host()).then(|| status_for(client, job))??;
+    if job.environment.is_host() {
+        return None;
+    }
+    let status = status_for(client, job)?;
     let environment = environment::defined(client, &job.environment);
     unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
 }

@@ -118,7 +118,7 @@ pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
     numbers.find(|name| client.run_status(name).is_err())
 }
 
-/// Slurm would spread the tasks over as many nodes as they need.
+/// Suggests `--nodes` after a refusal, because Slurm would have spread the tasks over several nodes by itself.
 pub(super) fn advise(error: &CliError, job: &CommandJob) {
     let tasks = job.tidegate.slurm.as_ref().and_then(|slurm| slurm.ntasks);
     if let (CliError::Refused(_), Some(tasks @ 2..), 1) = (error, tasks, job.instance_count()) {

@@ -104,7 +104,7 @@ impl TrialOptions {
         let rest = SubmitArgs { name, max_concurrent, dry_run, stream, wait, keys, ..SubmitArgs::default() };
         let submit =
             SubmitArgs { environment, env, require, experiment, team, set, has_printed_ranges: true, ..rest };
-        // Lines of a text that nobody has written would only confuse.
+        // The source text is dropped, so that errors name no lines of a file that the user never wrote.
         submit.submit_pipeline(PipelineDocument::from_json(document.json), Path::new("."), format, global)
     }
 }

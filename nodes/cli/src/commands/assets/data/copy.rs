@@ -17,8 +17,8 @@ use tidegate_os::atomic_file::{self, Durability};
 use tidegate_spec::{CommandJob, DataPath};
 use tidegate_store::{FolderTree, MissingEntries, TreeEntry};
 
-/// So many files of a datastore are fetched at once.
-const AT_ONCE: usize = 8;
+/// At most this many files of a datastore are fetched at once.
+const PARALLEL_DOWNLOADS: usize = 8;
 
 pub(super) fn run(from: &str, to: &str, format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let is_local = |path: &str| matches!(DataPath::parse(path), DataPath::Local(_));
@@ -128,10 +128,10 @@ fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client
     let bar = &progress("downloading", bytes);
     let fetched = std::thread::scope(|scope| {
         let work = |first| {
-            let mut share = wanted.iter().skip(first).step_by(AT_ONCE);
+            let mut share = wanted.iter().skip(first).step_by(PARALLEL_DOWNLOADS);
             scope.spawn(move || share.try_for_each(|(below, target)| fetch(from, below, target, bar, client)))
         };
-        let threads: Vec<_> = (0..AT_ONCE).map(work).collect();
+        let threads: Vec<_> = (0..PARALLEL_DOWNLOADS).map(work).collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -140,7 +140,7 @@ fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client
     fetched
 }
 
-/// A file gets its name when it is whole.
+/// Downloads one file atomically, so that an interruption leaves no partial file.
 fn fetch(from: &str, below: &str, target: &Path, bar: &ProgressBar, client: &Client) -> Result<(), CliError> {
     let mut content = bar.wrap_read(client.data_file(from, below)?);
     let folder = target.parent().unwrap_or(target);

@@ -108,8 +108,10 @@ pub(super) fn waiting(
     let queued = deployment.instances.iter().find(|instance| instance.state == "Queued")?;
     let reasons: Vec<String> =
         client.explain_run(&queued.run).ok()?.advice.reasons.into_iter().map(|reason| reason.text).collect();
-    let mut text =
-        format!("an instance waits: {}", Some(reasons.join("; ")).filter(|text| !text.is_empty())?);
+    if reasons.is_empty() {
+        return None;
+    }
+    let mut text = format!("an instance waits: {}", reasons.join("; "));
     let holders = endpoint
         .deployments
         .iter()

@@ -56,7 +56,7 @@ impl ControllerJoinArgs {
     }
 
     fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
-        // Before the token is used.
+        // This is checked first, because joining uses up the token.
         if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
             return Err(taken(data, &known, "use another directory"));
         }
@@ -100,7 +100,10 @@ impl ControllerJoinArgs {
         let service =
             ControllerService::prepare("Without a unit: give `--data FOLDER` in place of --install")?;
         // The files of a controller that is replaced may be damaged.
-        let known = service.member().or_else(|error| self.replaces.map(|_| None).ok_or(error))?;
+        let known = match service.member() {
+            Err(_) if self.replaces.is_some() => None,
+            member => member?,
+        };
         if known.is_none_or(|known| Some(known.id) == self.replaces) {
             self.install_folder(&service, &token)?;
         }
@@ -203,7 +206,8 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
             ));
             return Ok(());
         }
-        if !std::mem::replace(&mut told, true) {
+        if !told {
+            told = true;
             note(format_args!(
                 "c{old} is removed once c{new} has all data; after Ctrl-C, repeat this command"
             ));

@@ -60,7 +60,9 @@ impl ControllerService {
     }
 
     pub(super) fn installed(&self) -> anyhow::Result<InstalledController> {
-        let member = self.member()?.ok_or_else(|| anyhow!("{DATA} belongs to no controller"))?;
+        let member = self.member()?.ok_or_else(|| {
+            anyhow!("no controller is installed in {DATA}; run `tidegate controller install`")
+        })?;
         self.as_user(|data| {
             let file = ControllerFile::load(&data.join(CONFIG))?;
             let path = file.token.clone().unwrap_or_else(|| file.data.join(token::FILE));
@@ -96,7 +98,7 @@ impl ControllerService {
 
     /// Stops the unit of a controller that is to be replaced, unless it works or belongs to another cluster.
     pub(super) fn stop_former(&self, authority: [u8; 32]) -> Result<(), CliError> {
-        // What cannot be read does not work.
+        // A controller whose files cannot be read is broken, so it is stopped without these checks.
         if let Ok(former) = self.installed() {
             let Membership { id, cluster, .. } = &former.member;
             if former.fingerprint.0 != authority {

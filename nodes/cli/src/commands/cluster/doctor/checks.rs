@@ -25,13 +25,13 @@ const CHECKS: [&str; 13] = [
     "reconcilers",
 ];
 
-/// Readings have whole seconds, and take time to arrive.
+/// The clock skew that is tolerated, because readings have whole seconds and take time to arrive.
 const CLOCK_SECONDS: u64 = 5;
 /// Certificates of the cluster are renewed when ten days or more are left.
 const EXPIRY_SECONDS: i64 = 7 * 86_400;
 const SET_CLOCK: &str = "there: `timedatectl set-ntp true`";
 const SAME_RELEASE: &str = "install the same release on all controllers, and restart one after another";
-/// So many machines with the same trouble are named.
+/// At most this many machines with the same trouble are named.
 const NAMED: usize = 5;
 
 pub(super) enum ControllerAnswer {
@@ -64,7 +64,7 @@ pub(super) struct DoctorFinding {
 pub(super) struct DoctorReport {
     pub(super) items: Vec<DoctorFinding>,
     pub(super) passed: Vec<&'static str>,
-    /// Without a leader, what the controllers know is old or a part.
+    /// The checks that found nothing while there was no leader, when the answers may be stale or incomplete.
     pub(super) unknown: Vec<&'static str>,
 }
 
@@ -85,7 +85,9 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     for answer in all {
         match answer {
             ControllerAnswer::Given(vitals) => answers.push(&**vitals),
-            ControllerAnswer::Missing(id, why) => missing.extend([(*id, why.as_str())]),
+            ControllerAnswer::Missing(id, why) => {
+                missing.insert(*id, why.as_str());
+            }
             ControllerAnswer::Older(id) => older.push(*id),
         }
     }
@@ -121,7 +123,8 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     examination.findings.compact_sort_by_key(|finding| finding.result);
     let rest =
         CHECKS.into_iter().filter(|check| examination.findings.iter().all(|finding| finding.check != *check));
-    let (passed, unknown) = rest.partition(|_| has_leader);
+    let (passed, unknown) =
+        if has_leader { (rest.collect(), Vec::new()) } else { (Vec::new(), rest.collect()) };
     DoctorReport { items: examination.findings, passed, unknown }
 }
 

@@ -16,7 +16,7 @@ use tidegate_store::tracking::{
 };
 
 /// A table gets this many parameters and metrics that were not asked for.
-const UNASKED: usize = 3;
+const DEFAULT_COLUMNS: usize = 3;
 
 #[derive(Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Metrics and parameters")]
@@ -77,7 +77,7 @@ impl RunListArgs {
         let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
         let runs = &page.items;
         for key in keys.iter().filter(|key| runs.iter().all(|run| value(run, key, false).is_none())) {
-            let all = unasked(runs, &[], true);
+            let all = default_keys(runs, &[], true);
             let others =
                 all.iter().filter(|other| (other.kind == KeyKind::Param) == (key.kind == KeyKind::Param));
             let others: Vec<_> = others.map(|other| one_line(&heading(other)).into_owned()).take(8).collect();
@@ -86,7 +86,7 @@ impl RunListArgs {
             let none = if runs.is_empty() { "no run matches, or none" } else { "no listed run" };
             note(format_args!("{none} has {}{others}", heading(key)));
         }
-        keys.extend(unasked(runs, &keys, is_csv));
+        keys.extend(default_keys(runs, &keys, is_csv));
         let mut seen = HashSet::new();
         keys.retain(|key| seen.insert(heading(key)));
         if is_csv {
@@ -192,21 +192,13 @@ impl RunListArgs {
 fn jobs_in(client: &Client, pool: &str) -> Result<HashSet<String>, CliError> {
     let client = crate::commands::run::names::in_one_workspace(client);
     let which = RunSelection { pool: Some(pool.to_owned()), ..RunSelection::default() };
-    let mut names = HashSet::new();
-    let mut cursor = None;
-    loop {
-        let page = client.runs(&which, PAGE, cursor)?;
-        names.extend(page.items.into_iter().map(|run| run.name));
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            return Ok(names);
-        }
-    }
+    let runs = super::all_pages(&|cursor| client.runs(&which, PAGE, cursor))?;
+    Ok(runs.into_iter().map(|run| run.name).collect())
 }
 
 /// For CSV all parameters and metrics. For a table a few short parameters that differ, and the most common metrics unless one
 /// is `asked` for.
-fn unasked(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
+fn default_keys(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
     let mut params = BTreeSet::new();
     let mut metrics = BTreeSet::new();
     for listed in runs {
@@ -225,7 +217,7 @@ fn unasked(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<Searc
             runs.iter().filter(|listed| !listed.run.metrics.contains_key(*key)).count()
         });
     }
-    let most = if is_csv { usize::MAX } else { UNASKED };
+    let most = if is_csv { usize::MAX } else { DEFAULT_COLUMNS };
     let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics)].into_iter();
     kinds
         .flat_map(|(kind, names)| {

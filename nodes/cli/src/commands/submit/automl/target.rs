@@ -11,7 +11,7 @@ use std::io::Read;
 use std::path::Path;
 use tidegate_spec::nearest;
 
-/// So much of a file is read to tell the task.
+/// At most this much of a file is read to tell the task.
 const HEAD_BYTES: u64 = 4 << 20;
 /// The header may stand below a title, within so many rows.
 const HEADER_ROWS: usize = 50;

@@ -70,8 +70,8 @@ impl DeployArgs {
         } else if self.code.is_none() && keys.get("code_configuration").is_some() {
             note("the code stays as it was uploaded; `--script FILE` or `--code DIR` uploads it again");
         }
-        if let Some(instances) = self.instances {
-            scale(&mut keys, instances)?;
+        if let Some((min, max)) = self.instances {
+            scale(&mut keys, min, max)?;
         }
         if let Some(model) = model {
             keys["model"] = model.into();
@@ -154,7 +154,7 @@ fn use_script(keys: &mut Value, script: &Path) -> Result<(), CliError> {
     set(keys, "code_configuration", json!({"code": folder.to_string_lossy(), "scoring_script": file}))
 }
 
-fn scale(keys: &mut Value, (min, max): (u32, u32)) -> Result<(), CliError> {
+fn scale(keys: &mut Value, min: u32, max: u32) -> Result<(), CliError> {
     // Only a fixed count can stop a deployment.
     if (min, max) == (0, 0) {
         set(keys, "scale_settings", Value::Null)?;
