@@ -34,6 +34,8 @@ pub(crate) struct RequestBody<'a> {
 /// Reads the body, and keeps its read error: that one must not be taken for a failure of the server.
 pub(crate) struct BodyUpload<'a> {
     bytes: Box<dyn Read + 'a>,
+    /// The announced `Content-Length`.
+    length: u64,
     failed: Option<io::Error>,
     pub(crate) bytes_read: u64,
     /// When data was last read from the body.
@@ -104,7 +106,13 @@ impl<'a> RequestBody<'a> {
     }
 
     pub(crate) fn open(&self) -> Result<BodyUpload<'a>, ClientError> {
-        Ok(BodyUpload { bytes: (self.open)()?, failed: None, bytes_read: 0, last: Instant::now() })
+        Ok(BodyUpload {
+            bytes: (self.open)()?,
+            length: self.length,
+            failed: None,
+            bytes_read: 0,
+            last: Instant::now(),
+        })
     }
 }
 
@@ -117,8 +125,14 @@ impl BodyUpload<'_> {
 
 impl Read for BodyUpload<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count =
-            self.bytes.read(into).map_err(|error| io::Error::from(self.failed.insert(error).kind()))?;
+        let read = match self.bytes.read(into) {
+            // The HTTP library would ask for the missing bytes in an endless loop.
+            Ok(0) if !into.is_empty() && self.bytes_read < self.length => {
+                Err(io::Error::from(io::ErrorKind::UnexpectedEof))
+            }
+            read => read,
+        };
+        let count = read.map_err(|error| io::Error::from(self.failed.insert(error).kind()))?;
         self.bytes_read += count as u64;
         self.last = Instant::now();
         Ok(count)
@@ -185,5 +199,12 @@ mod tests {
         assert!(source.failure().is_none());
         assert!(source.read(&mut [0]).is_err());
         assert!(source.failure().unwrap().to_string().contains("broken disk"));
+    }
+
+    #[test]
+    fn a_body_that_is_shorter_than_announced_fails() {
+        let mut source = RequestBody::bytes(5, || Ok(Box::new(Cursor::new("abc")))).open().unwrap();
+        assert_eq!(io::read_to_string(&mut source).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert!(source.failure().is_some());
     }
 }

@@ -357,6 +357,11 @@ fn send_one(
             {
                 UploadError::Changed(path.clone()).into()
             }
+            (ClientError::Upload(UploadError::Body(cause)), UploadSource::File(path))
+                if cause.kind() == io::ErrorKind::UnexpectedEof =>
+            {
+                UploadError::Changed(path.clone()).into()
+            }
             (failure, _) => failure,
         }
     })
