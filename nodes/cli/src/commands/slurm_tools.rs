@@ -6,6 +6,7 @@ mod columns;
 mod jobs;
 
 use crate::array_index::element_at;
+use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{self, note};
@@ -147,7 +148,7 @@ impl SlurmToolArgs {
                 _ => error.exit(),
             }
         })?;
-        let client = global.client()?;
+        let client = in_one_workspace(&global.client()?);
         match tool {
             SlurmTool::Squeue(squeue) => squeue.run(&client),
             SlurmTool::Sacct(sacct) => sacct.run(&client),

@@ -127,3 +127,17 @@ fn the_first_examples_give_no_warning() {
         assert!(checked.code == 0 && !checked.err.contains("warning"), "{example}: {checked:?}");
     }
 }
+
+#[test]
+fn slurms_commands_list_only_one_workspace() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    home.job("job.yml", "echo", "");
+    home.write("pool.yml", "{type: amlcompute, name: theirs, size: Standard_D2s_v3, max_instances: 1}");
+    home.run("--workspace lab pool apply pool.yml").ok();
+    home.run("--workspace lab submit job.yml --name far --pool theirs --hold --count 2").ok();
+    home.run("submit job.yml --name near --hold").ok();
+    assert_eq!(home.run("as-slurm -- squeue -h -o %i").ok(), "near\n");
+    assert_eq!(home.run("--workspace lab as-slurm -- squeue -h -o %i").ok(), "far_0\nfar_1\n");
+    assert!(!home.run("as-slurm -- sinfo -h").ok().contains("theirs"));
+}

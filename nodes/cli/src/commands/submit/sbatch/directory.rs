@@ -1,5 +1,6 @@
 //! Finds out whether a script can work in the current directory itself, as under Slurm.
 
+use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::output::note;
 use anyhow::Context;
@@ -18,7 +19,7 @@ pub(super) fn in_place(client: &Client, job: &Value) -> Result<Option<String>, C
     }
     let here = std::env::current_dir().context("cannot find the current directory")?;
     let directory: PathBuf = here.join(named).components().collect();
-    let pools = client.pools()?.items;
+    let pools = in_one_workspace(client).pools()?.items;
     let find = |name: &str| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
     let pool = match job["compute"].as_str() {
         // The server knows other names of pools. The submission reports one that it does not know.
