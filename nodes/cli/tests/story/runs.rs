@@ -141,3 +141,14 @@ fn slurms_commands_list_only_one_workspace() {
     assert_eq!(home.run("--workspace lab as-slurm -- squeue -h -o %i").ok(), "far_0\nfar_1\n");
     assert!(!home.run("as-slurm -- sinfo -h").ok().contains("theirs"));
 }
+
+#[test]
+fn tracked_runs_are_filtered_by_the_state_names_of_other_tools() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    home.job("job.yml", "echo", "");
+    home.run("submit job.yml --name held --hold").ok();
+    home.until("list --tracked --state pending,cancelled -o json", |page| {
+        page["items"][0]["label"] == "held"
+    });
+}

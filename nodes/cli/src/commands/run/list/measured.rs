@@ -163,8 +163,8 @@ impl RunListArgs {
                 .map(|(status, _)| *status)
                 .ok_or(CliError::Usage(format!("--state {given}: tracked runs are {all}")))
         };
-        let statuses =
-            self.state.iter().flat_map(|list| list.split(',')).map(status).collect::<Result<Vec<_>, _>>()?;
+        let states = crate::args::run_states(&self.state);
+        let statuses = states.iter().map(String::as_str).map(status).collect::<Result<Vec<_>, _>>()?;
         let since = self.since.as_deref().map(|text| {
             let ago =
                 |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
