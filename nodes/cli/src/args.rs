@@ -7,7 +7,7 @@ pub(crate) mod tips;
 pub(crate) use other_tools::run_states;
 #[cfg(test)]
 pub(crate) use reading::completed;
-pub(crate) use reading::{TypedLine, program, read, short_forms};
+pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
 use crate::commands::access::{audit, azureml, context, login, secret, token, ui, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};

@@ -97,6 +97,17 @@ fn length_of(option: &Arg, word: &str) -> Option<usize> {
     Some(if value.is_empty() { 2 } else { 1 })
 }
 
+/// The index of the command among the arguments of the process. Global options may come before it, each with a value.
+pub(crate) fn command_position(words: &[OsString]) -> usize {
+    let mut at = 1;
+    while let Some(option) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-'))
+    {
+        let value_follows = option.len() == 2 || (option.starts_with("--") && !option.contains('='));
+        at += if value_follows { 2 } else { 1 };
+    }
+    at
+}
+
 fn after_program(words: &[OsString]) -> Vec<String> {
     words.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect()
 }

@@ -46,8 +46,8 @@ pub(super) fn help() -> String {
 /// Lets questions such as `-16 vcpu of FAMILY` pass as words: clap takes all that begins with `-` for options.
 pub(crate) fn mark_questions(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.collect();
-    let is_plan = arguments.iter().skip(1).find(|argument| !argument.as_encoded_bytes().starts_with(b"-"));
-    if is_plan.is_some_and(|first| first == "plan") {
+    let command = arguments.get(crate::args::command_position(&arguments));
+    if command.is_some_and(|command| command == "plan") {
         for argument in &mut arguments {
             let text = argument.to_str().and_then(|text| text.strip_prefix('-'));
             if text.is_some_and(|text| {
@@ -74,5 +74,11 @@ mod tests {
             ["tidegate", "plan", " -16 vcpu of f", "-o"]
         );
         assert_eq!(marked(&["tidegate", "submit", "-1 x"]), ["tidegate", "submit", "-1 x"]);
+    }
+
+    #[test]
+    fn a_question_about_less_quota_may_follow_global_options() {
+        let words = ["tidegate", "-o", "json", "plan", "-16 vcpu of f"];
+        assert_eq!(mark_questions(words.iter().map(OsString::from))[4], " -16 vcpu of f");
     }
 }

@@ -31,13 +31,7 @@ impl SbatchArgs {
         if words.first().is_some_and(|program| Path::new(program).ends_with(NAME)) {
             words.splice(..1, ["tidegate".into(), NAME.into()]);
         }
-        let mut at = 1;
-        // Each of our own options has a value.
-        while let Some(option) =
-            words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-'))
-        {
-            at += if option.len() == 2 || option.starts_with("--") && !option.contains('=') { 2 } else { 1 };
-        }
+        let at = crate::args::command_position(&words);
         if let Some([command, next, ..]) = words.get(at..)
             && command == NAME
             && !["-h", "--help", "-V", "--version"].iter().any(|own| next == own)
