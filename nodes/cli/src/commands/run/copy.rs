@@ -60,7 +60,7 @@ fn download(client: &Client, run: &EnteredRun<'_>, path: &str, target: &Path) ->
     let (reader, writer) = io::pipe().map_err(anyhow::Error::from)?;
     let to = target.to_owned();
     let writing = thread::spawn(move || unpack(reader, &to, &name));
-    let packed = exec(client, run, inside(["pack", path]), streams(None, Some(writer)), LocalSignals::Usual);
+    let packed = exec(client, run, inside("pack", &[path]), streams(None, Some(writer)), LocalSignals::Usual);
     let written = writing.join().unwrap_or_else(|_| Err(io::Error::other("the copying thread has panicked")));
     match packed {
         Ok(0) => {}
@@ -82,7 +82,7 @@ fn upload(client: &Client, run: &EnteredRun<'_>, source: &Path, path: &str) -> R
     let packing = thread::spawn(move || pack(&from, writer));
     let to = if path.is_empty() { "." } else { path };
     let unpacked =
-        exec(client, run, inside(["unpack", to, name]), streams(Some(reader), None), LocalSignals::Usual);
+        exec(client, run, inside("unpack", &[to, name]), streams(Some(reader), None), LocalSignals::Usual);
     if unpacked? != 0 {
         return Err(incomplete("the run could not take all of it"));
     }
@@ -94,9 +94,10 @@ fn incomplete(why: &str) -> CliError {
     anyhow::anyhow!("the copy is not complete: {why}").into()
 }
 
-/// One of the commands that every node has for this.
-fn inside<const N: usize>(words: [&str; N]) -> ExecStart {
-    let command = ["inside"].into_iter().chain(words).map(str::to_owned).collect();
+/// The command `tidegate inside VERB`, which packs or unpacks the files in the run.
+fn inside(verb: &str, paths: &[&str]) -> ExecStart {
+    let command =
+        ["inside", verb, "--"].into_iter().chain(paths.iter().copied()).map(str::to_owned).collect();
     ExecStart { command, tidegate: true, terminal: None }
 }
 
@@ -119,6 +120,14 @@ mod tests {
         assert_eq!(in_run("train:"), Some(("train", "")));
         for local in ["a", "./a:b", "/a:b", ":a"] {
             assert_eq!(in_run(local), None, "{local}");
+        }
+    }
+
+    #[test]
+    fn a_file_name_may_begin_with_a_hyphen() {
+        for start in [inside("pack", &["-x"]), inside("unpack", &[".", "-x"])] {
+            let words = std::iter::once("tidegate".to_owned()).chain(start.command);
+            assert!(crate::args::program().try_get_matches_from(words).is_ok());
         }
     }
 }
