@@ -1,7 +1,9 @@
 //! Submitting runs, waiting for them, and reading their logs and outputs.
 
 use crate::harness::StoryHome;
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 
 #[test]
 fn a_run_has_logs_outputs_and_a_result() {
@@ -151,4 +153,14 @@ fn tracked_runs_are_filtered_by_the_state_names_of_other_tools() {
     home.until("list --tracked --state pending,cancelled -o json", |page| {
         page["items"][0]["label"] == "held"
     });
+}
+
+#[test]
+fn a_dry_run_takes_a_file_whose_name_is_not_utf8() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    let file = home.path().join(OsStr::from_bytes(b"\xff.yml"));
+    fs::rename(home.job("job.yml", "echo", ""), &file).unwrap();
+    let done = home.command("submit --dry-run").arg(file).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
 }

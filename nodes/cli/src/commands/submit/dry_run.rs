@@ -11,7 +11,7 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
-    let typed_command = typed_command(std::env::args());
+    let typed_command = typed_command(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
     commands.for_each(|command| *command = repeated(command, &typed_command));
     preview.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
@@ -44,8 +44,8 @@ fn typed_command(words: impl Iterator<Item = String>) -> TypedSubmission {
                 return TypedSubmission { options, words };
             }
             "--token" | "-o" | "--output" => drop(words.next()),
-            "--dry-run" => {}
-            word if word.starts_with("--token=") || word.starts_with("--output=") => {}
+            "--dry-run" | "--dryrun" => {}
+            word if ["--token=", "--output=", "-o"].iter().any(|option| word.starts_with(*option)) => {}
             word => options.extend([" ", &*quoted(word)]),
         }
     }
@@ -203,5 +203,11 @@ mod tests {
 
         It uses up to 2 nodes, for $1.22 an hour as low-priority VMs, whose price changes often; $9.79 in total.
         ");
+    }
+
+    #[test]
+    fn other_spellings_of_the_dry_run_and_the_format_are_left_out_too() {
+        let words = ["tidegate", "submit", "job.yml", "--dryrun", "-ojson"];
+        assert_eq!(typed_command(words.into_iter().map(str::to_owned)).options, "tidegate submit job.yml");
     }
 }
