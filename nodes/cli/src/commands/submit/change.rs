@@ -129,6 +129,17 @@ fn text(typed: &str) -> Value {
     }
 }
 
+/// Adds an entry to the map at the dotted key `map`. The entry's name may contain dots, as that of a label does.
+pub(super) fn set_entry(value: &mut Value, map: &str, name: &str, new: Value) -> Result<(), InvalidArgument> {
+    let mut entries = match value.pointer(&format!("/{}", map.replace('.', "/"))) {
+        Some(Value::Object(entries)) => entries.clone(),
+        None | Some(Value::Null) => serde_json::Map::new(),
+        Some(_) => return Err(InvalidArgument::NoMap(name.to_owned())),
+    };
+    entries.insert(name.to_owned(), new);
+    set(value, map, Value::Object(entries))
+}
+
 pub(in crate::commands) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), InvalidArgument> {
     // A Spark job has become a command job, and the keys of its `conf` have dots.
     let is_spark = value["distribution"]["type"] == "spark";

@@ -1,6 +1,6 @@
 //! `tidegate submit` of a pipeline or a sweep.
 
-use super::change::{mentions, scalar, set, set_all, with_labels, with_variables};
+use super::change::{mentions, scalar, set, set_all, set_entry, with_labels, with_variables};
 use super::git_commit::record_commit;
 use super::{SubmitArgs, dry_run, run_warnings, send};
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -101,12 +101,8 @@ impl SubmitArgs {
         }
         let variables = with_variables(document.head()?, &self.env)?.environment_variables;
         for (name, value) in variables {
-            set(
-                &mut document.json,
-                &format!("settings.default_step.environment_variables.{name}"),
-                json!(value),
-            )
-            .map_err(|what| CliError::Usage(format!("--env: {what}")))?;
+            set_entry(&mut document.json, "settings.default_step.environment_variables", &name, json!(value))
+                .map_err(|what| CliError::Usage(format!("--env: {what}")))?;
         }
         let team = self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team)));
         for (option, key, value) in self.keys.changes()?.into_iter().chain(team) {
@@ -175,21 +171,18 @@ impl SubmitArgs {
             changes.push(("--environment", "environment", json!(super::environment::named(named)?)));
         }
         let given = with_labels(with_variables(document.head()?, &self.env)?, &self.require)?;
-        let variables = given
-            .environment_variables
-            .iter()
-            .map(|(name, value)| ("--env", format!("environment_variables.{name}"), json!(value)));
-        let labels = given
-            .tidegate
-            .require
-            .iter()
-            .map(|(name, value)| ("--require", format!("tidegate.require.{name}"), json!(value)));
-        let changes = changes.into_iter().map(|(option, key, value)| {
-            (option, if option == "--time" { "limits.trial_timeout" } else { key }.to_owned(), value)
-        });
-        for (option, key, value) in changes.chain(variables).chain(labels) {
-            set(&mut document.json, &key, value)
+        for (option, key, value) in changes {
+            let key = if option == "--time" { "limits.trial_timeout" } else { key };
+            set(&mut document.json, key, value)
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
+        }
+        for (name, value) in &given.environment_variables {
+            set_entry(&mut document.json, "environment_variables", name, json!(value))
+                .map_err(|what| CliError::Usage(format!("--env: {what}")))?;
+        }
+        for (name, value) in &given.tidegate.require {
+            set_entry(&mut document.json, "tidegate.require", name, json!(value))
+                .map_err(|what| CliError::Usage(format!("--require: {what}")))?;
         }
         super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         set_all(&mut document.json, &self.set, scalar)?;
@@ -329,4 +322,23 @@ pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
     let warnings: BTreeSet<String> =
         jobs.filter_map(|job| run_warnings::about_environment(client, job)).collect();
     warnings.into_iter().for_each(note);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_labels_and_variables_of_a_sweep_may_have_dots() {
+        let submit = SubmitArgs {
+            env: vec!["log.level=info".to_owned()],
+            require: vec!["disk.kind=fast".to_owned()],
+            ..SubmitArgs::default()
+        };
+        let mut sweep =
+            PipelineDocument::from_json(json!({"type": "sweep", "environment_variables": {"A": "1"}}));
+        submit.change_sweep(&mut sweep).unwrap();
+        assert_eq!(sweep.json["environment_variables"], json!({"A": "1", "log.level": "info"}));
+        assert_eq!(sweep.json["tidegate"]["require"], json!({"disk.kind": "fast"}));
+    }
 }
