@@ -77,10 +77,8 @@ impl BatchInvokeOptions {
                 "--file has only `inputs` and `outputs`; give `{key}` by --set"
             )));
         }
-        let mut map =
-            |key| given.shift_remove(key).and_then(|map| map.as_object().cloned()).unwrap_or_default();
-        let mut inputs = map("inputs");
-        let outputs = map("outputs");
+        let mut inputs = take_map(&mut given, "inputs")?;
+        let outputs = take_map(&mut given, "outputs")?;
         self.add_inputs(&job, &mut inputs)?;
         if inputs.is_empty() && PipelineDocument::is_parallel(&job.json) {
             return Err(CliError::Usage("give the file or directory to score by --input PATH".to_owned()));
@@ -145,5 +143,26 @@ impl BatchInvokeOptions {
             input["type"] = kind.into();
         }
         Ok(input)
+    }
+}
+
+/// Removes `inputs` or `outputs` from the keys of `--file`.
+fn take_map(keys: &mut Map<String, Value>, key: &str) -> Result<Map<String, Value>, CliError> {
+    match keys.shift_remove(key) {
+        Some(Value::Object(map)) => Ok(map),
+        None | Some(Value::Null) => Ok(Map::new()),
+        Some(_) => Err(CliError::Usage(format!("--file: `{key}` must be a map by name, as in a job file"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_outputs_is_refused_and_missing_inputs_are_empty() {
+        let mut keys = Map::from_iter([("outputs".to_owned(), json!([{"path": "scores"}]))]);
+        assert!(take_map(&mut keys, "inputs").unwrap().is_empty());
+        assert!(take_map(&mut keys, "outputs").unwrap_err().to_string().contains("`outputs` must be a map"));
     }
 }
